@@ -495,3 +495,11 @@ def test_a_snapshot_has_the_state_at_its_beginning(data: st.DataObject) -> None:
         digests.close()
         slices.close()
         assert log.system_machine.sessions._walks == [], "nothing is kept for a snapshot that has ended"
+
+
+def test_only_the_oldest_and_the_newest_sessions_give_way(monkeypatch: pytest.MonkeyPatch) -> None:
+    """To look at all of a million sessions would stop the leader at each RAFT.SESSION OPEN."""
+    monkeypatch.setattr(sessions_file, "LOOKED_AT_MAX", 2)
+    log = Log()
+    opened = [log("RAFT.SESSION OPEN") for _ in range(7)]
+    assert sorted(log.system_machine.sessions.giving_way(7, START_MS, ())) == opened[:2] + opened[-2:]

@@ -283,7 +283,7 @@ def test_time_stands_still_during_a_script(client: Client) -> None:
 def test_the_work_of_a_script_is_known_after_its_first_run(client: Client) -> None:
     short, long = b"return 1", b"for i = 1, 100000 do end"
     steps = client.machine.steps_of
-    assert steps([b"EVAL", short, b"0"], 0) == 120 + 50_000  # 120: the work of translating the script
+    assert steps([b"EVAL", short, b"0"], 0) == 120 + 200_000  # 120: the work of translating the script
     for text in (short, long):
         client.eval(text)
     for words in ([b"EVAL", short], [b"EVALSHA", sha(short)], [b"EVALSHA", sha(b"unknown")], [b"FCALL", b"nosuch"]):
@@ -293,26 +293,26 @@ def test_the_work_of_a_script_is_known_after_its_first_run(client: Client) -> No
     assert steps([b"EVALSHA", sha(short), b"0"], 0) > 50_000
 
 
-def test_new_scripts_end_a_pipeline_until_many_were_short(client: Client) -> None:
-    """Nobody knows how long a new script runs. A pipeline of a thousand endless ones would stop all members for
-    minutes. But some applications write their arguments into the text, so that each script is new."""
-    library = b"#!lua name=new\nredis.register_function('f', function() end)"
-    new = [
-        [b"EVAL", b"return 'new'", b"0"],
-        [b"EVAL_RO", b"return 'new'", b"0"],
-        [b"FUNCTION", b"LOAD", library],
-        [b"function", b"restore", libraries_payload([library])],
-    ]
-
-    def steps() -> list[int]:
-        return [client.machine.steps_of(words, 0) for words in new]
-
-    assert min(steps()) > PIPELINE_STEPS_MAX // 3
+def test_scripts_that_have_never_run_go_alone(client: Client) -> None:
+    """Nobody knows how long a new script runs. Several endless ones in one entry would stop all members for seconds."""
+    library = b"#!lua name=new\nredis.register_function('Loaded', function() end)"
     for number in range(50):
         client.eval(f"return {number}")
-    assert max(steps()) < 2000
-    client.eval("while true do end")
-    assert min(steps()) > PIPELINE_STEPS_MAX
+    client.call(b"SCRIPT", b"LOAD", b"return 'loaded'")
+    client.call(b"FUNCTION", b"LOAD", library)
+    scripts = [
+        [b"EVAL", b"return 'new'", b"0"],
+        [b"EVAL_RO", b"return 'read'", b"0"],
+        [b"EVALSHA", sha(b"return 'loaded'"), b"0"],
+        [b"FCALL", b"LOADED", b"0"],
+    ]
+    for words in [*scripts, [b"FUNCTION", b"LOAD", library], [b"function", b"restore", libraries_payload([library])]]:
+        assert client.machine.steps_of(words, 0) > PIPELINE_STEPS_MAX
+    for words in scripts:
+        client.call(*words)
+        assert client.machine.steps_of(words, 0) == 0
+    client.call(b"FUNCTION", b"LOAD", b"REPLACE", library.replace(b"end", b"while true do end end"))
+    assert client.machine.steps_of(scripts[-1], 0) > PIPELINE_STEPS_MAX
 
 
 def test_a_script_that_was_long_once_may_be_long_again(client: Client) -> None:

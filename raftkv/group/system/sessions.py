@@ -41,6 +41,7 @@ from bisect import bisect_left, insort
 from collections.abc import Container, Iterator
 from hashlib import blake2b
 from heapq import heapify, heappop, heappush, heapreplace, nsmallest
+from itertools import chain, islice
 from typing import Final
 
 import msgspec
@@ -56,6 +57,10 @@ REPLY_GONE: Final = Error(
     "REPLYGONE This number has been applied or passed over before, and its reply is not kept (session.replies_max,"
     " session.reply_bytes_max); it was not applied now and will not be"
 )
+LOOKED_AT_MAX: Final = 5000
+"""Only this many of the oldest sessions, and as many of the newest, may give way to new ones. To look at a million
+would stop the leader for half a second."""
+
 _HEAP_SLACK: Final = 64
 SLICE_SESSIONS: Final = 500
 SLICE_BYTES: Final = 512 * 1024
@@ -224,7 +229,10 @@ class Sessions:
         lives. `waiting`: the sessions of clients that wait. They stay open."""
         idle_since_ms = now_ms - self.limits.ttl_ms
         found = []
-        for session_id, session in self.table.items():
+        seen = self.table
+        if len(seen) > 2 * LOOKED_AT_MAX:
+            seen = dict(chain(islice(seen.items(), LOOKED_AT_MAX), islice(reversed(seen.items()), LOOKED_AT_MAX)))
+        for session_id, session in seen.items():
             is_used, renewed_ms = bool(session.applied or session.settled), session.expires_ms - session.ttl_ms
             if (not is_used or renewed_ms <= idle_since_ms) and session_id not in waiting:
                 found.append((is_used, renewed_ms, session_id))

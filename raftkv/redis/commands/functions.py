@@ -26,6 +26,7 @@ from raftkv.redis.commands.scripting import (
     RUNNING,
     SCRIPTING,
     cost_of_new,
+    cost_of_run,
     host_of,
     is_flush_mode,
     split_keys,
@@ -84,10 +85,13 @@ def _translated(db: Database, text: bytes) -> Library:
     db.keyspace.budget.spend(translation_steps(text))
     libraries = _libraries(db)
     try:
-        return libraries.translate(text, inf if db.keyspace.is_before(MEASURED_STEPS_SINCE) else REGISTRATIONS_MAX)
+        library = libraries.translate(text, inf if db.keyspace.is_before(MEASURED_STEPS_SINCE) else REGISTRATIONS_MAX)
     finally:
         if not db.keyspace.is_before(LIBRARY_CODE_COUNTS_SINCE):
             db.keyspace.budget.add(libraries.work)
+    for name in library.functions:  # earlier functions with these names tell nothing about the new ones
+        host_of(db).runner.work.pop(name, None)
+    return library
 
 
 def delete(db: Database, argv: list[bytes]) -> Reply:
@@ -191,15 +195,15 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
 
 
 def _cost(db: Database, argv: list[bytes]) -> Cost:
-    """See `_cost_of_evalsha` in scripting.py."""
-    return Cost(host_of(db).runner.work.get(argv[1], 0))
+    name = argv[1].lower()
+    return cost_of_run(db, name) if name in db.keyspace.scripts.functions else Cost(0)
 
 
-def _cost_of_function(db: Database, argv: list[bytes]) -> Cost:
+def _cost_of_function(db: Database, argv: list[bytes]) -> Cost:  # noqa: ARG001
     """The cost of FUNCTION LOAD and FUNCTION RESTORE."""
     if len(argv) < 3 or argv[1].lower() not in (b"load", b"restore"):
         return Cost(0)
-    return cost_of_new(db, max(argv[2:], key=len))  # the code or the payload. Other words are short options
+    return cost_of_new(max(argv[2:], key=len))  # the code or the payload. Other words are short options
 
 
 _FUNCTION_ARGUMENTS: Final = (argument("function", "string"), *ARGUMENTS)

@@ -18,7 +18,7 @@ from raftkv.redis.commands.objects import container
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.versions import SCRIPTS_SINCE
 from raftkv.redis.scripting.host import ScriptHost, sha_of
-from raftkv.redis.scripting.runner import translation_steps
+from raftkv.redis.scripting.runner import UNTRIED_WORK, translation_steps
 
 NOT_BUSY: Final = Error("NOTBUSY No scripts in execution right now.")
 """The reply to SCRIPT KILL. A script never runs while another command is carried out, and ends by itself."""
@@ -147,16 +147,19 @@ def script_debug(_db: Database, argv: list[bytes]) -> Reply:
 _LITTLE: Final = Cost(0)
 
 
-def cost_of_new(db: Database, text: bytes) -> Cost:
+def cost_of_new(text: bytes) -> Cost:
     """The cost of a script or library that this member does not know. Nobody can say how long it will run."""
-    return Cost(translation_steps(text) + host_of(db).runner.new_work)
+    return Cost(translation_steps(text) + UNTRIED_WORK)
+
+
+def cost_of_run(db: Database, name: bytes) -> Cost:
+    """The cost of a script or function that is translated already."""
+    return Cost(host_of(db).runner.work.get(name, UNTRIED_WORK))
 
 
 def _cost_of_eval(db: Database, argv: list[bytes]) -> Cost:
     sha = sha_of(argv[1])
-    if not host_of(db).has(sha):
-        return cost_of_new(db, argv[1])
-    return Cost(host_of(db).runner.work.get(sha, 0))
+    return cost_of_run(db, sha) if host_of(db).has(sha) else cost_of_new(argv[1])
 
 
 def _cost_of_script(db: Database, argv: list[bytes]) -> Cost:  # noqa: ARG001
@@ -167,10 +170,10 @@ def _cost_of_script(db: Database, argv: list[bytes]) -> Cost:  # noqa: ARG001
 def _cost_of_evalsha(db: Database, argv: list[bytes]) -> Cost:
     host: ScriptHost = db.keyspace.host
     sha = argv[1].lower()
-    if sha not in host.scripts and (text := db.keyspace.scripts.find(sha)) is not None:
-        return cost_of_new(db, text)  # after a restart, or because there are too many scripts to keep
-    work = host.runner.work
-    return Cost(work.get(sha, 0)) if work else _LITTLE
+    if sha in host.scripts:
+        return _LITTLE if host.runner.work.get(sha) == 0 else cost_of_run(db, sha)  # hot
+    text = db.keyspace.scripts.find(sha)  # after a restart, or because there are too many scripts to keep
+    return _LITTLE if text is None else cost_of_new(text)
 
 
 # Rows

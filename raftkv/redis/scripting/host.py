@@ -51,7 +51,6 @@ class ScriptHost:
         """Return a script, and translate it if it is not in the cache. Raises Refused if it has a syntax error."""
         script = self.scripts.get(sha)
         if script is None:
-            self.runner.expect_less()
             flags, code = script_shebang(text)
             program = translated(self._engine, code, b"user_script", "ERR Error compiling script (new function): ")
             may_write = flags is None or NO_WRITES not in flags

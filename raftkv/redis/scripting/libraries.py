@@ -93,9 +93,8 @@ class Libraries:
                 raise Refused(_TOO_MANY_FUNCTIONS)
             return library
         name, code = library_shebang(text)
-        self._runner.expect_less()
         loader = translated(self._loading, code, _SOURCE, _CANNOT_COMPILE)
-        functions = self._run_loader(name, loader, registrations_max)
+        functions = self._run_loader(loader, registrations_max)
         if not functions:
             raise Refused(Error("ERR No functions registered"))
         program = translated(self._calling, code, _SOURCE, _CANNOT_COMPILE)
@@ -104,7 +103,7 @@ class Libraries:
             del self._libraries[next(iter(self._libraries))]
         return library
 
-    def _run_loader(self, name: bytes, program: Program, registrations_max: float) -> dict[bytes, LibraryFunction]:
+    def _run_loader(self, program: Program, registrations_max: float) -> dict[bytes, LibraryFunction]:
         # A library must not depend on when it was loaded. So the limit is not the setting `script-steps-max`, and each
         # load follows the first rules.
         functions = self._registered = {}
@@ -119,7 +118,6 @@ class Libraries:
             self._registrations_max = inf
             steps = STEPS_MAX - self._loading.runtime.steps.__length_hint__()
             self.work = steps // RULES_OF_VERSION_3.steps_in_microsecond
-            self._runner.note_work(name, self.work)
         return functions
 
     def call(self, db: Database, name: bytes, keys: list[bytes], arguments: list[bytes], *, is_read: bool) -> Reply:

@@ -53,8 +53,10 @@ _NESTED_TOO_DEEP: Final = Error("ERR reached lua stack limit")
 _NOTHING: Final[dict[bytes, Any]] = {}
 _SEED_STEP: Final = 0x9E3779B9
 _NOTED_MIN: Final = 100
-_NOTED_MAX: Final = 1000
-_NEW_SCRIPT_WORK: Final = 50_000
+_NOTED_MAX: Final = 10_000
+
+UNTRIED_WORK: Final = 200_000
+"""How much work is expected of a script that has never run. It may be endless, so it gets a log entry of its own."""
 
 
 @dataclass(slots=True)
@@ -77,18 +79,14 @@ class Script:
 class Runner:
     """Runs the scripts and functions of one machine. `commands`: what they may call.
 
-    work: SHA-1 of a script or name of a function -> how much work its last runs were, if that was much.
-    new_work: how much work is expected of a script that has never run. It falls with each new script, and rises when a
-        script was more work than this.
-
-    Long pipelines are cut by both. They differ between members, so nothing else may depend on them.
+    work: SHA-1 of a script, or name of a function in lower case -> how much work its last runs were; 0 if that was
+        little. Long pipelines are cut by it. It differs between members, so nothing else may depend on it.
     """
 
     def __init__(self, commands: Mapping[bytes, ScriptCommand]) -> None:
         self.runtime = Runtime()
         self.caller = Caller(self.runtime, commands)
         self.work: dict[bytes, int] = {}
-        self.new_work = _NEW_SCRIPT_WORK
         self._budget = Budget(SCRIPT_STEPS_MAX)
 
     def run(
@@ -140,24 +138,16 @@ class Runner:
             work = budget.steps + steps // runtime.rules.steps_in_microsecond
             whole.steps += work
             keyspace.budget = whole
-            if work >= _NOTED_MIN or self.work:
-                self.note_work(script.name, work)
+            if work >= _NOTED_MIN or self.work.get(script.name) != 0:
+                self._note_work(script.name.lower(), work)
 
-    def expect_less(self) -> None:
-        """Lower `new_work`: another new script is translated, and most scripts are short."""
-        self.new_work = _faded(self.new_work)
-
-    def note_work(self, name: bytes, work: int) -> None:
+    def _note_work(self, name: bytes, work: int) -> None:
         """Remember how much work a script was. A shorter run changes this little, because the next one may be long
         again."""
-        work = max(work, _faded(self.work.get(name, 0)))
-        if work >= _NOTED_MIN:
-            self.work[name] = work
-            self.new_work = max(self.new_work, work)
-            if len(self.work) > _NOTED_MAX:
-                del self.work[next(iter(self.work))]
-        else:
-            self.work.pop(name, None)
+        work = max(work, self.work.get(name, 0) * 7 // 8)
+        self.work[name] = work if work >= _NOTED_MIN else 0
+        if len(self.work) > _NOTED_MAX:
+            del self.work[next(iter(self.work))]
 
 
 def _rules(keyspace: Keyspace) -> Rules:
@@ -165,10 +155,6 @@ def _rules(keyspace: Keyspace) -> Rules:
     if not keyspace.is_before(MEASURED_STEPS_SINCE):
         return RULES
     return RULES_OF_VERSION_3 if keyspace.is_before(NEWER_SCRIPTS_SINCE) else RULES_OF_VERSION_8
-
-
-def _faded(work: int) -> int:
-    return work * 7 // 8
 
 
 def translation_steps(text: bytes) -> int:
