@@ -80,14 +80,18 @@ class VoteReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=2):
     pre: bool
 
 
-class Append(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=3):
-    """AppendEntries (paper, section 5.3). Without entries it only asks whether the logs agree at `prev_index`."""
+class Append(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaults=True, tag=3):
+    """AppendEntries (paper, section 5.3). Without entries it only asks whether the logs agree at `prev_index`.
+
+    only_tells_commit: the leader needs no answer if the logs agree. Members of version 0.2.0 answer all the same.
+    """
 
     term: Number
     prev_index: Number
     prev_term: Number
     commit: Number
     entries: list[Entry]
+    only_tells_commit: bool = False
 
 
 class AppendReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=4):

@@ -98,7 +98,8 @@ def on_append(state: RaftState, sender: int, message: Append) -> None:
     if state.is_blank and message.commit <= match and log.term(match) == message.term:
         # The leader had all that was committed in earlier terms before its first entry, and that is here now.
         state.on_caught_up()
-    state.send_after_sync(sender, AppendReply(state.term, True, prev, match, 0, 0))
+    if not message.only_tells_commit:
+        state.send_after_sync(sender, AppendReply(state.term, True, prev, match, 0, 0))
 
 
 def _check_entries(message: Append) -> None:
@@ -217,7 +218,8 @@ def send_appends(state: RaftState) -> None:
             _send_append(state, peer, progress, shared)
         if peer in state.awaiting_commit and progress.commit_told < log.commit == log.last_index == progress.next - 1:
             # An Append without entries. A heartbeat would have to wait until this follower's disk has the entries, too.
-            _send_append(state, peer, progress, shared)
+            progress.commit_told = log.commit
+            state.send(peer, Append(state.term, log.commit, log.term(log.commit), log.commit, [], True))
     state.wanting_snapshot = wanting_snapshot
 
 

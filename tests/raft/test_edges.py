@@ -167,8 +167,17 @@ def test_a_member_that_serves_clients_gets_the_commit_index_at_once() -> None:
     alone.cluster.turn(1, lambda node: node.on_quiet())  # the other disks are slow
     alone.sent()
     alone.cluster.inject(3, 1, accepted(term, 2))
-    assert alone.sent() == [(2, Append(term, 2, term, 2, []))]
+    assert alone.sent() == [(2, Append(term, 2, term, 2, [], only_tells_commit=True))]
     assert alone.receives(2, accepted(term, 2)) == [], "told once"
+
+
+def test_an_append_that_only_tells_the_commit_index_is_answered_only_if_the_logs_differ() -> None:
+    """The answer would cost both members a wake-up for each write that a follower forwards."""
+    alone = Alone()
+    alone.receives(2, Append(1, 0, 0, 0, entries(1, 1)))
+    assert alone.receives(2, Append(1, 1, 1, 1, [], only_tells_commit=True)) == []
+    assert alone.node.log.commit == 1
+    assert alone.answer(2, Append(1, 2, 1, 2, [], only_tells_commit=True)) == AppendReply(1, False, 2, 0, 1, 1)
 
 
 def test_followers_at_the_same_place_share_one_append() -> None:
