@@ -130,9 +130,6 @@ class Forwarder:
         self.under_way: dict[int, _Forwarded] = {}
         self._last_id = 0
 
-    def __len__(self) -> int:
-        return len(self.under_way)
-
     def forward(
         self, requests: list[Request], greeted: Greeted, now_ms: int, bytes_max: int, *, wants_replies: bool
     ) -> list[Forward]:
@@ -140,35 +137,27 @@ class Forwarder:
         would be larger than about `bytes_max`. Requests for raftkv's own state go apart, and so do questions
         for the read index. Long requests go apart, because the leader lets short ones overtake them. Each ADMIN request
         goes alone, because the leader may answer it much later."""
-        groups: dict[tuple[Kind, bool, bool, bool, bool], list[list[Request]]] = {}
-        sizes: dict[tuple[Kind, bool, bool, bool, bool], int] = {}
+        parts: list[list[Request]] = []
+        filling: dict[tuple[object, ...], tuple[list[Request], int]] = {}
         for request in requests:
             is_long = request.size_bytes > SHORT_BYTES_MAX
             key = (request.kind, request.responder.resp3, request.system, bool(request.commands), is_long)
-            parts = groups.setdefault(key, [[]])
-            size_bytes = sizes.get(key, 0) + request.size_bytes
-            if parts[-1] and (size_bytes > bytes_max or request.kind is Kind.ADMIN):
-                parts.append([])
-                size_bytes = request.size_bytes
-            parts[-1].append(request)
-            sizes[key] = size_bytes
+            part, size_bytes = filling.get(key, ([], 0))
+            if not part or size_bytes + request.size_bytes > bytes_max or request.kind is Kind.ADMIN:
+                part, size_bytes = [], 0
+                parts.append(part)
+            part.append(request)
+            filling[key] = part, size_bytes + request.size_bytes
         greeting, messages = greeted.greeting, []
-        for (kind, resp3, system, _, _), parts in groups.items():
-            for part in parts:
-                self._last_id += 1
-                size_bytes = sum([request.size_bytes for request in part])
-                message = Forward(
-                    *(self._last_id, int(kind), resp3, *join(part), system, size_bytes),
-                    life=self.life if kind is Kind.WRITE else 0,
-                    term=greeting.term,
-                    greeting=greeting.number,
-                    wants_replies=wants_replies,
-                )
-                is_certain = greeting.names_forwards or kind is not Kind.WRITE
-                self.under_way[self._last_id] = _Forwarded(
-                    message, part, greeted.leader_id, greeting, now_ms, is_certain
-                )
-                messages.append(message)
+        for part in parts:
+            self._last_id += 1
+            first, size_bytes = part[0], sum([request.size_bytes for request in part])
+            life = self.life if first.kind is Kind.WRITE else 0
+            head = (self._last_id, int(first.kind), first.responder.resp3, *join(part), first.system, size_bytes)
+            messages.append(Forward(*head, life, greeting.term, greeting.number, wants_replies))
+            is_certain = greeting.names_forwards or first.kind is not Kind.WRITE
+            forwarded = _Forwarded(messages[-1], part, greeted.leader_id, greeting, now_ms, is_certain)
+            self.under_way[self._last_id] = forwarded
         return messages
 
     # ---- entries that are applied here
@@ -181,14 +170,9 @@ class Forwarder:
     def on_applied(self, named: Iterable[tuple[_Forwarded, Origin]], replies: list[Reply]) -> None:
         """The entry with these writes is applied. `replies`: those to all its commands."""
         for forwarded, origin in named:
-            if forwarded.message.wants_replies or origin.refusals:
-                forwarded.known = with_errors(origin.errors, replies[origin.start : forwarded.stop_in(origin)])
+            forwarded.known = with_errors(origin.errors, replies[origin.start : forwarded.stop_in(origin)])
             if not forwarded.message.wants_replies:
-                del self.under_way[origin.number]
-                if forwarded.known is None:
-                    answer(forwarded.requests, replies, origin.start)
-                else:
-                    answer(forwarded.requests, forwarded.known)
+                answer(self.under_way.pop(origin.number).requests, forwarded.known)
 
     def settle(self, greeted: Greeted, connected: set[int]) -> list[Request]:
         """This member has applied the entry that the greeting names. So the fate of all writes that follow an older
@@ -215,8 +199,7 @@ class Forwarder:
             if forwarded.message.life:
                 forwarded.is_certain = False
                 if not forwarded.message.wants_replies:
-                    del self.under_way[number]
-                    forwarded.end(OUTCOME_UNKNOWN)
+                    self.under_way.pop(number).end(OUTCOME_UNKNOWN)
 
     # ---- answers of the leader
 

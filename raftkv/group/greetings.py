@@ -23,6 +23,7 @@ If any rule is left out, the simulator finds a write or an element that is lost 
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from typing import Final
 
@@ -34,19 +35,15 @@ from raftkv.wire.peer import Greeting, PeerMessage
 
 NOBODY: Final = Greeting(0, 0, 0)
 
+Send = Callable[[int, PeerMessage], None]
+"""Sends a message to a member, which may be this one."""
+
 
 class Greeter:
     """The leader's end."""
 
-    def __init__(
-        self,
-        node: Node,
-        links: Outbound,
-        send: Callable[[int, PeerMessage], None],
-        forget: Callable[[int], None],
-    ) -> None:
-        """send: sends a message to a member, which may be this one. forget: forgets everything that a member has asked
-        for and that is not in the log."""
+    def __init__(self, node: Node, links: Outbound, send: Send, forget: Callable[[int], None]) -> None:
+        """`forget`: forgets everything that a member has asked for and that is not in the log."""
         self._node = node
         self._links = links
         self._send = send
@@ -89,15 +86,14 @@ class Greeter:
 class Greeted:
     """The member's end."""
 
-    def __init__(
-        self, node: Node, state: ReplicatedState, begin: Callable[[], None], settle: Callable[[], None]
-    ) -> None:
-        """begin: called when another greeting counts. settle: called when the fate of all requests that follow older
-        greetings is certain."""
+    def __init__(self, node: Node, state: ReplicatedState, settle: Callable[[], None]) -> None:
+        """`settle` is called when the fate of all requests that follow older greetings is certain."""
         self._node = node
         self._state = state
-        self._begin = begin
         self._settle = settle
+        self.awaited: deque[tuple[int, Callable[[], None]]] = deque()
+        """See `after`. If there is any, call `on_applied` after entries were applied."""
+
         self._arrived: dict[int, Greeting] = {}
         """Member -> its newest greeting. A greeting may arrive before this member knows that its sender leads."""
 
@@ -124,11 +120,19 @@ class Greeted:
         if greeting is None or greeting is self.greeting or greeting.term != self._node.term:
             return
         self.leader_id, self.greeting, self.is_settled = leader_id, greeting, False
-        self._begin()
+        self.awaited.clear()  # the new greeting settles all that
+        self.after(greeting.index, self._on_settled)
+
+    def after(self, index: int, then: Callable[[], None]) -> None:
+        """The leader has forgotten requests, and only entries up to `index` may still name them. Call `then` when this
+        entry is applied, unless another greeting comes first."""
+        self.awaited.append((index, then))
         self.on_applied()
 
     def on_applied(self) -> None:
-        """Call this after entries were applied, unless `is_settled`."""
-        if not self.is_settled and self._state.applied >= self.greeting.index:
-            self.is_settled = True
-            self._settle()
+        while self.awaited and self._state.applied >= self.awaited[0][0]:
+            self.awaited.popleft()[1]()
+
+    def _on_settled(self) -> None:
+        self.is_settled = True
+        self._settle()

@@ -307,11 +307,10 @@ class Replica:
         """Whether `apply` has something to do: entries are committed, or a read round may be confirmed."""
 
         self.effects = EffectQueue(self.system_machine.outbox)
-        self._greeted = Greeted(node, state, self._on_greeted, self._on_settled)
+        self._greeted = Greeted(node, state, self._on_settled)
         self._waiting_clients = WaitingClients(
             node,
             self._greeted,
-            lambda: state.applied,
             self._tell_waiting,
             lambda event: self.events.append(event),
             self.versions.refusal,
@@ -421,7 +420,7 @@ class Replica:
             verdict=self.consistency_check.last,
             differing=self.consistency_check.alarms,
             proposals_waiting=len(self._proposals.waiting),
-            forwards_waiting=len(self._forwarder),
+            forwards_waiting=len(self._forwarder.under_way),
             uncounted_bytes=self.eviction.uncounted_bytes,
             follower_reads=self.follower_reads.answered,
             has_disk_room=self.disk_room.is_enough,
@@ -590,9 +589,6 @@ class Replica:
             self._greeted.on_greeting(sender, message)
         elif isinstance(message, WaitsForgotten):
             self._waiting_clients.on_forgotten(message)
-
-    def _on_greeted(self) -> None:
-        self._waiting_clients.on_greeted()
 
     def _on_settled(self) -> None:
         """It is certain what became of everything that this member has asked earlier leaders for."""
@@ -917,7 +913,6 @@ class Replica:
     def _on_other_leader(self, leader_id: int | None) -> None:
         self._known_leader_id = leader_id
         self._greeted.on_leader()
-        self._waiting_clients.look_for_news()
         self._router.users_needed = 0  # a faulty leader may have asked for an entry that never comes
 
     def _lead(self) -> None:
@@ -959,10 +954,8 @@ class Replica:
         users, self._told_users = self._told_users, self.system_machine.users.index
         if state.applied < node.log.commit and not self._rests:
             self._apply_committed()
-            if not self._greeted.is_settled:
+            if self._greeted.awaited:
                 self._greeted.on_applied()
-            if self._waiting_clients.ending:
-                self._waiting_clients.on_applied()
         leading = node.role is Role.LEADER and state.applied >= node.term_start
         if leading and self._leads_in_term != node.term:
             self._leads_in_term = node.term
@@ -985,7 +978,7 @@ class Replica:
         if self._is_snapshot_due or taker.wanted or taker.under_way or self.state_hasher.under_way:
             has_more = self._go_on_with_snapshot() or has_more
         self.can_answer = has_more
-        if self._links.sends or self.snapshots.jobs or self.reads.awaits_clock or self._waiting_clients.has_news:
+        if self._links.sends or self.snapshots.jobs or self.reads.awaits_clock:
             self.needs_turn = True
         elif self._pending.writes.clients or self._pending.reads.clients or self._waiting_queue.clients:
             self.needs_turn = self.needs_turn or self._can_begin
@@ -1167,7 +1160,6 @@ class Replica:
         self._forwarder.on_state_replaced()
         self._restore(info)
         self._greeted.on_applied()
-        self._waiting_clients.on_applied()
         if node.leader_id is not None:
             node.send_after_sync(node.leader_id, SnapshotReply(node.term, meta.index, info.size_bytes, True))
 

@@ -23,7 +23,6 @@ the client was served.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -32,7 +31,7 @@ import msgspec
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.group.events import Event, WaitEnded, WaitLost
-from raftkv.group.greetings import Greeted
+from raftkv.group.greetings import Greeted, Send
 from raftkv.group.request import (
     NO_LEADER,
     OUTCOME_UNKNOWN,
@@ -44,7 +43,7 @@ from raftkv.group.request import (
 from raftkv.group.system.versions import Check
 from raftkv.machine.interface import Waiter
 from raftkv.raft.node import Node
-from raftkv.wire.peer import NewWaiter, PeerMessage, WaitReport, WaitsForgotten
+from raftkv.wire.peer import NewWaiter, WaitReport, WaitsForgotten
 
 MEMBER_BYTES_MAX: Final = 64 * 1024 * 1024
 """The most that the waiting commands of one member may count together."""
@@ -67,19 +66,11 @@ class _Client(msgspec.Struct, eq=False, gc=False):
 
 class WaitingClients:
     def __init__(
-        self,
-        node: Node,
-        greeted: Greeted,
-        applied: Callable[[], int],
-        send: Callable[[int, PeerMessage], None],
-        tell: Callable[[Event], None],
-        version_check: Check,
+        self, node: Node, greeted: Greeted, send: Send, tell: Callable[[Event], None], version_check: Check
     ) -> None:
-        """send: sends a message to a member, which may be this one. tell: is called with each event. version_check:
-        finds commands that not all members know."""
+        """tell: is called with each event. version_check: finds commands that not all members know."""
         self._node = node
         self._greeted = greeted
-        self._applied = applied
         self._send = send
         self._tell = tell
         self._version_check = version_check
@@ -90,21 +81,14 @@ class WaitingClients:
         """Ticket -> when this client stopped waiting. It may still be served."""
 
         self._size_bytes = 0
-        self._begun: list[_Client] = []
+        self._begun: dict[int, _Client] = {}
         self._stopped: list[int] = []
         """News for the leader: clients that have begun to wait, and tickets of clients that have stopped."""
 
         self.has_news = False
-        """Whether there is something to tell the leader, and the leader is known."""
-
-        self.ending: deque[tuple[int, list[int]]] = deque()
-        """(index, tickets): if these clients are still here after this entry, they were certainly not served. If there
-        are any, call `on_applied` after entries were applied."""
+        """Whether to call `report`."""
 
         self._leader_seen_ms = node.now_ms
-
-    def __len__(self) -> int:
-        return len(self._clients)
 
     # ---- the clients
 
@@ -116,21 +100,19 @@ class WaitingClients:
             return
         self._size_bytes += size_bytes
         client = self._clients[waiter.ticket] = _Client(waiter, self._node.now_ms)
-        if self._greeted.is_settled:
-            self._begun.append(client)
-            self.look_for_news()
+        self._begun[waiter.ticket] = client
+        self.has_news = True
 
     def stop(self, ticket: int) -> None:
         client = self._clients.get(ticket)
         if client is None or ticket in self._leaving:
             return
         if not client.is_reported:
-            self._end(ticket)
+            self._end([ticket])
             return
         self._leaving[ticket] = self._node.now_ms
-        if self._greeted.is_settled:
-            self._stopped.append(ticket)
-            self.look_for_news()
+        self._stopped.append(ticket)
+        self.has_news = True
 
     def on_served(self, tickets: Iterable[int]) -> None:
         """An entry has served these clients, of whatever member."""
@@ -143,57 +125,40 @@ class WaitingClients:
         if client is not None:
             self._size_bytes -= waiting_bytes(client.waiter.command)
             self._leaving.pop(ticket, None)
+            self._begun.pop(ticket, None)
         return client is not None
 
-    def _end(self, ticket: int, refusal: Error | None = None) -> None:
-        if self._forget(ticket):
+    def _end(self, tickets: list[int], refusal: Error | None = None) -> None:
+        """These clients were certainly not served."""
+        for ticket in filter(self._forget, tickets):
             self._tell(WaitEnded(ticket, refusal))
 
     # ---- the leader
 
-    def on_greeted(self) -> None:
-        """Another greeting counts from now on. What was to be told by the former one is settled with it."""
-        self._begun.clear()
-        self._stopped.clear()
-        self.ending.clear()
-        self.has_news = False
-
     def on_settled(self) -> None:
         """The clients that are still here were certainly not served."""
-        for ticket in list(self._leaving):
-            self._end(ticket)
-        self._begun = list(self._clients.values())
-        self.look_for_news()
+        self._end(list(self._leaving))
+        self._begun, self._stopped, self.has_news = dict(self._clients), [], True
 
     def on_forgotten(self, message: WaitsForgotten) -> None:
         """The leader has forgotten clients that have stopped waiting."""
         greeting = self._greeted.greeting
-        if (message.term, message.number) == (greeting.term, greeting.number) and self._greeted.is_settled:
-            self.ending.append((message.index, message.tickets))
-            self.on_applied()
-
-    def on_applied(self) -> None:
-        while self.ending and self._applied() >= self.ending[0][0]:
-            for ticket in self.ending.popleft()[1]:
-                self._end(ticket)
-
-    def look_for_news(self) -> None:
-        """Call this when another member may lead."""
-        self.has_news = bool(self._begun or self._stopped) and self._greeted.is_current
+        if (message.term, message.number) == (greeting.term, greeting.number):
+            self._greeted.after(message.index, lambda: self._end(message.tickets))
 
     def report(self) -> None:
-        """Tell the leader who has begun to wait, and who has stopped."""
-        begun, stopped = self._begun, self._stopped
-        self._begun, self._stopped, self.has_news = [], [], False
+        """Tell the leader who has begun to wait, and who has stopped, as soon as its greeting is settled."""
+        if not (self._greeted.is_settled and self._greeted.is_current):
+            return
+        begun, stopped = self._begun.values(), self._stopped
+        self._begun, self._stopped, self.has_news = {}, [], False
         now_ms, greeting, leader_id = self._node.now_ms, self._greeted.greeting, self._greeted.leader_id
         part: list[NewWaiter] = []
         size_bytes = 0
         for client in begun:
-            if self._clients.get(client.waiter.ticket) is not client:
-                continue  # it has stopped before anybody was told
             refusal = self._version_check(Kind.WRITE, client.waiter.command)
             if refusal is not None:
-                self._end(client.waiter.ticket, refusal)
+                self._end([client.waiter.ticket], refusal)
                 continue
             client.is_reported = True
             size_bytes += waiting_bytes(client.waiter.command)
@@ -211,9 +176,8 @@ class WaitingClients:
         self._lose([ticket for ticket, client in self._clients.items() if client.is_reported], OUTCOME_UNKNOWN)
 
     def _lose(self, tickets: list[int], error: Error) -> None:
-        for ticket in tickets:
-            if self._forget(ticket):
-                self._tell(WaitLost(ticket, error))
+        for ticket in filter(self._forget, tickets):
+            self._tell(WaitLost(ticket, error))
 
     def give_up(self, stopped_before_ms: int, leaderless_since_ms: int) -> None:
         """Give up clients that have stopped before `stopped_before_ms`. Give up all clients if no leader was known
@@ -227,5 +191,4 @@ class WaitingClients:
         )
         if self._leader_seen_ms < leaderless_since_ms or self._node.is_removed:
             self._lose([ticket for ticket, each in self._clients.items() if each.is_reported], OUTCOME_UNKNOWN)
-            for ticket in list(self._clients):
-                self._end(ticket, REMOVED if self._node.is_removed else NO_LEADER)
+            self._end(list(self._clients), REMOVED if self._node.is_removed else NO_LEADER)

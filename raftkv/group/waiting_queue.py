@@ -20,11 +20,15 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
+from operator import attrgetter
 from typing import Final
+
+import msgspec
 
 from raftkv.errors import Fatal, ProtocolError
 from raftkv.group.callbacks import Report
+from raftkv.group.greetings import Send
 from raftkv.group.request import WAITER_BYTES_MAX, waiting_bytes
 from raftkv.group.state import ReplicatedState
 from raftkv.group.waiting_clients import MEMBER_BYTES_MAX
@@ -32,7 +36,7 @@ from raftkv.group.written_keys import KeyFinder
 from raftkv.machine.interface import Waiter
 from raftkv.raft.node import Node
 from raftkv.wire.limits import command_bytes
-from raftkv.wire.peer import PeerMessage, WaitReport, WaitsForgotten
+from raftkv.wire.peer import WaitReport, WaitsForgotten
 
 LOOKS_MAX: Final = 64
 """How many queues the leader looks at for one entry. Otherwise an entry after a script would wait until thousands of
@@ -57,72 +61,53 @@ Order = tuple[int, int]
 """(when the client began to wait, a number that tells clients of the same millisecond apart)"""
 
 
-class _Client:
+class _Client(msgspec.Struct, eq=False):
     """One waiting client. `is_carried`: an entry that is not applied yet names it."""
 
-    __slots__ = ("is_carried", "member", "order", "queues", "waiter")
-
-    def __init__(self, waiter: Waiter, member: int, order: Order) -> None:
-        self.waiter = waiter
-        self.member = member
-        self.order = order
-        self.queues: list[_Queue] = []
-        self.is_carried = False
+    waiter: Waiter
+    member: int
+    order: Order
+    queues: list[_Queue] = []
+    is_carried: bool = False
 
 
-def _order_of(client: _Client) -> Order:
-    return client.order
+_order_of: Final = attrgetter("order")
 
 
-class _Queue:
+class _Queue(msgspec.Struct, eq=False):
     """Clients that want the same from the same key (`StateMachine.awaited_kind`). `clients`: oldest first."""
 
-    __slots__ = ("clients", "database", "key", "kind")
-
-    def __init__(self, database: int, key: bytes, kind: bytes) -> None:
-        self.database = database
-        self.key = key
-        self.kind = kind
-        self.clients: list[_Client] = []
+    database: int
+    key: bytes
+    kind: bytes
+    clients: list[_Client] = []
 
 
-class _Reporter:
-    """What the leader knows about one member whose clients wait."""
+class _Reporter(msgspec.Struct):
+    """What the leader knows about one member whose clients wait.
 
-    __slots__ = ("since_ms", "size_bytes")
+    since_ms: when its last reported client began to wait. A later report never gets an earlier time. So messages that
+        take different times cannot change the order of one member's clients.
+    """
 
-    def __init__(self) -> None:
-        self.since_ms = 0
-        """When this member's last reported client began to wait. A later report never gets an earlier time. So messages
-        that take different times cannot change the order of one member's clients."""
-
-        self.size_bytes = 0
+    since_ms: int = 0
+    size_bytes: int = 0
 
 
-class _Step:
+class _Step(msgspec.Struct):
     """Once the entry `index` is applied: `carried` are the clients that it names, and `queues` may be able to go on.
     is_all: any queue may be able to go on."""
 
-    __slots__ = ("carried", "index", "is_all", "queues")
-
-    def __init__(self, index: int, carried: list[_Client], queues: list[_Queue], *, is_all: bool = False) -> None:
-        self.index = index
-        self.carried = carried
-        self.queues = queues
-        self.is_all = is_all
+    index: int
+    carried: list[_Client]
+    queues: list[_Queue]
+    is_all: bool = False
 
 
 class WaitingQueue:
-    def __init__(
-        self,
-        node: Node,
-        state: ReplicatedState,
-        send: Callable[[int, PeerMessage], None],
-        report: Report,
-        entry_bytes_max: int,
-    ) -> None:
-        """send: sends a message to a member, which may be this one. report: is called with exceptions of the
-        machine. entry_bytes_max: the largest entry that members can send each other."""
+    def __init__(self, node: Node, state: ReplicatedState, send: Send, report: Report, entry_bytes_max: int) -> None:
+        """report: is called with exceptions of the machine. entry_bytes_max: the largest entry that members can send
+        each other."""
         self._node = node
         self._state = state
         self._machine = state.machine
@@ -164,10 +149,6 @@ class WaitingQueue:
 
         self._silent: dict[_Queue, None] = {}
         """Queues that could go on if their members were heard."""
-
-    def __len__(self) -> int:
-        """How many clients wait."""
-        return len(self.clients)
 
     def forget_member(self, member: int) -> None:
         if self._reporters.pop(member, None) is not None:

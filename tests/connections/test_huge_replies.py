@@ -184,7 +184,7 @@ def test_pieces_are_put_together(forwarder: Forwarder, asked: RecordingResponder
     assert not asked.encoded
     forwarder.on_reply(1, ForwardReply(1, [b"x"]))
     assert asked.encoded == [b"abcdefg", b"x"]
-    assert not len(forwarder)
+    assert not forwarder.under_way
 
 
 @pytest.mark.parametrize(

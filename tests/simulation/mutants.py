@@ -833,12 +833,11 @@ def remembers_what_it_was_asked(patch: pytest.MonkeyPatch) -> None:
 def asks_again_at_once(patch: pytest.MonkeyPatch) -> None:
     """Rule 2: a member follows a greeting before it has applied the entry that the greeting names."""
 
-    def on_applied(self: Greeted) -> None:
-        if not self.is_settled:
-            self.is_settled = True
-            self._settle()
+    def after(self: Greeted, index: int, then: Callable[[], None]) -> None:
+        original(self, index if self.is_settled else 0, then)
 
-    patch.setattr(Greeted, "on_applied", on_applied)
+    original = Greeted.after
+    patch.setattr(Greeted, "after", after)
 
 
 def believes_old_requests(patch: pytest.MonkeyPatch) -> None:
@@ -873,7 +872,7 @@ def ends_waiting_at_once(patch: pytest.MonkeyPatch) -> None:
 
     def stop(self: WaitingClients, ticket: int) -> None:
         original(self, ticket)
-        self._end(ticket)
+        self._end([ticket])
 
     original = WaitingClients.stop
     patch.setattr(WaitingClients, "stop", stop)
