@@ -17,7 +17,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Too few members are up: writes and reads wait"
-          description: "Start the missing members. If their data is lost, see docs/operating.md, \"When a majority is lost\"."
+          description: "Start the missing members. If their data is lost, see docs/troubleshooting.md, \"When a majority is lost\"."
 
       - alert: RaftkvNoLeader
         expr: max by (job) (raftkv_is_leader) == 0

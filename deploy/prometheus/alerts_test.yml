@@ -27,7 +27,7 @@ tests:
           - exp_labels: {severity: critical, job: raftkv}
             exp_annotations:
               summary: "Too few members are up: writes and reads wait"
-              description: "Start the missing members. If their data is lost, see docs/operating.md, \"When a majority is lost\"."
+              description: "Start the missing members. If their data is lost, see docs/troubleshooting.md, \"When a majority is lost\"."
       - eval_time: 17m
         alertname: RaftkvNoLeader
         exp_alerts:

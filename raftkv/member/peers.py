@@ -82,7 +82,7 @@ CONNECTED_ALREADY: Final = "connected already"
 
 OTHER_DATA: Final = (
     "the members have different data: a majority had lost its data and has begun anew, while another member still has"
-    " the old data (see 'When a majority has begun anew' in docs/operating.md)"
+    " the old data (see 'When a majority has begun anew' in docs/troubleshooting.md)"
 )
 WHICH_DATA: Final = (
     f"This member has the old data, so it stops. What to do: to go on with the new data, {HOW_TO_REBUILD}. To go on"
