@@ -463,7 +463,8 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
     cdef list replies = []
     cdef dict readable = None, writable = None, expires = None
     cdef bint is_known = False
-    databases, number = keyspace.databases, 0
+    databases, number, budget = keyspace.databases, 0, keyspace.budget
+    put_off_after = budget.put_off_after
     database, name, handler = databases[0], None, None
     for argv in commands:
         if added > 1:  # this XADD was carried out together with the one before
@@ -484,6 +485,8 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
         if handler is None or database is None:
             replies += python["_run"](handlers, keyspace, [argv], {0: number})
             is_known = False
+            if budget.steps > put_off_after:
+                break
             continue
         if handler is _get or (handler is _set and length == 3):
             if not is_known:
@@ -507,6 +510,8 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
             replies.append(handler(database, argv))
         except Exception as error:
             replies.append(keyspace.contain(argv, error))
+        if budget.steps > put_off_after:
+            break
     return replies
 
 

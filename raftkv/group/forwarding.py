@@ -61,7 +61,7 @@ from raftkv.group.request import (
     with_errors,
 )
 from raftkv.group.settings import GroupSettings
-from raftkv.machine.interface import Origin
+from raftkv.machine.interface import PUT_OFF, Origin
 from raftkv.machine.internal_commands import SETTINGS, USERS
 from raftkv.raft.node import Node
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, Greeting
@@ -173,6 +173,8 @@ class Forwarder:
             forwarded.known = with_errors(origin.errors, replies[origin.start : forwarded.stop_in(origin)])
             if not forwarded.message.wants_replies:
                 answer(self.under_way.pop(origin.number).requests, forwarded.known)
+            elif replies[forwarded.stop_in(origin) - 1] is PUT_OFF:  # the leader goes on, in entries that name nobody
+                forwarded.known, forwarded.is_certain = None, False
 
     def settle(self, greeted: Greeted, connected: set[int]) -> list[Request]:
         """This member has applied the entry that the greeting names. So the fate of all writes that follow an older
@@ -288,7 +290,7 @@ class Router:
         if pending.reads.clients and self.applies_entries:
             self._keep_reads()
         if self._follower_reads.wants_turn:
-            pending.reads.add(self._follower_reads.ask(now_ms))
+            self._follower_reads.ask(now_ms, pending.reads)
         if not pending:
             return
         mine = pending.take_all()

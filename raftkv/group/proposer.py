@@ -281,6 +281,8 @@ class Proposer:
         writes = self._pending.writes
         while writes.clients >= writes.expected and self.may_propose:
             requests = writes.take(self.settings.entry_bytes_max)
+            if not requests:
+                return
             if self._admission.concerns(requests):
                 admitted = self._admission.admit(requests)
                 if not admitted:

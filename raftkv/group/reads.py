@@ -97,11 +97,13 @@ class LeaderReads:
     def begin(self) -> None:
         """Begin a round for the waiting reads. Call this only if `may_begin`."""
         node = self._node
+        self.requests = self._pending.reads.take(ROUND_BYTES_MAX)
+        if not self.requests:
+            return
         self._read_index = node.log.commit
         deadline_ms = self._state.time.deadline_due()
         if deadline_ms is not None:
             self._read_index = self._proposer.index_after(deadline_ms)
-        self.requests = self._pending.reads.take(ROUND_BYTES_MAX)
         self._term = node.term
         self._began_ns = self._state.meter.begin_long()
         has_lease = node.lease_from_ms is not None and node.holds_lease
@@ -225,10 +227,12 @@ class FollowerReads:
         leader again."""
         return self.waiting.take_all()
 
-    def ask(self, now_ms: int) -> Request:
-        """Make the question for the waiting reads. It goes to the leader."""
-        self.asked = _Question(self, self.waiting.take(ROUND_BYTES_MAX))
-        return Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked, now_ms)
+    def ask(self, now_ms: int, questions: RequestBatch) -> None:
+        """Add the question for the waiting reads to `questions`. It goes to the leader."""
+        requests = self.waiting.take(ROUND_BYTES_MAX)
+        if requests:
+            self.asked = _Question(self, requests)
+            questions.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked, now_ms))
 
     def on_answered(self, question: _Question, read_index: int) -> None:
         self.asked = None

@@ -73,9 +73,11 @@ from raftkv.group.greetings import Greeted, Greeter
 from raftkv.group.health import HealthExchange
 from raftkv.group.outbound import Outbound
 from raftkv.group.proposer import Admission, Housekeeping, Proposer
+from raftkv.group.put_off import continued
 from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor
 from raftkv.group.remote_replies import RemoteResponder
 from raftkv.group.request import (
+    LONG_BYTES,
     NO_LEADER,
     NO_QUORUM,
     OUTCOME_UNKNOWN,
@@ -96,7 +98,7 @@ from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.versions import Versions
 from raftkv.group.waiting_clients import WaitingClients
 from raftkv.group.waiting_queue import WaitingQueue
-from raftkv.machine.interface import IN_DATABASE_0, Batch, StateMachine
+from raftkv.machine.interface import IN_DATABASE_0, PUT_OFF, Batch, StateMachine
 from raftkv.machine.meter import COMMIT, SNAPSHOT_SLICE, Meter
 from raftkv.raft.membership import Membership, decode_membership
 from raftkv.raft.messages import (
@@ -154,6 +156,10 @@ of short but slow commands could grow for days before a snapshot is due, and a r
 REST = 3
 """After slow entries, a member that knows no leader applies nothing for REST times as long as they took. Otherwise
 members that start together could not finish a handshake before all entries are applied, and nobody would lead."""
+
+BUSY_MS_MIN = 50
+SHORT_LATELY_MS = 2000
+LONG_WAITS_MS_MAX = 1000
 
 _FORWARDED_KINDS = frozenset({Kind.WRITE, Kind.READ, Kind.ADMIN})
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
@@ -275,6 +281,8 @@ class Replica:
         self._excused_until_ms = now_ms
         self._leader_busy_ms = self._leader_busy_until_ms = 0
         self._rests_until_ms = now_ms
+        self._long_waits_until_ms = 0
+        self._short_ms = now_ms - SHORT_LATELY_MS
         self._known_leader_id: int | None = None
         self.events: list[Event] = []
         """The events since the last `take_events`."""
@@ -470,6 +478,8 @@ class Replica:
         the index. On other members, `on_encoded` brings the leader's index.
         """
         request = Request(kind, commands, databases, size_bytes, responder, self._now_ms, system, None, clients)
+        if size_bytes <= LONG_BYTES:
+            self._short_ms = self._now_ms
         if system:
             self.admission.has_system = True
         if kind is _ADMIN:
@@ -690,9 +700,23 @@ class Replica:
         """Inputs from here on arrive at `now_ms`. Nothing else happens yet."""
         if now_ms == self._now_ms:
             return
+        if now_ms - self._now_ms >= BUSY_MS_MIN or self._long_waits_until_ms:
+            self._hold_long(now_ms)
         self._now_ms = now_ms
         self.node.on_clock(now_ms)
         self.state.time.on_clock(now_ms)
+
+    def _hold_long(self, now_ms: int) -> None:
+        """A member that was busy leaves as much time to short requests, if there are any. A short write needs five
+        turns of several members. Otherwise each of these turns could wait for another long command."""
+        batches = (self._pending.writes, self._pending.reads, self.follower_reads.waiting)
+        busy_ms = now_ms - self._now_ms
+        if busy_ms >= BUSY_MS_MIN and self._now_ms - self._short_ms < SHORT_LATELY_MS and not self.next_tick_ms:
+            self._long_waits_until_ms = now_ms + min(busy_ms, LONG_WAITS_MS_MAX)
+        elif now_ms >= self._long_waits_until_ms:
+            self._long_waits_until_ms = 0
+        for batch in batches:
+            batch.holds_long = self._long_waits_until_ms > 0
 
     def on_date(self, now_ms: int, date_ms: int) -> None:
         """This member's clock showed the date `date_ms` (Unix time), and right after that the monotonic clock showed
@@ -1068,6 +1092,10 @@ class Replica:
         if named:
             shares = [*shares, *((origin.start, forwarded.stop_in(origin)) for forwarded, origin in named)]
         replies, context = self.state.apply(entry, batch, shares)
+        if shares and replies[-1] is PUT_OFF:
+            requests = continued(requests, self.submit)
+            for forwarded, _ in named:
+                forwarded.requests = continued(forwarded.requests, self.submit)
         effects = context.effects
         if context.served:
             self.events += [ClientServed(ticket, reply) for ticket, reply in context.served]
@@ -1100,7 +1128,8 @@ class Replica:
             answer(requests, replies)
         if named:
             self._forwarder.on_applied(named, replies)
-        return 1 + len(batch.commands)
+        # Replies leave before the next entry is applied, because that one may be long.
+        return self.settings.apply_commands_max if shares else 1 + len(batch.commands)
 
     def _on_effects(self, entry: Entry, effects: Effects, *, is_own: bool) -> dict[int, list[str]]:
         node = self.node

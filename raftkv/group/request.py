@@ -55,6 +55,9 @@ TOO_MANY_WAIT: Final = Error(
     "ERR too many clients of this member wait; the command was not carried out, try again later"
 )
 
+LONG_BYTES: Final = 2 * 1024 * 1024
+"""A request of more bytes is long. Work counts as bytes, too: this is about 50 ms."""
+
 WAITER_BYTES_MAX: Final = 1024 * 1024
 """The most that one waiting command may count (`waiting_bytes`)."""
 
@@ -215,19 +218,19 @@ def apart(request: Request) -> list[Request]:
             Request(
                 request.kind,
                 request.commands[start:stop],
-                _between(start, stop, request.databases),
-                request.size_bytes,
+                between(start, stop, request.databases),
+                request.size_bytes * count // len(request.commands),
                 responder,
                 request.since_ms,
                 request.system,
-                _between(start, stop, request.refusals or {}) or None,
+                between(start, stop, request.refusals or {}) or None,
             )
         )
         start = stop
     return parts
 
 
-def _between(start: int, stop: int, values: Mapping[int, _T]) -> dict[int, _T]:
+def between(start: int, stop: int, values: Mapping[int, _T]) -> dict[int, _T]:
     """The values at these positions, which count from 0 again."""
     return {position - start: values[position] for position in range(start, stop) if position in values}
 
@@ -316,7 +319,7 @@ class PendingRequests:
 class RequestBatch:
     """The waiting requests of one kind. They should go when `clients` has reached `expected`."""
 
-    __slots__ = ("_is_overtaken", "_requests", "clients", "expected")
+    __slots__ = ("_is_overtaken", "_requests", "clients", "expected", "holds_long")
 
     def __init__(self) -> None:
         self._requests: deque[Request] = deque()
@@ -325,6 +328,9 @@ class RequestBatch:
 
         self.expected = 1
         """How many clients will probably wait soon. Never 0."""
+
+        self.holds_long = False
+        """Whether long requests have to wait, because the member rests (`Replica.on_clock`)."""
 
         self._is_overtaken = False
         """Whether others have overtaken the oldest request."""
@@ -349,7 +355,17 @@ class RequestBatch:
     def take(self, bytes_max: int) -> list[Request]:
         """Take the oldest requests, and all others that have room in `bytes_max` together. So short requests overtake
         long ones. A request that has no room even alone goes alone, after others have overtaken it once. So nobody
-        waits for ever."""
+        waits for ever. Returns nothing if only long requests wait while `holds_long`."""
+        if self.holds_long:
+            requests = self.take_all()
+            self.add_all(request for request in requests if request.size_bytes <= LONG_BYTES)
+            taken = self._take(bytes_max)
+            self.add_all(request for request in requests if request.size_bytes > LONG_BYTES)
+            self.expected = self.expected if taken else self.clients + 1
+            return taken
+        return self._take(bytes_max)
+
+    def _take(self, bytes_max: int) -> list[Request]:
         if sum([request.size_bytes for request in self._requests]) <= bytes_max:
             return self.take_all()
         oldest, *others = self.take_all()
@@ -365,7 +381,7 @@ class RequestBatch:
             else:
                 self.add(request)
         self._is_overtaken = True
-        return taken or self.take(bytes_max)
+        return taken or self._take(bytes_max)
 
     def forget(self, is_forgotten: Callable[[Request], bool]) -> None:
         """Drop requests without a word."""

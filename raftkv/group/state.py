@@ -41,7 +41,7 @@ from raftkv.group.callbacks import Report
 from raftkv.group.clocks import ClockSamples
 from raftkv.group.snapshots.manager import Extent, restore
 from raftkv.group.system.machine import SystemMachine
-from raftkv.machine.interface import Batch, Context, Effect, StateMachine
+from raftkv.machine.interface import PUT_OFF, Batch, Context, Effect, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.log import Log
 from raftkv.raft.membership import Membership, decode_membership
@@ -117,10 +117,10 @@ class ReplicatedState:
             mark = self.meter.begin()
             commands = batch.commands
             replies = carry_out(context, commands)
-            if len(shares) == 1 and shares[0] == (0, len(commands)):
+            if len(shares) == 1 and shares[0] == (0, len(commands)) and replies[-1] is not PUT_OFF:
                 self.meter.end(mark, commands, replies)
             else:
-                own = [position for start, stop in shares for position in range(start, stop)]
+                own = [at for start, stop in shares for at in range(start, stop) if replies[at] is not PUT_OFF]
                 self.meter.end(mark, [commands[at] for at in own], [replies[at] for at in own], among=len(commands))
         else:
             replies = carry_out(context, batch.commands)

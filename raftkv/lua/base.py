@@ -53,7 +53,7 @@ _COLLECTOR_RESULTS: Final = {
     b"setpause": 200.0,
     b"setstepmul": 200.0,
 }
-_ERROR_STEPS: Final = 3
+_ERROR_STEPS: Final = 10
 _DIGITS_PER_STEP: Final = 32
 _REFUSED: Final = "raftkv does not support {} in scripts"
 _COROUTINE_FUNCTIONS: Final = (b"create", b"resume", b"running", b"status", b"wrap", b"yield")

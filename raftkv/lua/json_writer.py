@@ -52,6 +52,10 @@ _ESCAPES: Final = {
 }
 _PLACE_MAX: Final = 2**31 - 1
 _TABLE_STEPS: Final = 6
+_DEEP: Final = 1000
+_DEEP_STEPS: Final = 24
+"""What a table below the depth `_DEEP` takes in addition. The garbage collector visits all open tables many times."""
+
 _INVALID_AS_IS: Final = 1
 
 Items = Iterator[tuple[bytes, Value]]
@@ -85,6 +89,8 @@ def encode(runtime: Runtime, settings: JsonSettings, value: Value) -> bytes:
                 outer.append((items, end))
                 if len(outer) > settings.encode_max_depth:
                     raise LuaError(f"Cannot serialise, excessive nesting ({len(outer)})".encode())
+                if len(outer) > _DEEP:
+                    runtime.spend_newly(_DEEP_STEPS)
                 items, end = _open(runtime, settings, each)
                 break
             else:

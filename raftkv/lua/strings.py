@@ -323,6 +323,7 @@ def _template(runtime: Runtime, text: bytes, template: bytes) -> Callable[[Match
             filled = [part if isinstance(part, bytes) else texts[part] for part in parts]
         except IndexError:
             raise LuaError(b"invalid capture index") from None
+        runtime.spend_newly(len(parts))
         runtime.spend_bytes(8 * len(parts) + sum(map(len, filled)))
         return b"".join(filled)
 

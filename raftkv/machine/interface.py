@@ -107,6 +107,10 @@ from raftkv.machine.meter import Meter
 IN_DATABASE_0: Final[Mapping[int, int]] = {}
 """All commands of a batch are for database 0."""
 
+PUT_OFF: Final = Error("BUSY earlier commands were too much work; this one was not carried out, try again")
+"""`handle_write` may return this very object for the last commands of an entry, if the others were much work. It must
+then leave out the same commands on every member. raftkv puts them into a later entry (`group/put_off.py`)."""
+
 
 class Waiter(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """A client whose command waits until it can be carried out, such as BLPOP on an empty list.

@@ -24,7 +24,7 @@ from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
 from raftkv.compiled import has_compiled
 from raftkv.machine import internal_commands
-from raftkv.machine.interface import Context, ReadContext, StateMachine, Waiter
+from raftkv.machine.interface import PUT_OFF, Context, ReadContext, StateMachine, Waiter
 from raftkv.machine.internal_commands import CONFIGURE
 from raftkv.machine.meter import Meter
 from raftkv.redis import lookups, transactions
@@ -105,6 +105,9 @@ class RedisMachine(StateMachine):
             self._notifier.entry = context
             handlers = notifying_handlers(wants_replies=context.wants_replies)
         self.keyspace.advance(context)
+        budget = self.keyspace.budget
+        if budget.steps > budget.put_off_after:  # by an earlier part of this entry
+            return [PUT_OFF] * len(commands)
         if self.evictor.notes_use:
             with self._meter.contained("use of keys"):
                 self.evictor.on_writes(commands, context.time_ms)
@@ -114,6 +117,8 @@ class RedisMachine(StateMachine):
             replies = _run(handlers, self.keyspace, commands, context.databases)
         if context.wants_replies and not all(replies):
             lookups.count_missing(self.keyspace, commands, replies, context.databases)
+        if len(replies) < len(commands):
+            replies += [PUT_OFF] * (len(commands) - len(replies))
         return replies
 
     def handle_read(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
@@ -263,9 +268,9 @@ class RedisMachine(StateMachine):
 def _run(
     handlers: _Handlers, keyspace: Keyspace, commands: list[list[bytes]], selected: Mapping[int, int]
 ) -> list[Reply]:
-    """Carry out commands, and return one reply for each. `selected`: position of a command -> its database, if that is
-    not 0."""
-    databases = keyspace.databases
+    """Carry out commands, and return one reply for each that is not put off. `selected`: position of a command -> its
+    database, if that is not 0."""
+    databases, budget = keyspace.databases, keyspace.budget
     database = databases[0]
     find = handlers.get
     replies: list[Reply] = []
@@ -290,6 +295,8 @@ def _run(
             answer(handler(database, argv))
         except Exception as error:
             answer(keyspace.contain(argv, error))
+        if budget.steps > budget.put_off_after:
+            break
     return replies
 
 
@@ -304,6 +311,8 @@ def _run_and_serve(
         number = context.databases.get(position)
         replies += _run(handlers, keyspace, [argv], {} if number is None else {0: number})
         serving.go_on()
+        if keyspace.budget.steps > keyspace.budget.put_off_after:
+            break
     serving.end()
     return replies
 

@@ -66,6 +66,13 @@ def restore_functions(client: Client) -> None:
     sent([("FUNCTION", "RESTORE", made.payload(0xF5, *[compressed(1_000_000)] * 1000))] * 2)(client)
 
 
+def turn_long(client: Client) -> None:
+    """Run a script that has always been short, and then let it run without end."""
+    script = "for i = 1, tonumber(ARGV[1]) do pcall(error, 'x') end"
+    sent([("EVAL", script, 0, 1)] * 50)(client)
+    sent([("EVAL", script, 0, 10**9)] * 10)(client)
+
+
 def fill_memory(client: Client) -> None:
     """Have keys deleted, with a sample of all keys, and then let nothing have room."""
     sent([("SET", b"{k}%d" % number, "x" * 100, "EX", 1000) for number in range(60_000)])(client)
@@ -85,6 +92,7 @@ def rushes() -> Iterator[tuple[str, Callable[[Client], None]]]:
         yield name, sent(commands)
     for name, script in SCRIPTS.items():
         yield f"5 scripts without end: {name}", sent([("EVAL", script, 0)] * 5)
+    yield "10 scripts without end that have always been short", turn_long
     yield "5 RESTORE of 1.2 MB that unpack to 106 MB", restore
     yield "2 FUNCTION RESTORE of 12 MB that unpack to 1 GB", restore_functions
     yield "60,000 keys, and then no memory for them", fill_memory

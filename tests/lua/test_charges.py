@@ -27,9 +27,9 @@ ORDINARY = {
 
 OPERATIONS = [
     # what a script does before, the operation, its steps, and those of older rules
-    ("", "pcall(error, 'x')", 5, 2),
-    ("local function f(n) if n == 0 then error('x') end return 1 + f(n - 1) end", "pcall(f, 99)", 305, 202),
-    ("local x = ('a'):rep(6400) local function f() error(x) end", "pcall(f)", 107, 3),
+    ("", "pcall(error, 'x')", 12, 2),
+    ("local function f(n) if n == 0 then error('x') end return 1 + f(n - 1) end", "pcall(f, 99)", 312, 202),
+    ("local x = ('a'):rep(6400) local function f() error(x) end", "pcall(f)", 114, 3),
     ("local t = {} for i = 1, 100 do t = {t} end", "cjson.encode(t)", 708, 102),
     ("local x = '[1,2,3]'", "cjson.decode(x)", 15, 12),
     ("local x = ('1'):rep(512)", "tonumber(x)", 17, 1),

@@ -48,12 +48,13 @@ TURNS = line("swapdb", b"0", b"1") | st.sampled_from([[b"flushall"], [b"flushdb"
 
 
 class Entry(NamedTuple):
-    """`databases` has the same meaning as in `Context`."""
+    """`databases` has the same meaning as in `Context`. `steps`: index -> the work that the first member counted."""
 
     time_ms: int
     commands: list[Argv]
     databases: dict[int, int]
     seed: int
+    steps: dict[int, int]
 
 
 class Leader:
@@ -93,7 +94,7 @@ class Leader:
         self._watched.append((number, key, stamp))
 
     def _append(self, commands: list[Argv], databases: dict[int, int]) -> Any:
-        self.log.append(Entry(self._time_ms, commands, databases, len(self.log)))
+        self.log.append(Entry(self._time_ms, commands, databases, len(self.log), {}))
         return apply(self.machine, [self.log[-1]], len(self.log))
 
 
@@ -105,6 +106,8 @@ def apply(machine: RedisMachine, entries: list[Entry], first_index: int, *, want
         about.seed, about.wants_replies = entry.seed, wants_replies
         replies = machine.handle_write(about, entry.commands)
         assert not about.exceptions, (entry, about.exceptions)
+        steps = machine.keyspace.budget.steps
+        assert entry.steps.setdefault(index, steps) == steps, entry  # they decide which commands are put off
     return replies
 
 
@@ -125,7 +128,7 @@ def packed(log: list[Entry]) -> list[Entry]:
             offset = len(made[-1].commands)
             databases = {offset + at: number for at, number in entry.databases.items()}
             made[-1] = Entry(
-                entry.time_ms, made[-1].commands + entry.commands, made[-1].databases | databases, entry.seed
+                entry.time_ms, made[-1].commands + entry.commands, made[-1].databases | databases, entry.seed, {}
             )
         else:
             made.append(entry)
@@ -223,6 +226,7 @@ def test_members_with_different_histories_agree(
     for machine in members:
         apply(machine, leader.log[cut:], cut + 1)
     newcomer = RedisMachine()
-    apply(newcomer, packed(leader.log), 1, wants_replies=False)
+    apply(newcomer, [entry._replace(steps={}) for entry in packed(leader.log)], 1, wants_replies=False)
+    apply(RedisMachine(), leader.log, 1, wants_replies=False)
     check_alike(leader.machine, *members, newcomer)
     assert all(not db.has_observers or db.index or db.overdue or db.watched for db in leader.machine.keyspace.databases)

@@ -474,7 +474,7 @@ async def test_the_process_is_left_as_it_is(opened: Callable[..., Any]) -> None:
 
 def test_importing_raftkv_for_a_machine_does_not_import_the_server() -> None:
     code = "import raftkv, sys; raftkv.StateMachine; sys.exit('trio' in sys.modules)"
-    assert os.spawnv(os.P_WAIT, sys.executable, [sys.executable, "-c", code]) == 0
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
 
 
 # ---- stopping

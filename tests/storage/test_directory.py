@@ -130,7 +130,8 @@ class Gate(Files):
         if name.endswith("spare.tmp"):
             self.begun.set()
             assert self.go.wait(30)
-        self.written_by.setdefault(os.path.basename(name), set()).add(threading.get_ident())
+        if not any(bytes(buffers[0])):  # the header of the next segment is written by the append
+            self.written_by.setdefault(os.path.basename(name), set()).add(threading.get_ident())
         super().pwritev(fd, buffers, offset)
 
 

@@ -11,6 +11,7 @@ Names that begin with an underscore are not in the list. Nor are modules that us
 from __future__ import annotations
 
 import ast
+import enum
 import importlib
 import inspect
 import sys
@@ -95,6 +96,8 @@ def signature(value: Any) -> str:
     value = getattr(value, "__func__", value)  # of a static method or a class method
     if not callable(value):
         return ""
+    if isinstance(value, enum.EnumType):  # its arguments are those of Python's own class, and change with Python
+        return "(...)"
     try:
         found = inspect.signature(value)
     except ValueError:
@@ -215,6 +218,7 @@ def ask_as_browser(address: str) -> Iterator[str]:
             with urllib.request.urlopen(address + path) as answer:
                 text = answer.read().decode("utf-8", "replace")
         except urllib.error.HTTPError as error:
+            error.close()
             if error.code == 404:
                 continue
             text = ""

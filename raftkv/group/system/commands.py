@@ -14,7 +14,7 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
 from raftkv.group.system.sessions import NEW, no_session
 from raftkv.group.system.state import SystemState
-from raftkv.machine.interface import Context
+from raftkv.machine.interface import PUT_OFF, Context
 from raftkv.machine.internal_commands import as_sent
 
 NOT_A_SESSION: Final = Error("ERR the session must be a number, as RAFT.SESSION OPEN has returned it")
@@ -73,7 +73,7 @@ def once(system: SystemState, context: Context, position: int, argv: list[bytes]
     # Every member needs the reply, because it is kept, and so is part of the state.
     part = context.part(position, position + 1, session=session_id, wants_replies=True)
     [reply] = system.machine.handle_write(part, [inner_of(argv)])
-    return system.sessions.keep(session, seq, reply)
+    return reply if reply is PUT_OFF else system.sessions.keep(session, seq, reply)
 
 
 # ---- RAFT.SESSION

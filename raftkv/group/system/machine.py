@@ -42,7 +42,7 @@ from raftkv.group.system.commands import SYSTEM_COMMANDS, inner_of, once_refusal
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.group.system.users import users_refusal
-from raftkv.machine.interface import Context, StateMachine, Waiter
+from raftkv.machine.interface import PUT_OFF, Context, StateMachine, Waiter
 from raftkv.machine.internal_commands import SETTINGS, USERS
 
 Handler = Callable[[Context, int, list[bytes]], Reply]
@@ -201,7 +201,8 @@ class SystemMachine(SystemState):
                 if first < position:
                     replies += self.machine.handle_write(context.part(first, position), commands[first:position])
                 first = position + 1
-                replies.append(self._carry_out(handler, context, position, argv))
+                is_put_off = bool(replies) and replies[-1] is PUT_OFF
+                replies.append(PUT_OFF if is_put_off else self._carry_out(handler, context, position, argv))
         # This call is needed even if no commands are left, because an entry tells the state machine the time.
         replies += self.machine.handle_write(context.part(first, len(commands)), commands[first:])
         if waiters:

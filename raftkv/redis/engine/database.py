@@ -47,14 +47,14 @@ from raftkv.redis.engine import lazy_free
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_later, free_some
-from raftkv.redis.engine.limits import CHANGES_IN_STEP, Budget, unlimited
+from raftkv.redis.engine.limits import CHANGES_IN_STEP, ENTRY_STEPS_MAX, Budget, unlimited
 from raftkv.redis.engine.notifier import Notifier, Touch
 from raftkv.redis.engine.overlay import Overlay
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Value
-from raftkv.redis.engine.versions import LIMITED_SINCE, NEWEST
+from raftkv.redis.engine.versions import LIMITED_SINCE, NEWEST, PUT_OFF_SINCE
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.rope import Rope
 
@@ -163,6 +163,8 @@ class Keyspace:
         """Begin an entry: set the log time, and remove some of the keys whose deadline has passed."""
         if self.entry is None or entry.index != self.entry.index:  # one entry may come in several parts
             self.budget = Budget() if entry.version >= LIMITED_SINCE else unlimited()
+            if entry.version >= PUT_OFF_SINCE:
+                self.budget.put_off_after = ENTRY_STEPS_MAX
             self.reading_budget = Budget()
             self.script_seed = entry.seed
         self.entry = entry

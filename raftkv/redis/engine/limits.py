@@ -12,8 +12,8 @@ Redis. The limits are for work that a client can multiply:
 - by commands: a transaction of 100,000 SUNIONSTOREs (`TRANSACTION_STEPS_MAX`).
 
 A pipeline of long commands needs no limit. Members cut it into several entries, with the commands of other clients in
-between (`connections/dispatcher.py`). `BATCH_STEPS_MAX` helps if a member cut it wrongly, because it had not applied
-the newest entries and did not know the present sizes.
+between (`connections/dispatcher.py`). If an entry is much more work than they have expected, the machine puts off its
+last commands (`ENTRY_STEPS_MAX`).
 
 costs.py has the cost of each command.
 """
@@ -36,7 +36,9 @@ TRANSACTION_STEPS_MAX: Final = 2_000_000
 SCRIPT_STEPS_MAX: Final = 1_000_000
 """The most steps of all commands of one script. The script itself has another limit (`ScriptStore.steps_max`)."""
 BATCH_STEPS_MAX: Final = 16_000_000
-"""The most steps of one log entry."""
+"""The most steps of one read round, and of one log entry that cannot put off commands."""
+ENTRY_STEPS_MAX: Final = 250_000
+"""After this many steps, the other commands of a log entry are put off (`group/put_off.py`)."""
 
 NEW_BYTES_IN_STEP: Final = 256
 """A command that may need new memory counts one step for this many bytes. This limits memory, not time."""
@@ -83,11 +85,13 @@ class Budget(msgspec.Struct, gc=False):
     command may take as many steps as it needs.
 
     refuses_repeated: whether to refuse arguments that repeat too much work.
+    put_off_after: after more steps than this, no further command begins.
     """
 
     steps_max: float = BATCH_STEPS_MAX
     refuses_repeated: bool = True
     steps: int = 0
+    put_off_after: float = inf
 
     def spend(self, steps: int, repeated: int = 0) -> None:
         """Count the steps of a command. Call this before the work is done. `repeated`: how many of these steps are

@@ -105,4 +105,7 @@ COUNTED_STREAMS_SINCE: Final = 11
 MEASURED_STEPS_SINCE: Final = 11
 """The steps of a script follow the time that its operations take."""
 
+PUT_OFF_SINCE: Final = 11
+"""An entry that is much work puts off its last commands."""
+
 NEWEST: Final = 11
