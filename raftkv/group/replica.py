@@ -1102,6 +1102,8 @@ class Replica:
             self._waiting_clients.on_served([ticket for ticket, _ in context.served])
         if self._waiting_queue.steps:
             self._waiting_queue.on_applied(entry.index, [ticket for ticket, _ in context.served])
+        if context.removed:
+            self._waiting_queue.look_again(context.removed)
         if context.published and entry.index > self._stored_index:
             self.events.append(Published(context.published))
         if context.changed:

@@ -124,6 +124,8 @@ class ReplicatedState:
                 self.meter.end(mark, [commands[at] for at in own], [replies[at] for at in own], among=len(commands))
         else:
             replies = carry_out(context, batch.commands)
+        if context.removed:
+            self.time.on_keys_removed()
         if context.exceptions:
             self._on_raised(context.exceptions)
         return replies, context
@@ -295,6 +297,11 @@ class LogTime:
     def on_state_changed(self) -> None:
         """The machine may have another deadline from now on."""
         self._deadline_is_known = False
+
+    def on_keys_removed(self) -> None:
+        """The machine is not stuck, even if its deadline stays: more keys may have this deadline than one entry
+        removes."""
+        self._told_deadline_ms = None
 
     def deadline_due(self) -> int | None:
         """The machine's deadline, if it has passed and the machine has to be told so by an entry."""

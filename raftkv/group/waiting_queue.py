@@ -7,7 +7,7 @@ before    A command writes a key that clients wait for. The entry of this comman
 after     Perhaps a queue can go on now: a client has just begun to wait, or an entry that concerns this queue was
           applied. The leader then asks the machine whether the first client can be served (`StateMachine.can_serve`).
           If so, the next entry names some clients of this queue. This way finds everything that cannot be seen in the
-          words of a command, such as the keys that a script writes.
+          words of a command, such as the keys that a script writes, and keys that expire or are evicted.
 
 A client is in one entry at a time. Otherwise two entries might serve it. The clients behind it in the queue wait
 meanwhile, so that the first one in the queue stays the first one to be served.
@@ -356,7 +356,11 @@ class WaitingQueue:
         self._forget(client)
         # Its command may have added an element to another key, as BLMOVE does.
         written = self._finder.find([client.waiter.command], {0: client.waiter.database}, self._queues)
-        for _, key in written.keys:
+        self.look_again(key for _, key in written.keys)
+
+    def look_again(self, keys: Iterable[bytes]) -> None:
+        """An applied entry has changed these keys, in whatever database. So their queues may be able to go on."""
+        for key in filter(self._queues.__contains__, keys):
             self._to_look_at.update(dict.fromkeys(self._queues[key]))
 
     def on_tick(self) -> None:

@@ -227,6 +227,7 @@ class Context:
         "members",
         "origin",
         "published",
+        "removed",
         "seed",
         "served",
         "session",
@@ -271,6 +272,10 @@ class Context:
 
         self.served: list[tuple[int, Reply]] = []
         """(ticket of a waiting client, its reply), in the order of the calls of `serve`."""
+
+        self.removed: list[bytes] = []
+        """Append keys here that this entry has removed although no client's command names them, such as expired ones.
+        The leader then asks whether their waiting clients can be answered (`StateMachine.can_serve`)."""
 
         self.changed: list[tuple[bytes | None, int]] = []
         """(key, origin), in the order of the calls of `note_change`."""
@@ -361,6 +366,7 @@ class Context:
         part._whole = self
         part.effects = self.effects
         part.served = self.served
+        part.removed = self.removed
         part.changed = self.changed
         part.published = self.published
         part.exceptions = self.exceptions

@@ -10,8 +10,11 @@ from raftkv.commands.replies import NULL_ARRAY, Error
 from raftkv.connections import repeated_reads
 from raftkv.group import request
 from raftkv.group.request import TOO_LONG_TO_WAIT, TOO_MANY_WAIT
+from raftkv.group.waiting_queue import SERVED_AFTERWARDS_MAX
 from raftkv.wire.peer import Forward
 from tests.support.cluster import Client, Cluster
+
+STREAM_GONE = Error("UNBLOCKED the stream key no longer exists")
 
 
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
@@ -21,9 +24,10 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     cluster.close()
 
 
-def wait_for(cluster: Cluster, line: str) -> Client:
+def wait_for(cluster: Cluster, line: str, database: int = 0) -> Client:
     """A client that has sent a line, and gets no answer yet."""
     client = cluster.connect()
+    client.ask(f"SELECT {database}")
     client.send(line.encode().split())
     cluster.run()
     assert client.is_silent
@@ -82,6 +86,56 @@ def test_the_group_is_gone(cluster: Cluster, line: str, reply: str) -> None:
     other.ask(line)
     cluster.run()
     assert consumer.receive() == Error(reply)
+
+
+@pytest.mark.parametrize("database", [0, 5])
+def test_an_expired_stream_ends_the_waiting_of_all_its_consumers(cluster: Cluster, database: int) -> None:
+    other, bystander = cluster.connect(), cluster.connect()
+    bystander.pipeline("SELECT 9", "XGROUP CREATE s g 0 MKSTREAM")
+    bystander.send(b"XREADGROUP GROUP g ann BLOCK 0 STREAMS s >".split())
+    other.pipeline(f"SELECT {database}", "XGROUP CREATE s g 0 MKSTREAM", "XGROUP CREATE s h 0", "PEXPIRE s 200")
+    consumers = [
+        wait_for(cluster, f"XREADGROUP GROUP {group} ann BLOCK 0 STREAMS s >", database)
+        for group in "h" + "g" * (SERVED_AFTERWARDS_MAX + 1)
+    ]
+    reader = wait_for(cluster, "XREAD BLOCK 0 STREAMS s $", database)
+    cluster.advance(300)
+    assert not any(consumer.is_silent for consumer in consumers)
+    assert [consumer.receive() for consumer in consumers] == [STREAM_GONE] * len(consumers)
+    assert bystander.is_silent, "its stream is in another database"
+    assert reader.is_silent, "XREAD waits for a new stream, as it does after DEL"
+
+
+def test_a_numbered_command_keeps_the_error_for_an_expired_stream(cluster: Cluster) -> None:
+    other = cluster.connect()
+    line = f"RAFT.ONCE {other.ask('RAFT.SESSION OPEN')} 1 XREADGROUP GROUP g ann BLOCK 0 STREAMS s >"
+    other.pipeline("XGROUP CREATE s g 0 MKSTREAM", "PEXPIRE s 200")
+    consumer = wait_for(cluster, line)
+    cluster.advance(300)
+    assert not consumer.is_silent
+    assert consumer.receive() == other.ask(line) == STREAM_GONE
+
+
+def test_a_stream_expires_together_with_more_keys_than_one_entry_removes(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftkv.redis.engine.database.SWEEP_KEYS_MAX", 2)
+    others = [f"SET {key} 1 PX 200" for key in "abcdefg"]
+    cluster.connect().pipeline("MULTI", *others, "XGROUP CREATE s g 0 MKSTREAM", "PEXPIRE s 200", "EXEC")
+    consumer = wait_for(cluster, "XREADGROUP GROUP g ann BLOCK 0 STREAMS s >")
+    cluster.advance(400)
+    assert not consumer.is_silent
+    assert consumer.receive() == STREAM_GONE
+
+
+def test_an_evicted_stream_ends_the_waiting(cluster: Cluster) -> None:
+    cluster.connect().pipeline("SELECT 5", "XGROUP CREATE s g 0 MKSTREAM")
+    consumer = wait_for(cluster, "XREADGROUP GROUP g ann BLOCK 0 STREAMS s >", 5)
+    cluster.connect(at=1).ask("CONFIG SET maxmemory 1000 maxmemory-policy allkeys-lru")
+    cluster.replicas[1].eviction.on_measured(1 << 30, room_bytes=1)
+    cluster.advance(50)
+    assert not consumer.is_silent
+    assert consumer.receive() == STREAM_GONE
 
 
 def test_time_limit_and_unblock(cluster: Cluster) -> None:

@@ -437,6 +437,8 @@ class Database:
 
     def tell_removed(self, letter: str, event: bytes, key: bytes) -> None:
         """Tell that a key was removed, but not by the present command. `letter`: the class of the event."""
+        if (entry := self.keyspace.entry) is not None:
+            entry.removed.append(key)
         if (notifier := self.keyspace.notifier) is not None:
             with self.keyspace.meter.contained("notifications"):
                 notifier.on_removed(letter, event, self.number, key)
