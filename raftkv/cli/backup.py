@@ -136,9 +136,8 @@ def _copy(connection: BlockingConnection, index: int, size: int, path: str) -> B
     """Copy a snapshot into the file `path`, as the head of this file describes. Raises OSError, StorageCorrupt."""
     files, part = Files(), f"{path}.part"
     try:
-        fd = files.create(part)
+        fd = files.create_anew(part)
         try:
-            files.truncate(fd, 0)
             with progress_bar("copying", size) as on_bytes:
                 for offset, data in _chunks(connection, index, size):
                     files.pwritev(fd, [data], offset)

@@ -60,4 +60,6 @@ def _drop_output() -> None:
 def _print_error(text: str) -> None:
     import typer
 
-    typer.secho(text, err=True, fg="red")
+    from raftkv.wire.visible import visible
+
+    typer.secho(visible(text), err=True, fg="red")

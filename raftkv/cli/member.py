@@ -12,13 +12,12 @@ from typing import Any
 
 import typer
 from rich.console import Console
-from rich.markup import escape
 from rich.text import Text
 
 from raftkv.cli.member_asking import REACH_S, Tell, carry_out
 from raftkv.cli.options import full_address
 from raftkv.cli.status import Status, fetch, print_json
-from raftkv.cli.tables import print_line, print_table
+from raftkv.cli.tables import escape, print_line, print_table
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
 
@@ -85,7 +84,7 @@ def transfer(member_id: int | None, at: str, password: str) -> None:
     command = ["RAFT.TRANSFER_LEADER", *([] if member_id is None else [str(member_id)])]
     _change(command, member_id, at, password)
     leader = member_id or fetch(full_address(at), password, REACH_S).get("leader")
-    typer.echo(f"member {leader} leads" if leader else "another member leads")
+    print_line(f"member {leader} leads" if leader else "another member leads")
 
 
 def _change(command: Sequence[str], member_id: int | None, at: str, password: str) -> Any:

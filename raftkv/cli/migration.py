@@ -12,11 +12,11 @@ from tempfile import TemporaryDirectory
 
 import trio
 from rich.console import Console
-from rich.markup import escape
 from rich.table import Table
 
 from raftkv.cli.backup import check_new, fetch_backup, progress_bar
 from raftkv.cli.options import full_address
+from raftkv.cli.tables import escape
 from raftkv.client.connection import background_tasks
 from raftkv.cluster.backup import OnBytes
 from raftkv.errors import NotDone, YourFault
@@ -28,6 +28,7 @@ from raftkv.migration.following import Follower
 from raftkv.migration.loading import Loader, Report, delete_half
 from raftkv.migration.rdb_file import BESIDE, RdbFile
 from raftkv.migration.source import ReplicaLink, SourceAddress, key_counts, newest_offset
+from raftkv.storage.files import Files
 
 SHOW_S = 0.25
 PROGRESS = Console(stderr=True, soft_wrap=True, highlight=False)
@@ -239,7 +240,7 @@ def export_file(path: Path, at: str, backup: Path | None, password: str, force: 
                     export(source, sys.stdout.buffer, on_bytes, only_functions=only_functions)
                     sys.stdout.flush()
                     return
-                with part.open("wb") as output:
+                with open(Files().create_anew(str(part)), "wb") as output:
                     keys = export(source, output, on_bytes, only_functions=only_functions)
                     output.flush()
                     os.fsync(output.fileno())

@@ -109,4 +109,4 @@ def serve(config: ConfigOption = None, **texts: str | None) -> None:
 
     from raftkv.server import app  # takes long: a wrong setting is reported before
 
-    raise typer.Exit(app.run(settings, read))
+    raise typer.Exit(app.run(settings, read, str(config or "")))

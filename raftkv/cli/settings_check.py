@@ -12,6 +12,7 @@ from raftkv.connections.access import is_open
 from raftkv.connections.command_table import LOCAL_COMMANDS
 from raftkv.member import users_file
 from raftkv.member.certificates import make_contexts
+from raftkv.server.file_modes import exposed_files, exposed_settings_file
 from raftkv.server.machine_loading import make_machine
 
 
@@ -30,6 +31,8 @@ def check(path: Path) -> Iterator[str]:
         yield f"  {setting.name} = {HIDDEN if setting.secret else setting.text(setting.get(settings))}"
     for old_name, name in settings.replaced.items():
         yield f"{old_name} has another name: {name}. The old name works, too"
+    yield from exposed_settings_file(str(path))
+    yield from exposed_files(settings)
     if is_open(settings) and client.protected_mode and not client.requirepass and not client.users_file:
         yield (
             "Clients on other machines are refused until the cluster has a password (client.requirepass) or users"

@@ -2,14 +2,19 @@
 
 We do not use the tables of rich: they cut addresses into pieces when a terminal is narrow. Here, the terminal breaks
 whole lines, so an address can still be copied.
+
+Texts may come from a server, so terminal codes in them are shown, and not obeyed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from rich import markup
 from rich.console import Console
 from rich.text import Text
+
+from raftkv.wire.visible import visible
 
 Cell = str | Text
 
@@ -40,11 +45,16 @@ def print_facts(title: str, facts: Mapping[str, str]) -> None:
     console.print(Text(title, "green"))
     width = max(map(len, facts))
     for name, fact in facts.items():
-        console.print(Text.assemble("  ", (name.ljust(width), "bold"), "  ", fact))
+        console.print(Text.assemble("  ", (name.ljust(width), "bold"), "  ", visible(fact)))
 
 
 def print_line(text: str, style: str = "") -> None:
-    _console().print(Text(text, style))
+    _console().print(Text(visible(text), style))
+
+
+def escape(text: str) -> str:
+    """Return markup for rich that shows `text` as it is."""
+    return markup.escape(visible(text))
 
 
 def _console() -> Console:
@@ -52,4 +62,4 @@ def _console() -> Console:
 
 
 def _text(cell: Cell) -> Text:
-    return cell.copy() if isinstance(cell, Text) else Text(cell)
+    return Text(visible(cell.plain), cell.style) if isinstance(cell, Text) else Text(visible(cell))

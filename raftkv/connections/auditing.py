@@ -17,8 +17,8 @@ from raftkv.member.audit import AuditTrail
 WORDS_MAX: Final = 16
 WORD_BYTES_MAX: Final = 100
 _CATEGORIES: Final = frozenset({"@admin", "@dangerous"})
-_VALUES: Final = frozenset({"restore", "config|set"})
-"""Commands whose words are names and values in turn, or a key and its value. Values are left out."""
+_WITHOUT_VALUES: Final = {"restore": slice(1), "config|set": slice(None, None, 2), "acl|dryrun": slice(2)}
+"""Command -> those of its words that are no values."""
 
 
 def is_audited(row: Command) -> bool:
@@ -59,8 +59,9 @@ class AuditedCommand:
 def _shown(row: Command, argv: list[bytes]) -> list[str]:
     """Return the words behind the name, without secrets."""
     words = argv[1 + row.name.count("|") :]
-    if row.name in _VALUES:
-        words = words[::2] if row.name == "config|set" else words[:1]
+    words = words[_WITHOUT_VALUES.get(row.name, slice(None))]
     if row.name == "acl|setuser":
-        words = [word[:1] + b"(hidden)" if word[:1] in (b">", b"<", b"#", b"!") else word for word in words]
+        words[1:] = [
+            rule[:1] + b"(hidden)" if rule.lstrip(b"( ")[:1] in (b">", b"<", b"#", b"!") else rule for rule in words[1:]
+        ]
     return [printable(word[:WORD_BYTES_MAX]) for word in words[:WORDS_MAX]]

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Command
-from raftkv.machine.internal_commands import as_sent
+from raftkv.connections.redaction import redacted
 from raftkv.machine.meter import NEVER_NS
 from raftkv.member.member import Member
 
@@ -29,10 +29,6 @@ COMMAND: Final = "command"
 LOOKED_AT_US: Final = 1000
 """With a lower limit, nearly every command may be a slow one. Then the hot loops carry out no commands, because SLOWLOG
 could not find the clients of these commands."""
-
-_HIDDEN: Final = b"(redacted)"
-_HIDDEN_COMMANDS: Final = frozenset({b"auth", b"hello", b"acl", b"migrate"})
-_HIDDEN_SETTINGS: Final = (b"pass", b"auth", b"secret")
 
 
 class SlowCommand(msgspec.Struct, frozen=True):
@@ -109,18 +105,12 @@ class SlowLog:
 
 
 def _shown(argv: list[bytes]) -> Iterator[bytes]:
-    """Yield the words of a command for SLOWLOG, without passwords, and shortened as in Redis."""
-    argv = as_sent(argv)
-    name = argv[0].lower()
-    is_secret = name in _HIDDEN_COMMANDS or (
-        name == b"config" and any(part in word.lower() for word in argv[2::2] for part in _HIDDEN_SETTINGS)
-    )
+    """Yield the words of a command for SLOWLOG, without secrets, and shortened as in Redis."""
+    argv = redacted(argv)
     count = min(len(argv), WORDS_MAX)
     for position, word in enumerate(argv[:count]):
         if position == count - 1 and len(argv) > WORDS_MAX:
             yield b"... (%d more arguments)" % (len(argv) - WORDS_MAX + 1)
-        elif is_secret and position:
-            yield _HIDDEN
         elif len(word) > WORD_BYTES_MAX:
             yield b"%b... (%d more bytes)" % (word[:WORD_BYTES_MAX], len(word) - WORD_BYTES_MAX)
         else:

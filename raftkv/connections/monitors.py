@@ -3,7 +3,7 @@
     +1339518083.107412 [0 127.0.0.1:60866] "set" "a" "line\\n"
 
 While there is a monitor, all commands take the way of the dispatcher, which shows them. Nothing is looked at while
-there is none. As in Redis, passwords are hidden, and commands of administrators are not shown.
+there is none. Secrets are hidden. As in Redis, commands of administrators are not shown.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from collections.abc import Iterable
 from typing import Final, Protocol
 
 from raftkv.commands.command import Command
+from raftkv.connections.redaction import redacted
 
-REDACTED: Final = b'"(redacted)"'
 WORDS_MAX: Final = 1000
 WORD_BYTES_MAX: Final = 64 * 1024
 LINE_BYTES_MAX: Final = 4 * WORD_BYTES_MAX
@@ -36,24 +36,18 @@ class Monitors(dict[Monitor, None]):
         if "admin" in row.meant(argv).flags:
             return
         seconds, microseconds = divmod(date_us, 1_000_000)
-        words = b" ".join(_hidden(row, argv))
+        words = b" ".join(_words(redacted(argv)))
         line = b"+%d.%06d [%d %b] %b\r\n" % (seconds, microseconds, database, address.encode(), words)
         for monitor in list(self):  # a client that does not read is closed here
             monitor.send_message(line)
 
 
-def _hidden(row: Command, argv: list[bytes]) -> Iterable[bytes]:
-    """Return the quoted words of a command, without its passwords."""
+def _words(argv: list[bytes]) -> Iterable[bytes]:
+    """Return the quoted words of a command."""
     word_bytes_max = min(WORD_BYTES_MAX, LINE_BYTES_MAX // len(argv[:WORDS_MAX]))
     words = [quoted(word, word_bytes_max) for word in argv[:WORDS_MAX]]
     if len(argv) > WORDS_MAX:
         words.append(b'"... (%d more arguments)"' % (len(argv) - WORDS_MAX))
-    if row.name == "auth":
-        words[1:] = [REDACTED] * (len(argv) - 1)
-    elif row.name == "hello":
-        for position, word in enumerate(argv):
-            if word.lower() == b"auth":
-                words[position + 1 : position + 3] = [REDACTED] * len(words[position + 1 : position + 3])
     return words
 
 

@@ -5,8 +5,8 @@ leaves a gap (`previous`)::
 
     {"time": "2026-01-31T10:00:00.000000Z", "member": 1, "event": "command", "user": "operator", ...}
 
-A thread writes the file. If the disk is full or slow, the member goes on serving, and lines are lost. The next line
-that can be written says how many (`lost`).
+A member does not start if it cannot open the file. A thread writes it. If the disk is full or slow, the member goes on
+serving, and lines are lost. The next line that can be written says how many (`lost`).
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ import threading
 from queue import Empty, SimpleQueue
 from typing import Any, Final
 
+from raftkv.errors import ConfigError
 from raftkv.member import clock
 from raftkv.net.rate_limit import RateLimit
-from raftkv.storage.files import Files
+from raftkv.storage.files import NO_SPACE, Files
 
 QUEUE_MAX: Final = 10_000
 """How many lines may wait for the disk."""
@@ -119,11 +120,7 @@ class AuditTrail:
     def _append(self, lines: list[dict[str, Any]]) -> None:
         """Open the file each time, so that other programs may move it away."""
         files = Files()
-        try:
-            fd = files.open_write(self._path)
-        except FileNotFoundError:
-            files.close(files.create_private(self._path))
-            fd = files.open_write(self._path)
+        fd = _open(files, self._path)
         try:
             end = files.size(fd)
             if self._previous is None:
@@ -140,6 +137,33 @@ class AuditTrail:
             self._told += lost
         finally:
             files.close(fd)
+
+
+def check_writable(path: str, data_dir: str) -> None:
+    """Make the file if it is missing. Raises ConfigError if it cannot be written, except on a full disk."""
+    files = Files()
+    try:
+        with contextlib.suppress(OSError):  # opening the log tells what is wrong
+            files.make_directory(data_dir)  # the file may be in it, or beside it
+        fd = _open(files, path)
+        try:
+            files.pread(fd, 1, 0)  # pipes and terminals can be opened, but have no positions
+        finally:
+            files.close(fd)
+    except OSError as error:
+        if error.errno not in NO_SPACE:
+            to_do = "name an ordinary file in a directory where the user of this member may write"
+            raise ConfigError(
+                "settings", "audit.file", path, f"cannot be written: {error.strerror}; {to_do}"
+            ) from error
+
+
+def _open(files: Files, path: str) -> int:
+    try:
+        return files.open_write(path)
+    except FileNotFoundError:
+        files.close(files.create_private(path))
+        return files.open_write(path)
 
 
 def _last_hash(tail: bytes) -> str:

@@ -29,6 +29,7 @@ from raftkv.member.logs import open_log
 from raftkv.member.memory import PROGRAM
 from raftkv.net.event_loop import EventLoop
 from raftkv.server.embed import run_server
+from raftkv.server.file_modes import exposed_settings_file
 from raftkv.server.machine_loading import make_machine
 from raftkv.server.settings_reloading import Reloading
 from raftkv.settings import Settings
@@ -38,10 +39,12 @@ SWITCH_INTERVAL_S = 0.0005
 CPython's default of 5 ms is several times as long as the sync itself."""
 
 
-def run(settings: Settings, load: Callable[[], Settings] | None = None) -> int:
+def run(settings: Settings, load: Callable[[], Settings] | None = None, file: str = "") -> int:
     """Serve one member until it is told to stop. Returns the exit code of the process. SIGHUP calls `load` to read the
-    settings again."""
+    settings again. `file`: the path of the settings file, if there is one."""
     log = open_log(settings.log, settings.node.id)
+    for reason in exposed_settings_file(file):
+        log.warning("file_exposed", reason=reason)
     try:
         trio.run(_serve, settings, load or (lambda: settings), log, strict_exception_groups=True)
     except (ConfigError, Fatal, OSError) as error:

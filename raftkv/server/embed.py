@@ -34,6 +34,7 @@ from raftkv.cluster import data_directory, origin
 from raftkv.cluster.secret import find as find_secret
 from raftkv.errors import CommandError, ConfigError
 from raftkv.machine.interface import StateMachine
+from raftkv.member import audit
 from raftkv.member import clock as clock
 from raftkv.member.certificates import Certificates
 from raftkv.member.cluster_setup import NOWHERE
@@ -49,6 +50,7 @@ from raftkv.member.logs import library_log
 from raftkv.member.peers import MemberIdentity
 from raftkv.net.event_loop import EventLoop, SharedEventLoop
 from raftkv.net.listeners import Listeners
+from raftkv.server.file_modes import exposed_files
 from raftkv.server.handle import EmbeddedServer
 from raftkv.server.life import MemberPlan
 from raftkv.server.machine_loading import make_machine, ready
@@ -159,6 +161,8 @@ async def run_server(
         log.warning("setting_renamed", setting=old_name, to_do=f"set {name} instead")
     if settings.storage.fsync == "off":
         log.warning("fsync_off", reason="acknowledged writes can be lost when the machine loses power")
+    for reason in exposed_files(settings):
+        log.warning("file_exposed", reason=reason)
     ports = await Listeners.listen(settings)
     try:
         plan = await _plan(settings, ports, log)
@@ -210,6 +214,8 @@ async def _plan(settings: Settings, ports: Listeners, log: Any) -> MemberPlan:
     data_directory.check_not_removed(files, settings.node.data_dir)
     secret = find_secret(settings, clock.new_secret, log, files)
     certificates = Certificates(settings, log)
+    if settings.audit.file:
+        audit.check_writable(settings.audit.file, settings.node.data_dir)
     if settings.cluster.rebuild:
         await _begin_anew(settings, files, log)
     if not settings.cluster.join and (join := data_directory.members_to_join(files, settings.node.data_dir)):

@@ -53,8 +53,21 @@ class Files:
         return os.open(path, os.O_RDWR | os.O_CLOEXEC)
 
     def create(self, path: str) -> int:
-        """Open a file for reading and writing. Creates it if it is missing, and keeps its content if it exists."""
-        return os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
+        """Open a file for reading and writing. Creates it if it is missing, and keeps its content if it exists.
+
+        A symbolic link is refused: whoever can write to the directory could have any file of this user overwritten."""
+        try:
+            return os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o640)
+        except OSError as error:
+            if error.errno == errno.ELOOP:
+                raise OSError(errno.ELOOP, f"{path} is a symbolic link, which has to be removed", path) from error
+            raise
+
+    def create_anew(self, path: str) -> int:
+        """Like `create`, but an old file is removed first. It could have another mode, or another owner."""
+        with contextlib.suppress(FileNotFoundError):
+            self.unlink(path)
+        return self.create(path)
 
     def create_private(self, path: str) -> int:
         """Create a file that only this user can read, and open it for writing. Raises FileExistsError."""

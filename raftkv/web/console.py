@@ -5,8 +5,8 @@ client, and sends ordinary commands::
 
     page --HTTP--> console --AUTH, RAFT.STATUS, INFO, RAFT.TRANSFER_LEADER ...--> members
 
-So passwords, protected mode and the limits for clients hold here without a line of code. To its own member, the console
-connects by a pair of sockets, and to the others by their client ports.
+So passwords and the limits for clients hold here without a line of code. To its own member, the console connects by a
+pair of sockets, and to the others by their client ports.
 
 Another web page must not use a login, even if it runs in the same browser:
 
@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import hmac
 import socket
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -30,14 +31,23 @@ import trio
 
 from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, hello
+from raftkv.connections.access import DENIED, protects_from
 from raftkv.connections.context import Server
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.member import clock
 from raftkv.member.certificates import context_for_asking
-from raftkv.settings import Settings, is_ip_address, split_address
+from raftkv.settings import Settings, is_ip_address, is_on_this_machine, split_address
+from raftkv.wire.visible import visible
 
 TOKEN_HEADER: Final = "x-raftkv-token"
+PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip")
+BEHIND_PROXY: Final = (
+    "This member is in protected mode: no password is set, so the dashboard works only at 127.0.0.1 or localhost,"
+    " without a proxy and without http.names. Set a password on all members (client.requirepass)"
+)
 SESSIONS_MAX: Final = 32
+"""For one more, the user with most sessions loses the one that was unused for longest."""
+
 SESSION_MS: Final = 12 * 3600 * 1000
 """A page that has asked for nothing for so long has to log in again."""
 
@@ -61,8 +71,10 @@ ASKED: Final[tuple[Command, ...]] = (
         "types",
         "keyspace",
     ),
-    ("SLOWLOG", "GET", "30"),
 )
+SLOW: Final[Command] = ("SLOWLOG", "GET", "30")
+"""Slow commands have keys and values. Users without this right see the rest of the page."""
+
 TRANSFER: Final[Command] = ("RAFT.TRANSFER_LEADER",)
 BACKUP: Final[Command] = ("RAFT.SNAPSHOT", "NOW")
 
@@ -96,6 +108,9 @@ class DashboardSession:
         self.token = clock.new_secret()
         self.user = (login.user or "default").encode()
         self.greeting = hello(login.password, login.user)
+        self.passwords: tuple[bytes, ...] | None = None
+        """The hashes of the user's passwords at the login. The session ends when they change."""
+
         self.used_ms = clock.now_ms()
         self.connections: dict[str, Connection] = {}
         self.backup: tuple[str, int, int] | None = None
@@ -130,12 +145,18 @@ class Console:
         self, method: str, path: str, headers: Mapping[str, str], body: bytes, address: str
     ) -> dict[str, Any] | tuple[str, AsyncIterator[bytes]]:
         """Return the answer as JSON, or the name and the pieces of a file. Raises Refusal."""
+        self._check_protected_mode(headers, address)
         self._check_origin(headers)
         if path.startswith("/api/backup/") and method == "GET":
             return self._fetch_backup(path.rpartition("/")[2])
         if path == "/api/login" and method == "POST":
             return await self._log_in(_decoded(body, Login), address)
-        session = self._session_of(headers)
+        session = self.session_of(headers)
+        if session is None:
+            raise Refusal(401, "log in first")
+        if path == "/api/logout" and method == "POST":
+            self._end(session)
+            return {}
         try:
             if path == "/api/state" and method == "GET":
                 return await self._state(session, address)
@@ -153,6 +174,17 @@ class Console:
 
     # ---- who asks
 
+    def _check_protected_mode(self, headers: Mapping[str, str], address: str) -> None:
+        """All visitors of a proxy on this machine come from 127.0.0.1, so the address alone does not tell enough."""
+        settings = self._server.settings
+        if not (settings.client.protected_mode and self._server.accounts.default.admits_all):
+            return
+        if protects_from(settings, address):
+            raise Refusal(403, DENIED.text.removeprefix("DENIED "))
+        asks_here = is_on_this_machine(_name_of(headers.get("host", "")).strip("[]").lower())
+        if not asks_here or settings.http.names or any(name in headers for name in PROXY_HEADERS):
+            raise Refusal(403, BEHIND_PROXY)
+
     def _check_origin(self, headers: Mapping[str, str]) -> None:
         host = headers.get("host", "")
         origin = headers.get("origin", "")
@@ -161,25 +193,46 @@ class Console:
         if origin and origin.partition("://")[2] != host:
             raise Refusal(403, "another web page has sent this request")
 
-    def _session_of(self, headers: Mapping[str, str]) -> DashboardSession:
-        token, now_ms = headers.get(TOKEN_HEADER, ""), clock.now_ms()
-        for session in list(self._sessions.values()):
-            if now_ms - session.used_ms > SESSION_MS:
-                self._end(session)
-            elif hmac.compare_digest(session.token.encode(), token.encode()):
-                session.used_ms = now_ms
+    def session_of(self, headers: Mapping[str, str]) -> DashboardSession | None:
+        """Return the session whose token a request has."""
+        token = headers.get(TOKEN_HEADER, "")
+        for session in self._valid_sessions():
+            if hmac.compare_digest(session.token.encode(), token.encode()):
+                session.used_ms = clock.now_ms()
                 return session
-        raise Refusal(401, "log in first")
+        return None
+
+    def _valid_sessions(self) -> list[DashboardSession]:
+        """End the sessions that are too old, or whose user could not log in the same way again. Returns the others."""
+        now_ms = clock.now_ms()
+        for session in list(self._sessions.values()):
+            if now_ms - session.used_ms > SESSION_MS or session.passwords != self._passwords_of(session.user):
+                self._end(session)
+        return list(self._sessions.values())
+
+    def _passwords_of(self, user: bytes) -> tuple[bytes, ...] | None:
+        """None: this user cannot log in."""
+        account = self._server.accounts.get(user)
+        if account is None or not account.user.is_on:
+            return None
+        return (b"nopass",) if account.user.needs_no_password else account.user.passwords
 
     async def _log_in(self, login: Login, address: str) -> dict[str, Any]:
         session = DashboardSession(login)
         try:
             await self._ask(session, self._own_address, list(ASKED), address)
+            session.passwords = self._passwords_of(session.user)
         except RaftkvError as error:
-            session.close()
             raise Refusal(401, str(error)) from error
-        if len(self._sessions) >= SESSIONS_MAX:
-            self._end(min(self._sessions.values(), key=lambda each: each.used_ms))
+        finally:
+            if session.passwords is None:  # also if the HTTP connection had to go
+                session.close()
+        if session.passwords is None:
+            raise Refusal(401, "this user was switched off or deleted")
+        sessions = self._valid_sessions()
+        if len(sessions) >= SESSIONS_MAX:
+            counts = Counter(each.user for each in (*sessions, session))
+            self._end(min(sessions, key=lambda each: (-counts[each.user], each.used_ms)))
         self._sessions[session.token] = session
         return {"token": session.token}
 
@@ -205,10 +258,13 @@ class Console:
             session.connections[at] = connection
             assert self._nursery is not None
             self._nursery.start_soon(connection.run)
-            [greeted] = await connection.ask([session.greeting])
-            if isinstance(greeted, RaftkvError):
+            try:
+                [greeted] = await connection.ask([session.greeting])
+                if isinstance(greeted, RaftkvError):
+                    raise greeted
+            except BaseException:  # also a cancellation: the connection would go on as the user default
                 connection.close("it could not log in")
-                raise greeted
+                raise
         replies = await connection.ask(commands)
         for reply in replies:
             if isinstance(reply, RaftkvError):
@@ -227,14 +283,19 @@ class Console:
 
     async def _state(self, session: DashboardSession, address: str) -> dict[str, Any]:
         """What all members tell. A member that does not answer has only an address and an error."""
-        own = await self._ask(session, self._own_address, list(ASKED), address)
+        may = {
+            name: self._may(session, each)
+            for name, each in (("transfer", TRANSFER), ("backup", BACKUP), ("slow", SLOW))
+        }
+        asked = [*ASKED, SLOW] if may["slow"] else list(ASKED)
+        own = await self._ask(session, self._own_address, asked, address)
         members = {own[0][b"id"]: _plain(own)}
         others = {peer[b"id"]: peer for peer in own[0][b"peers"]}
 
         async def ask(peer_id: int, at: str | None) -> None:
             try:
                 with trio.fail_after(PATIENCE_MS / 1000):
-                    replies = await self._ask(session, at or "", list(ASKED), address)
+                    replies = await self._ask(session, at or "", asked, address)
             except (RaftkvError, trio.TooSlowError) as error:
                 members[peer_id] = {"error": str(error) or "no answer in time"}
             else:
@@ -250,7 +311,7 @@ class Console:
         return {
             "asked": own[0][b"id"],
             "now_ms": clock.wall_ms(),
-            "may": {"transfer": self._may(session, TRANSFER), "backup": self._may(session, BACKUP)},
+            "may": may,
             "members": [{"id": each, "address": addresses[each], **members[each]} for each in sorted(members)],
         }
 
@@ -276,7 +337,7 @@ class Console:
 
     def _fetch_backup(self, secret: str) -> tuple[str, AsyncIterator[bytes]]:
         """A browser saves large files only if it fetches them by an address alone. So the address has a secret."""
-        for session in self._sessions.values():
+        for session in self._valid_sessions():
             if session.backup is not None and hmac.compare_digest(session.backup[0].encode(), secret.encode()):
                 _, index, size = session.backup
                 session.backup = None
@@ -297,7 +358,7 @@ class Console:
 def is_own_name(host: str, settings: Settings) -> bool:
     """Whether the host that a browser asks for is one of this member's. An IP address is: nobody can let the address of
     another web site point here."""
-    name = host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
+    name = _name_of(host)
     if is_ip_address(name.strip("[]")):
         return True
     names = {"localhost", settings.http.host, *settings.http.names.split(",")}
@@ -305,6 +366,11 @@ def is_own_name(host: str, settings: Settings) -> bool:
         with suppress(ValueError):
             names.add(split_address(address)[0])
     return bool(name) and name.lower() in {each.strip().lower() for each in names}
+
+
+def _name_of(host: str) -> str:
+    """The header Host without its port."""
+    return host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
 
 
 def _decoded(body: bytes, kind: type[Any]) -> Any:
@@ -315,8 +381,9 @@ def _decoded(body: bytes, kind: type[Any]) -> Any:
 
 
 def _plain(replies: list[Any]) -> dict[str, Any]:
-    """One member's replies to ASKED as JSON."""
-    status, history, info, slow = replies
+    """One member's replies to ASKED, and perhaps to SLOW, as JSON."""
+    status, history, info = replies[: len(ASKED)]
+    slow = replies[-1] if len(replies) > len(ASKED) else []
     lines = (line.partition(":") for line in info.decode("utf-8", "replace").splitlines() if ":" in line)
     return {
         "status": _text(status),
@@ -332,7 +399,7 @@ def _plain(replies: list[Any]) -> dict[str, Any]:
 def _text(value: Any) -> Any:
     """`value` with text instead of bytes."""
     if isinstance(value, bytes):
-        return value.decode("utf-8", "replace")
+        return visible(value.decode("utf-8", "replace"))
     if isinstance(value, list):
         return [_text(each) for each in value]
     if isinstance(value, dict):

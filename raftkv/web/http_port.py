@@ -3,8 +3,9 @@
 Each connection has a trio task beside the event loop. The event loop lets other tasks run at least every 10 ms, and no
 answer here takes longer than a few milliseconds of work. h11 parses the requests.
 
-Strangers can reach this port, so everything has a limit: connections, sizes, and the time for a request. Who may see or
-do what:
+Strangers can reach this port, so everything has a limit: connections, sizes, and the time for a request. A new
+connection is never refused: an old one has to go, whatever it is doing. Otherwise strangers could keep health checks
+out, and a healthy member would be restarted. Who may see or do what:
 
     /livez /readyz /metrics    everybody who may connect. They contain no data of clients
     / and its files            the empty page
@@ -15,6 +16,7 @@ from __future__ import annotations
 
 import contextlib
 import pkgutil
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from http import HTTPStatus
 from typing import Final
@@ -23,8 +25,9 @@ import h11
 import msgspec
 import trio
 
-from raftkv.connections.access import DENIED, protects_from
 from raftkv.connections.context import Server
+from raftkv.member import clock
+from raftkv.net.listeners import OUT_OF_RESOURCES, OUT_OF_RESOURCES_WAIT_S
 from raftkv.settings import join_address
 from raftkv.web.console import Console, Refusal
 from raftkv.web.metrics import metrics_of
@@ -42,6 +45,16 @@ FILES: Final[Mapping[str, tuple[str, bytes]]] = {
 """Path -> (type, content) of the dashboard's page. There is no build step: the files are sent as they are."""
 
 CONNECTIONS_MAX: Final = 64
+GRACE_MS: Final = 200
+"""A new connection keeps its place for so long, which is enough for a health check. Without this time, strangers who
+connect again at once would push it out before its request has arrived."""
+
+PACE_S: Final = 0.002
+"""The pause between the further requests of all connections together. A connection's first request does not wait."""
+
+LOGGED_IN: Final = "logged in"
+"""The owner of all connections of the dashboard's users. Strangers behind the same proxy must not end their backups."""
+
 HEAD_BYTES_MAX: Final = 8 * 1024
 BODY_BYTES_MAX: Final = 4 * 1024
 REQUEST_S: Final = 10.0
@@ -98,14 +111,23 @@ class BadRequest(Exception):
         self.status = status
 
 
+class Place:
+    """One of the `CONNECTIONS_MAX` places. owner: the IP address of the other side, or LOGGED_IN."""
+
+    def __init__(self, owner: str) -> None:
+        self.owner = owner
+        self.safe_until_ms = clock.now_ms() + GRACE_MS
+        self.scope = trio.CancelScope()
+
+
 class HttpPort:
     def __init__(self, server: Server, console: Console) -> None:
         self._server = server
         self._console = console
-        self._connections = 0
-        self._waiting: dict[trio.CancelScope, None] = {}
-        """Connections without a complete request. The first one has waited longest."""
+        self._places: dict[Place, None] = {}
+        """The oldest connection is first."""
 
+        self._pace = trio.Lock()
         self._metrics = b""
         self._metrics_due_ms = 0
         self._pages: dict[str, Callable[[], Answer]] = {
@@ -118,7 +140,8 @@ class HttpPort:
         """Serve until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._console.run)
-            await trio.serve_listeners(self._serve, listeners)
+            for listener in listeners:
+                nursery.start_soon(self._accept, listener, nursery)
 
     def _newest_metrics(self) -> bytes:
         now_ms = self._server.now_ms()
@@ -127,35 +150,52 @@ class HttpPort:
             self._metrics_due_ms = now_ms + METRICS_MS
         return self._metrics
 
-    async def _serve(self, stream: trio.SocketStream) -> None:
-        """Answer the requests of one connection.
+    async def _accept(self, listener: trio.SocketListener, nursery: trio.Nursery) -> None:
+        with listener.socket:
+            while True:
+                try:
+                    await nursery.start(self._serve, await listener.accept())
+                except OSError as error:
+                    if error.errno not in OUT_OF_RESOURCES:
+                        raise
+                    await trio.sleep(OUT_OF_RESOURCES_WAIT_S)
 
-        If there are too many, the one that has waited longest for a request has to go. Otherwise somebody could open
-        all connections and send nothing. A health check would then fail, and the member would be stopped."""
-        if self._connections >= CONNECTIONS_MAX:
-            if not self._waiting:
-                await stream.aclose()
-                return
-            oldest = next(iter(self._waiting))
-            del self._waiting[oldest]
-            oldest.cancel()
-        self._connections += 1
-        try:
-            async with stream:
-                await self._answer_all(stream)
-        except (OSError, trio.BrokenResourceError, trio.ClosedResourceError, h11.LocalProtocolError):
-            pass  # the other side is gone
-        except Exception as error:
-            self._server.log.exception("http_failed", exc_info=error)
-        finally:
-            self._connections -= 1
+    async def _make_room(self) -> None:
+        """If all places are taken, end the oldest connection of the owner who has most."""
+        while len(self._places) >= CONNECTIONS_MAX:
+            counts = Counter(place.owner for place in self._places)
+            oldest = max(self._places, key=lambda place: counts[place.owner])
+            if clock.now_ms() < oldest.safe_until_ms:
+                await trio.sleep(PACE_S)  # another connection may end first
+            else:
+                del self._places[oldest]
+                oldest.scope.cancel()
 
-    async def _answer_all(self, stream: trio.SocketStream) -> None:
+    async def _serve(self, stream: trio.SocketStream, task_status: trio.TaskStatus[None]) -> None:
+        """Answer the requests of one connection. The next one is accepted as soon as this one has a place."""
+        with stream.socket:
+            try:
+                host, port = stream.socket.getpeername()[:2]
+            except OSError:  # the other side is gone
+                return task_status.started()
+            await self._make_room()
+            place = Place(host)
+            self._places[place] = None
+            task_status.started()
+            try:
+                with place.scope:
+                    await self._answer_all(stream, place, join_address(host, port))
+            except (OSError, trio.BrokenResourceError, trio.ClosedResourceError, h11.LocalProtocolError):
+                pass  # the other side is gone
+            except Exception as error:
+                self._server.log.exception("http_failed", exc_info=error)
+            finally:
+                self._places.pop(place, None)
+
+    async def _answer_all(self, stream: trio.SocketStream, place: Place, address: str) -> None:
         connection = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
-        address = join_address(*stream.socket.getpeername()[:2])
         while True:
             with trio.move_on_after(REQUEST_S) as patience:
-                self._waiting[patience] = None
                 try:
                     request = await _receive(connection, stream)
                 except (h11.RemoteProtocolError, BadRequest) as error:
@@ -163,21 +203,21 @@ class HttpPort:
                     if connection.our_state in (h11.IDLE, h11.SEND_RESPONSE):
                         await _send(connection, stream, Answer(status, f"{error}\n".encode()), is_head=False)
                     return
-                finally:
-                    self._waiting.pop(patience, None)
             if patience.cancelled_caught or request is None:
                 return
-            answer = await self._answer(request, address)
+            answer = await self._answer(request, place, address)
             await _send(connection, stream, answer, is_head=request.method == "HEAD")
             if connection.our_state is not h11.DONE or connection.their_state is not h11.DONE:
                 return
             connection.start_next_cycle()
+            async with self._pace:
+                await trio.sleep(PACE_S)
 
-    async def _answer(self, request: HttpRequest, address: str) -> Answer:
+    async def _answer(self, request: HttpRequest, place: Place, address: str) -> Answer:
         path = request.path.partition("?")[0]
         if path.startswith("/api/"):
-            if self._server.accounts.default.admits_all and protects_from(self._server.settings, address):
-                return Answer(403, msgspec.json.encode({"error": DENIED.text.removeprefix("DENIED ")}), JSON)
+            if self._console.session_of(request.headers) is not None:
+                place.owner = LOGGED_IN
             try:
                 found = await self._console.answer(request.method, path, request.headers, request.body, address)
             except Refusal as refusal:
@@ -185,6 +225,7 @@ class HttpPort:
             if isinstance(found, dict):
                 return Answer(200, msgspec.json.encode(found), JSON)
             name, pieces = found
+            place.owner = LOGGED_IN
             download = ("Content-Disposition", f'attachment; filename="{name}"')
             return Answer(200, pieces, "application/octet-stream", (download,))
         if request.method not in ("GET", "HEAD"):

@@ -32,6 +32,7 @@ async function ask(path, body) {
 
 async function logIn(login) {
   sessionStorage.token = (await ask("login", login)).token;
+  sessionStorage.user = login.user ?? "";
 }
 
 async function refresh() {
@@ -52,7 +53,7 @@ async function tryWithoutPassword() {
     await logIn({});
     refresh();
   } catch {
-    byId("board").hidden = byId("backup").hidden = true;
+    byId("board").hidden = byId("backup").hidden = byId("logout").hidden = true;
     byId("login").hidden = false;
     byId("password").focus();
     setHealth("", "please log in");
@@ -68,6 +69,15 @@ byId("login").addEventListener("submit", async (event) => {
     refresh();
   } catch (error) {
     byId("wrong").textContent = error.message.startsWith("WRONGPASS") ? "The user or the password is wrong." : error.message;
+  }
+});
+
+byId("logout").addEventListener("click", async () => {
+  try {
+    await ask("logout", {});
+  } finally {
+    sessionStorage.clear();
+    location.reload();
   }
 });
 
@@ -132,12 +142,14 @@ function show(state) {
   for (const member of alive) known.set(member.id, member);
   byId("board").hidden = false;
   byId("backup").hidden = !state.may.backup;
+  byId("logout").hidden = !sessionStorage.user;
   byId("board").classList.remove("stale");
   judge(state.members, alive, leader);
   showTiles(alive, leader);
   showCharts(alive, state.now_ms / 1000);
   showMembers(state, leader);
-  showSlow(alive, state.now_ms / 1000);
+  if (state.may.slow) showSlow(alive, state.now_ms / 1000);
+  else byId("slow").replaceChildren(empty("They have keys and values, so they need the right +slowlog|get."));
   showCommands([...known.values()]);
   showTypes(leader ?? alive[0]);
 }

@@ -16,10 +16,11 @@ UNSAFE = (
 )
 
 
-def checked(directory: Path, text: str) -> str:
+def checked(directory: Path, text: str, mode: int = 0o600) -> str:
     """Return what the command says. Raises YourFault if something is wrong."""
     path = directory / "raftkv.toml"
     path.write_text(text)
+    path.chmod(mode)
     result = CliRunner().invoke(app, ["settings", "--check", str(path)])
     if isinstance(result.exception, YourFault):
         raise result.exception
@@ -61,3 +62,8 @@ def test_files_that_are_wrong(tmp_path: Path, text: str, reason: str) -> None:
     with pytest.raises(YourFault) as raised:
         checked(tmp_path, text)
     assert reason in str(raised.value)
+
+
+def test_a_password_that_all_can_read(tmp_path: Path) -> None:
+    assert "can read" in checked(tmp_path, "[client]\nrequirepass = 'hunter2'", 0o644)
+    assert "can read" not in checked(tmp_path, "[client]\n# requirepass = 'x'\nrequirepass = ''", 0o644)

@@ -641,14 +641,18 @@ def test_without_a_file(cluster: Cluster) -> None:
 def test_the_example_file(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(client_users_file="conf/users.acl")
     lines = {
-        "app": ("set app:1 x", "publish app:news x", "eval return(1) 0"),
-        "monitor": ("info", "ping", "raft.status", "slowlog get", "acl log"),
+        "app": ("set app:1 x", "publish app:news x", "eval return(1) 0", "fcall f 0"),
+        "monitor": ("info", "ping", "raft.status", "slowlog len", "latency latest", "acl log"),
         "operator": ("config set maxmemory 0", "raft.node list", "flushall", "acl users"),
         "backup": ("raft.status", "raft.snapshot list"),
     }
     refused = {
-        "app": ("get other", "flushall", "config set maxmemory 1", "raft.node list", "raft.snapshot list", "keys *"),
+        "app": (
+            *("get other", "flushall", "config set maxmemory 1", "raft.node list", "raft.snapshot list", "keys *"),
+            *("function load replace x", "function restore x", "function delete x", "function flush", "script flush"),
+        ),
         "monitor": (
+            *("slowlog get", "slowlog reset", "latency reset", "monitor"),
             "get app:1",
             "config get requirepass",
             "raft.node remove 1",

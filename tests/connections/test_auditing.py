@@ -68,6 +68,13 @@ def test_what_is_recorded(make_cluster: Callable[..., Cluster], file: Path) -> N
     assert {"users_changed", "settings_changed"} <= {line["event"] for line in lines}
 
 
+def test_names_are_shown_and_values_are_not(make_cluster: Callable[..., Cluster], file: Path) -> None:
+    cluster = make_cluster(audit_file=str(file))
+    cluster.connect().pipeline("acl setuser #1 >hidden", "acl dryrun #1 set key hidden")
+    commands = [line["words"] for line in recorded(cluster, file) if line["event"] == "command"]
+    assert sorted(commands) == [["#1", ">(hidden)"], ["#1", "set"]]
+
+
 def test_strangers_cannot_fill_the_disk_with_names(make_cluster: Callable[..., Cluster], file: Path) -> None:
     cluster = make_cluster(audit_file=str(file))
     for number in range(20):

@@ -61,6 +61,17 @@ def test_a_command_of_many_words_is_cut(cluster: Cluster) -> None:
     assert len(line) < 5000
 
 
+def test_session_numbers_are_not_shown(cluster: Cluster) -> None:
+    monitor, client = cluster.connect(), cluster.connect()
+    monitor.ask("MONITOR")
+    client.pipeline("RAFT.ONCE 77 1 INCR a", "RAFT.SESSION CLOSE 77", "RAFT.ONCE 77 2 AUTH pw")
+    assert [line.partition("] ")[2] for line in lines(monitor)] == [
+        '"RAFT.ONCE" "(redacted)" "1" "INCR" "a"',
+        '"RAFT.SESSION" "CLOSE" "(redacted)"',
+        '"RAFT.ONCE" "(redacted)" "2" "AUTH" "(redacted)"',
+    ]
+
+
 def test_passwords_and_administrator_commands_are_not_shown(cluster: Cluster) -> None:
     monitor, client = cluster.connect(), cluster.connect()
     monitor.ask("MONITOR")

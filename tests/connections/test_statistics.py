@@ -166,6 +166,21 @@ def test_slowlog(client: Client) -> None:
     assert client.ask("slowlog get -1") == []
 
 
+def test_slowlog_shows_no_hashes_and_no_session_numbers(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster(log_slow_us_min=0)
+    client = cluster.connect()
+    assert client.ask("acl setuser v on >hunter2") == OK
+    assert client.ask("config set requirepass hunter2") == OK
+    session = client.ask("raft.session open")
+    assert client.ask(f"raft.once {session} 1 incr a") == 1
+    client.pipeline(*(f"raft.session {name} {session}" for name in ("keepalive", "info", "close")))
+    entries = [entry[3] for entry in client.ask("slowlog get -1")]
+    assert [b"raft.once", b"(redacted)", b"1", b"incr", b"a"] in entries
+    assert not re.search(f"hunter2|[0-9a-f]{{32}}|{session}", repr(entries))
+    internal = [words for words in entries if words[0] in (b"RAFT.USERS", b"RAFT.SETTINGS", b"RAFT.SESSIONKEY")]
+    assert {word for words in internal for word in words[1:]} == {b"(redacted)"}
+
+
 def test_slowlog_shows_no_passwords_and_no_long_words(client: Client) -> None:
     client.ask("config set slowlog-log-slower-than 0")
     client.ask("auth my-password")

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.cli.migration import export_file
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.taker import MACHINE, SYSTEM_MACHINE
 from raftkv.migration import exporting
@@ -89,3 +90,11 @@ def test_a_backup_that_cannot_be_exported(tmp_path: Path) -> None:
     other = SnapshotMeta(7, 1, START_MS, b"", "register", 1, "cluster")
     with pytest.raises(YourFault, match="machine 'register'"):
         exported(backup_of(client, tmp_path / "backup", other))
+
+
+def test_other_users_cannot_read_an_export(tmp_path: Path) -> None:
+    file, left_over = tmp_path / "dump.rdb", tmp_path / "dump.rdb.part"
+    left_over.touch()
+    left_over.chmod(0o666)
+    export_file(file, "", Path(backup_of(MachineClient(), tmp_path / "backup")), "", False, False)
+    assert file.stat().st_mode & 0o027 == 0

@@ -6,7 +6,7 @@ import http.client
 import json
 import socket
 from collections.abc import AsyncIterator, Callable
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -19,8 +19,9 @@ import trio
 import raftkv
 from raftkv.cluster.backup import examine
 from raftkv.settings import ClientSettings, HttpSettings, Settings
-from raftkv.web import http_port
+from raftkv.web import console, http_port
 from raftkv.web.console import Login, Refusal, _decoded, is_own_name
+from tests.hostile import http_strangers
 from tests.support.certificates import Authority
 from tests.support.ports import free_ports
 
@@ -59,13 +60,20 @@ async def member(data: Path, **settings: object) -> AsyncIterator[tuple[raftkv.E
         async def ask_in_thread(*words: Any, **headers: str) -> Answer:
             return await trio.to_thread.run_sync(partial(ask, *words, **headers))
 
+        ask_in_thread.port = port
         yield server, ask_in_thread
 
 
-async def log_in(ask: Ask, password: str = "") -> dict[str, str]:
-    answer = await ask("/api/login", "POST", {"password": password})
+async def log_in(ask: Ask, password: str = "", user: str = "") -> dict[str, str]:
+    answer = await ask("/api/login", "POST", {"user": user, "password": password})
     assert answer.status == 200, answer
     return {"X_Raftkv_Token": answer.json["token"]}
+
+
+async def command(server: raftkv.EmbeddedServer, line: str) -> None:
+    """Send a command as the user default, who has no password."""
+    with redis.Redis(port=server.port or 0) as admin:
+        await trio.to_thread.run_sync(admin.execute_command, *line.split())
 
 
 async def test_machines_ask_without_a_login(tmp_path: Path) -> None:
@@ -106,7 +114,7 @@ async def test_users_may_do_there_what_they_may_do_elsewhere(tmp_path: Path) -> 
             await trio.to_thread.run_sync(admin.execute_command, "ACL", "SETUSER", "viewer", *rules)
         answer = await ask("/api/login", "POST", {"user": "viewer", "password": "p"})
         token = {"X_Raftkv_Token": answer.json["token"]}
-        assert (await ask("/api/state", **token)).json["may"] == {"transfer": False, "backup": False}
+        assert (await ask("/api/state", **token)).json["may"] == {"transfer": False, "backup": False, "slow": True}
         refused = await ask("/api/backup", "POST", {}, **token)
         assert refused.status != 200
         assert "NOPERM" in refused.json["error"]
@@ -117,17 +125,65 @@ async def test_a_wrong_password_is_refused_if_the_default_user_needs_none(tmp_pa
         wrong = await ask("/api/login", "POST", {"user": "operator", "password": "wrong"})
         assert (wrong.status, wrong.json["error"].split()[0]) == (401, "WRONGPASS")
         state = (await ask("/api/state", **await log_in(ask))).json
-        assert state["may"] == {"transfer": True, "backup": True}
+        assert state["may"] == {"transfer": True, "backup": True, "slow": True}
 
 
 async def test_who_may_not_see_the_state_has_to_log_in_as_somebody_else(tmp_path: Path) -> None:
     async with member(tmp_path) as (server, ask):
         token = await log_in(ask)
-        with redis.Redis(port=server.port or 0) as admin:
-            rules = ("reset", "on", "nopass", "+ping")
-            await trio.to_thread.run_sync(admin.execute_command, "ACL", "SETUSER", "default", *rules)
+        await command(server, "ACL SETUSER default reset on nopass +ping")
         for refused in (await ask("/api/login", "POST", {}), await ask("/api/state", **token)):
             assert (refused.status, refused.json["error"].split()[0]) == (401, "NOPERM")
+
+
+async def test_a_proxy_does_not_switch_protected_mode_off(tmp_path: Path) -> None:
+    signs = [{"X_Forwarded_For": "203.0.113.7"}, {"Forwarded": "for=203.0.113.7"}, {"Host": "203.0.113.1"}]
+    async with member(tmp_path) as (server, ask):
+        token = await log_in(ask)
+        for sign in signs:
+            for refused in (await ask("/api/login", "POST", {}, **sign), await ask("/api/state", **token, **sign)):
+                assert (refused.status, "protected mode" in refused.json["error"]) == (403, True)
+            assert (await ask("/livez", **sign)).status == 200
+        await command(server, "CONFIG SET requirepass secret")
+        assert (await ask("/api/state", **token)).status == 401
+        for sign in signs:
+            assert (await ask("/api/login", "POST", {"password": "secret"}, **sign)).status == 200
+
+
+@pytest.mark.parametrize(("is_protected", "status"), [(True, 403), (False, 200)])
+async def test_names_for_a_proxy_need_a_password(tmp_path: Path, is_protected: bool, status: int) -> None:
+    async with member(tmp_path, http_names="db.example", client_protected_mode=is_protected) as (_, ask):
+        assert (await ask("/api/login", "POST", {})).status == status
+
+
+async def test_a_user_ends_no_sessions_of_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(console, "SESSIONS_MAX", 3)
+    async with member(tmp_path) as (server, ask):
+        await command(server, "ACL SETUSER other on >p +@all")
+        tokens = [await log_in(ask), *[await log_in(ask, "p", "other") for _ in range(4)]]
+        assert [(await ask("/api/state", **token)).status for token in tokens] == [200, 401, 401, 200, 200]
+
+
+async def test_how_a_session_ends(tmp_path: Path) -> None:
+    async with member(tmp_path) as (server, ask):
+        for rule, status in (("-get", 200), ("off", 401), ("resetpass >new", 401)):
+            await command(server, "ACL SETUSER other reset on >p +@all")
+            token = await log_in(ask, "p", "other")
+            await command(server, f"ACL SETUSER other {rule}")
+            assert (await ask("/api/state", **token)).status == status, rule
+        token = await log_in(ask)
+        assert (await ask("/api/logout", "POST", {}, **token)).status == 200
+        assert (await ask("/api/state", **token)).status == 401
+
+
+async def test_slow_commands_need_their_right_and_have_no_hidden_characters(tmp_path: Path) -> None:
+    async with member(tmp_path, log_slow_us_min=0) as (server, ask):
+        await command(server, "ACL SETUSER monitor on >p +info +raft.status +raft.history")
+        await command(server, "SET card \u202e4111")
+        [seen] = (await ask("/api/state", **await log_in(ask))).json["members"]
+        assert ["SET", "card", "\\u202e4111"] in [each["words"] for each in seen["slow"]]
+        state = (await ask("/api/state", **await log_in(ask, "p", "monitor"))).json
+        assert (state["may"]["slow"], state["members"][0]["slow"]) == (False, [])
 
 
 async def test_other_web_pages_can_do_nothing(tmp_path: Path) -> None:
@@ -173,22 +229,42 @@ async def test_strangers_cannot_take_all_room(tmp_path: Path, monkeypatch: pytes
     [port] = free_ports(1)
     async with raftkv.open_server(data=tmp_path / "other", settings={"http.port": port}):
         silent = [socket.create_connection(("127.0.0.1", port)) for _ in range(http_port.CONNECTIONS_MAX + 1)]
-        for each in silent:  # each is closed: the last one at once, and the others after their time
+        for each in silent:  # each is closed: the first one to make room, and the others after their time
             assert await trio.to_thread.run_sync(each.recv, 1) == b""
             each.close()
 
 
-async def test_silent_strangers_do_not_stop_a_health_check(tmp_path: Path) -> None:
-    """They once did. Kubernetes would then have stopped the member."""
-    [port] = free_ports(1)
-    async with raftkv.open_server(data=tmp_path, settings={"http.port": port}):
-        address = ("127.0.0.1", port)
-        with ExitStack() as connections:
-            for _ in range(2 * http_port.CONNECTIONS_MAX):
-                connections.enter_context(socket.create_connection(address))
-            health_check = connections.enter_context(socket.create_connection(address))
-            health_check.sendall(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
-            assert (await trio.to_thread.run_sync(health_check.recv, 100)).startswith(b"HTTP/1.1 200")
+@pytest.mark.parametrize("way", http_strangers.WAYS)
+async def test_strangers_do_not_stop_a_health_check(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: http_strangers.Way
+) -> None:
+    """Kubernetes would restart the member. `python -m tests.hostile.http_strangers` measures the waits."""
+    monkeypatch.setattr(http_port, "CONNECTIONS_MAX", 4)
+    async with member(tmp_path, client_requirepass="secret") as (_, ask), trio.open_nursery() as nursery:
+        port = ask.port
+        for _ in range(6):
+            await nursery.start(http_strangers.stranger, port, way)
+        assert await http_strangers.is_alive(port)
+        nursery.cancel_scope.cancel()
+
+
+async def test_strangers_end_no_connection_of_a_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http_port, "CONNECTIONS_MAX", 3)
+    async with member(tmp_path) as (_, ask):
+        port, token = ask.port, (await log_in(ask))["X_Raftkv_Token"]
+        with closing(http.client.HTTPConnection("127.0.0.1", port)) as page:
+
+            def state() -> bytes:
+                page.request("GET", "/api/state", headers={"X-Raftkv-Token": token})
+                return page.getresponse().read()
+
+            assert b"leader" in await trio.to_thread.run_sync(state)
+            async with trio.open_nursery() as nursery:
+                for _ in range(3):
+                    await nursery.start(http_strangers.stranger, port, http_strangers.say_nothing)
+                assert await http_strangers.is_alive(port)
+                assert b"leader" in await trio.to_thread.run_sync(state)
+                nursery.cancel_scope.cancel()
 
 
 async def test_metrics_are_made_once_for_all_who_ask(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
