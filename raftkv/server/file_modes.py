@@ -17,7 +17,7 @@ _SETS_PASSWORD: Final = re.compile(rb"""^[^#\n]*requirepass["']?\s*=\s*(?!(""|''
 
 def exposed_files(settings: Settings) -> Iterator[str]:
     """Yield a warning for each exposed file that the settings name."""
-    for path in (settings.client.users_file, settings.tls.key_file, settings.audit.file):
+    for path in (settings.client.users_file, settings.tls.key_file or settings.tls.cert_file, settings.audit.file):
         yield from _exposed(path, is_secret=True)
     yield from _exposed(settings.node.data_dir, is_secret=False)  # the files in it have modes of their own
 

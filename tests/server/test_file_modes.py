@@ -22,12 +22,12 @@ async def start(data: Path, **settings: object) -> None:
 
 async def test_exposed_files_are_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     data, users, audit = tmp_path / "data", tmp_path / "users.acl", tmp_path / "audit.log"
-    settings = dict(Authority(tmp_path).flags())
+    settings = {name.replace("_", ".", 1): value for name, value in Authority(tmp_path).flags().items()}
     settings |= {"client.users_file": str(users), "audit.file": str(audit)}
     data.mkdir()
     users.write_text("user default on nopass\n")
     audit.touch()
-    modes = {data: 0o777, users: 0o644, audit: 0o666, Path(settings["tls.key_file"]): 0o604}
+    modes = {data: 0o777, users: 0o644, audit: 0o666, Path(settings["tls.cert_file"]): 0o604}
     for path, mode in modes.items():
         os.chmod(path, mode)
     await start(data, **settings)
