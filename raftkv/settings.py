@@ -631,7 +631,7 @@ class AuditSettings:
     file: str = _setting(
         "",
         "File for the audit trail of this member, one JSON object on each line. Each member needs its own. Only the"
-        " system's user who runs the member can read it. Empty: there is none.",
+        " system's user who runs the member can read a new file. Empty: there is none.",
         "path",
     )
 
@@ -647,7 +647,7 @@ class HttpSettings:
     names: str = _setting(
         "",
         "Further host names under which browsers reach the dashboard, separated by commas. IP addresses, localhost and"
-        " the names in client.advertise need not be here.",
+        " the names in client.advertise need not be here. With such names, the dashboard needs a password.",
     )
 
 
