@@ -49,6 +49,7 @@ from raftkv.errors import ProtocolError
 from raftkv.group.greetings import Greeted
 from raftkv.group.outbound import Outbound
 from raftkv.group.proposer import Admission
+from raftkv.group.put_off import Submit, continued
 from raftkv.group.reads import FollowerReads
 from raftkv.group.request import (
     OUTCOME_UNKNOWN,
@@ -61,7 +62,7 @@ from raftkv.group.request import (
     with_errors,
 )
 from raftkv.group.settings import GroupSettings
-from raftkv.machine.interface import PUT_OFF, Origin
+from raftkv.machine.interface import Origin
 from raftkv.machine.internal_commands import SETTINGS, USERS
 from raftkv.raft.node import Node
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, Greeting
@@ -173,8 +174,6 @@ class Forwarder:
             forwarded.known = with_errors(origin.errors, replies[origin.start : forwarded.stop_in(origin)])
             if not forwarded.message.wants_replies:
                 answer(self.under_way.pop(origin.number).requests, forwarded.known)
-            elif replies[forwarded.stop_in(origin) - 1] is PUT_OFF:  # the leader goes on, in entries that name nobody
-                forwarded.known, forwarded.is_certain = None, False
 
     def settle(self, greeted: Greeted, connected: set[int]) -> list[Request]:
         """This member has applied the entry that the greeting names. So the fate of all writes that follow an older
@@ -210,7 +209,7 @@ class Forwarder:
         forwarded = self.under_way.get(number)
         return None if forwarded is None or forwarded.leader_id != member else forwarded
 
-    def on_reply(self, sender: int, message: ForwardReply) -> None:
+    def on_reply(self, sender: int, message: ForwardReply, submit: Submit) -> None:
         """Raises ProtocolError if these cannot be the replies."""
         forwarded = self._asked(sender, message.request_id)
         if forwarded is None:
@@ -226,7 +225,7 @@ class Forwarder:
             raise ProtocolError(f"a read index of {replies[0][:20]!r}")
         del self.under_way[message.request_id]
         start = 0
-        for request in forwarded.requests:
+        for request in continued(forwarded.requests, submit) if b"" in replies else forwarded.requests:
             stop = start + request.admitted
             own = replies[start:stop] if request.commands else replies
             for position, error in (request.refusals or {}).items():  # in ascending order

@@ -19,7 +19,6 @@ import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Encoded, Error, Reply
-from raftkv.group.remote_replies import RemoteResponder
 from raftkv.group.request import LEADERSHIP_LOST, LONG_BYTES, Request, Responder, apart, between
 from raftkv.machine.interface import PUT_OFF
 from raftkv.wire.resp_encode import encode
@@ -29,12 +28,11 @@ Submit = Callable[[Kind, list[list[bytes]], Mapping[int, int], int, Responder, b
 
 
 def continued(requests: Iterable[Request], submit: Submit) -> list[Request]:
-    """Return the same requests with responders that submit again what was put off."""
+    """Return the same requests with responders that submit again what was put off. Other members do that
+    themselves for their clients."""
     found = []
     for request in (part for whole in requests for part in apart(whole)):
-        responder = request.responder
-        is_elsewhere = isinstance(responder, RemoteResponder) and not responder.needs_replies
-        if not is_elsewhere and not isinstance(responder, _Continuation):
+        if not request.responder.remote and not isinstance(request.responder, _Continuation):
             request = msgspec.structs.replace(request, responder=_Continuation(request, submit))
         found.append(request)
     return found
@@ -43,10 +41,11 @@ def continued(requests: Iterable[Request], submit: Submit) -> list[Request]:
 class _Continuation:
     """Collects the replies to one client's commands from several entries. `clients`: see `Accounts`."""
 
+    remote = False
+
     def __init__(self, request: Request, submit: Submit) -> None:
-        responder = request.responder
-        self.resp3, self.remote, self.readonly = responder.resp3, responder.remote, responder.readonly
-        self.clients = [responder]
+        self.resp3, self.readonly = request.responder.resp3, request.responder.readonly
+        self.clients = [request.responder]
         self._request = request
         self._submit = submit
         self._replies: list[Reply] = []
@@ -58,8 +57,7 @@ class _Continuation:
         self._go_on(2 * done or stop - start, is_long=0 < done < stop - start)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
-        self._replies += map(Encoded, replies)
-        self._go_on(2 * len(replies), is_long=False)
+        self.on_replies([Encoded(reply) if reply else PUT_OFF for reply in replies], 0, len(replies))
 
     def _go_on(self, count: int, *, is_long: bool) -> None:
         request, start = self._request, len(self._replies)
@@ -77,7 +75,14 @@ class _Continuation:
         self.on_not_done(LEADERSHIP_LOST)
 
     def on_not_done(self, error: Error) -> None:
-        self._replies += [error] * (len(self._request.commands) - len(self._replies))
-        self._go_on(0, is_long=False)
+        self._fail(error, self._request.responder.on_not_done)
 
-    on_unknown = on_not_done
+    def on_unknown(self, error: Error) -> None:
+        self._fail(error, self._request.responder.on_unknown)
+
+    def _fail(self, error: Error, fail_all: Callable[[Error], None]) -> None:
+        if self._replies:
+            self._replies += [error] * (len(self._request.commands) - len(self._replies))
+            self._go_on(0, is_long=False)
+        else:
+            fail_all(error)

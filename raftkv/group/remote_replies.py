@@ -8,7 +8,7 @@ from typing import Final
 
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.request import REPLY_TOO_LARGE
-from raftkv.machine.interface import Origin
+from raftkv.machine.interface import PUT_OFF, Origin
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
 from raftkv.wire.resp_encode import encode
 
@@ -59,7 +59,7 @@ class RemoteResponder:
         if not self.forward.commands:  # a question for the read index, which is applied by now
             self.on_encoded([b"%d" % self._applied()])
         elif self.needs_replies:
-            self.on_encoded([encode(reply, self.resp3) for reply in replies[start:stop]])
+            self.on_encoded([b"" if each is PUT_OFF else encode(each, self.resp3) for each in replies[start:stop]])
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         """Send replies in as few messages as possible. A reply that fits into no message becomes an error."""

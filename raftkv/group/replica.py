@@ -539,7 +539,7 @@ class Replica:
         if kind is Forward:
             self._on_forward(sender, message)  # type: ignore[arg-type]
         elif kind is ForwardReply:
-            self._forwarder.on_reply(sender, message)  # type: ignore[arg-type]
+            self._forwarder.on_reply(sender, message, self.submit)  # type: ignore[arg-type]
         elif kind is ForwardRefused:
             self._on_refused(sender, message)  # type: ignore[arg-type]
         elif kind is ForwardUnknown:

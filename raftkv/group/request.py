@@ -208,7 +208,7 @@ def by_age(requests: Iterable[Request], since_ms: int) -> tuple[list[Request], l
 
 def apart(request: Request) -> list[Request]:
     """Split a request of several clients into one request for each client."""
-    if request.clients == 1:
+    if request.clients <= 1:
         return [request]
     parts: list[Request] = []
     start = 0

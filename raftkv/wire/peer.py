@@ -170,7 +170,8 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
 
 
 class ForwardReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=19):
-    """The commands were carried out. There is one encoded reply for each, in order.
+    """The commands were carried out. There is one encoded reply for each, in order. It is empty if the command was
+    put off (`group/put_off.py`).
 
     more: the next message has further replies, because all together would not fit into a frame.
     unfinished: `replies` has a piece of a single reply, and the next message has the next piece.

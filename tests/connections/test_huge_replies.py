@@ -178,11 +178,11 @@ def forwarder(asked: RecordingResponder) -> Forwarder:
 
 
 def test_pieces_are_put_together(forwarder: Forwarder, asked: RecordingResponder) -> None:
-    forwarder.on_reply(1, ForwardReply(1, [b"abc"], more=True, unfinished=True))
-    forwarder.on_reply(1, ForwardReply(1, [b"def"], more=True, unfinished=True))
-    forwarder.on_reply(1, ForwardReply(1, [b"g"], more=True))
+    forwarder.on_reply(1, ForwardReply(1, [b"abc"], more=True, unfinished=True), None)
+    forwarder.on_reply(1, ForwardReply(1, [b"def"], more=True, unfinished=True), None)
+    forwarder.on_reply(1, ForwardReply(1, [b"g"], more=True), None)
     assert not asked.encoded
-    forwarder.on_reply(1, ForwardReply(1, [b"x"]))
+    forwarder.on_reply(1, ForwardReply(1, [b"x"]), None)
     assert asked.encoded == [b"abcdefg", b"x"]
     assert not forwarder.under_way
 
@@ -199,6 +199,6 @@ def test_pieces_are_put_together(forwarder: Forwarder, asked: RecordingResponder
     ],
 )
 def test_impossible_pieces_are_protocol_errors(forwarder: Forwarder, message: ForwardReply, reason: str) -> None:
-    forwarder.on_reply(1, ForwardReply(1, [b"0"], more=True, unfinished=True))
+    forwarder.on_reply(1, ForwardReply(1, [b"0"], more=True, unfinished=True), None)
     with pytest.raises(ProtocolError, match=reason):
-        forwarder.on_reply(1, message)
+        forwarder.on_reply(1, message, None)

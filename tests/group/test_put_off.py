@@ -7,6 +7,7 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error
 from raftkv.group.request import LONG_BYTES
+from raftkv.machine.eviction import Deletion
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.engine import database
 from raftkv.redis.machine import RedisMachine
@@ -106,3 +107,8 @@ def test_a_member_that_was_busy_leaves_time_to_short_requests(lone: Alone, kind:
     for _ in range(10):
         lone.advance(10)
     assert long.replies is not None
+
+
+def test_an_entry_may_begin_with_deletions_that_no_client_has_sent(lone: Alone) -> None:
+    lone.replica.eviction.next_deletion = Deletion([b"DEL", b"n"], 1)
+    assert lone.send(Kind.WRITE, list(LONG), list(INCR)).replies == [1, 2]

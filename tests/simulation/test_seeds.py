@@ -4,6 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from raftkv.commands.command import Kind
+from raftkv.commands.replies import Reply
+from raftkv.machine.interface import PUT_OFF, Context
+from raftkv.redis.machine import RedisMachine
+from raftkv.testing.simulator.clients import Clients
+from raftkv.testing.simulator.simulation import Simulation
+from tests.simulation.mutants import with_failovers, with_full_disks
 from tests.simulation.runs import first_run
 
 
@@ -11,3 +18,22 @@ from tests.simulation.runs import first_run
 def test_seed(seed: int) -> None:
     report = first_run(seed)
     assert report.operations["ok"] > 0
+
+
+def test_commands_that_are_put_off_are_carried_out_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Entries end at random commands, while leaders change. Clients send no pipelines, because the checker takes a
+    pipeline for one step."""
+    put_off = []
+
+    def handle_write(self: RedisMachine, context: Context, commands: list[list[bytes]]) -> list[Reply]:
+        count = 1 + context.seed % 3
+        put_off.extend(commands[count:])
+        return [*original(self, context, commands[:count]), *[PUT_OFF] * len(commands[count:])]
+
+    original = RedisMachine.handle_write
+    monkeypatch.setattr(RedisMachine, "handle_write", handle_write)
+    monkeypatch.setattr(Clients, "_draw_redis", lambda self: (Kind.WRITE, [self.draw_write()]))
+    for seed in range(2):
+        for scenario in (with_failovers(seed), with_full_disks(seed)):
+            Simulation(scenario).run()
+    assert len(put_off) > 100
