@@ -13,10 +13,13 @@ call of `string.find` may run for hours, and the point where memory runs out dif
     scopes.py        which variable a name means, and which variables are always numbers
     compiler.py      tree -> Python function
     operations.py    what operators do when the fast path does not fit: coercion, metatables, errors
+    chunks.py        a translated text, and the steps for translating while a script runs
+    tail_calls.py    long chains of `return f()`
     engine.py        puts everything together: load a script, run it
     numbers.py       numbers <-> text, as C's printf and strtod do it
     patterns.py      string.find, match, gmatch and gsub, with counted steps
-    base.py, strings.py, tables.py, maths.py, bits.py, packing.py, json.py, msgpack.py    the libraries
+    base.py, loading.py, coroutines.py, strings.py, tables.py, maths.py, bits.py, packing.py, json.py, msgpack.py
+                     the libraries
     arguments.py     how library functions check what they get
     elementary.py    sine, logarithm, powers ... with the same last digit on every machine
 """

@@ -4,7 +4,6 @@ Differences to redis-server, because every member must come to the same result:
 
 - `tostring` gives the same text for all tables, and another one for all functions. There are no addresses in it.
 - `collectgarbage` and `gcinfo` do nothing and return constants.
-- Scripts cannot compile Lua text, and there are no coroutines.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ from raftkv.lua.operations import index, metamethod
 from raftkv.lua.values import (
     BYTES_PER_STEP,
     NULL,
+    Coroutine,
     Function,
     LuaError,
-    ReadonlyTable,
     Runtime,
     Table,
     Value,
@@ -43,6 +42,7 @@ STACK_MAX: Final = 8000
 
 _TABLE_TEXT: Final = b"table: 0x000000000000"
 _FUNCTION_TEXT: Final = b"function: 0x000000000000"
+_THREAD_TEXT: Final = b"thread: 0x000000000000"
 _NULL_TEXT: Final = b"userdata: (nil)"
 
 _FUNCTION_NAME: Final = re.compile(rb"^(bad argument #\d+ to )'[^']*'")
@@ -55,14 +55,10 @@ _COLLECTOR_RESULTS: Final = {
 }
 _ERROR_STEPS: Final = 10
 _DIGITS_PER_STEP: Final = 32
-_REFUSED: Final = "raftkv does not support {} in scripts"
-_COROUTINE_FUNCTIONS: Final = (b"create", b"resume", b"running", b"status", b"wrap", b"yield")
 
 
-def library(runtime: Runtime) -> dict[bytes, Value]:
-    """Return all basic functions, `_VERSION` and the table `coroutine`."""
-    coroutine = ReadonlyTable()
-    coroutine.hash = {name: _refused("coroutines") for name in _COROUTINE_FUNCTIONS}
+def library(runtime: Runtime, coroutine: Table, loaders: dict[bytes, Function]) -> dict[bytes, Value]:
+    """Return all basic functions, `_VERSION` and the table `coroutine`. Scripts see their order in `pairs(_G)`."""
     return {
         b"_VERSION": b"Lua 5.1",
         b"assert": _assert,
@@ -71,8 +67,7 @@ def library(runtime: Runtime) -> dict[bytes, Value]:
         b"error": _error,
         b"gcinfo": _gcinfo,
         b"ipairs": _ipairs,
-        b"load": _refused("load"),
-        b"loadstring": _refused("loadstring"),
+        **loaders,
         b"setmetatable": _setmetatable,
         b"tonumber": _tonumber(runtime),
         b"type": _type,
@@ -81,13 +76,6 @@ def library(runtime: Runtime) -> dict[bytes, Value]:
         **_with_metatables(runtime),
         **_with_large_values(runtime),
     }
-
-
-def _refused(what: str) -> Function:
-    def refuse(*_: Value) -> Value:
-        raise LuaError(_REFUSED.format(what).encode())
-
-    return refuse
 
 
 # Errors
@@ -111,12 +99,16 @@ def _error(message: Value = None, level: Value = NOTHING, *_: Value) -> Value:
     raise LuaError(message, height if message.__class__ is bytes else 0)
 
 
+def spend_for_error(runtime: Runtime, error: LuaError) -> None:
+    """Take the steps for an error that was caught, and for each function that it has left."""
+    runtime.spend_newly(_ERROR_STEPS + error.functions_left)
+    if error.value.__class__ is bytes:
+        runtime.spend_newly(len(error.value) // BYTES_PER_STEP)
+
+
 def _protected_calls(runtime: Runtime) -> dict[bytes, Function]:
     def caught(error: LuaError) -> Value:
-        """Return the value of an error, and take the steps for each function that the error has left."""
-        runtime.spend_newly(_ERROR_STEPS + error.functions_left)
-        if error.value.__class__ is bytes:
-            runtime.spend_newly(len(error.value) // BYTES_PER_STEP)
+        spend_for_error(runtime, error)
         return _named_by_pcall(error)
 
     def pcall(function: Value = True, *arguments: Value) -> Any:
@@ -246,7 +238,7 @@ def _with_metatables(runtime: Runtime) -> dict[bytes, Function]:
         if value.__class__ is bool:
             return b"true" if value else b"false"
         any_argument(value, 1, "tostring")
-        return _NULL_TEXT if value is NULL else _FUNCTION_TEXT
+        return _NULL_TEXT if value is NULL else _THREAD_TEXT if value.__class__ is Coroutine else _FUNCTION_TEXT
 
     return {b"getmetatable": getmetatable, b"tostring": tostring}
 

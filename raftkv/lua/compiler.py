@@ -1,9 +1,8 @@
 """Translates the syntax tree of a Lua program to a Python function.
 
 The result is built with Python's `ast` module, so no text of a script ever becomes Python text. Every Python node has
-twice the line of its Lua node, and the file name of the code is the name of the script. An error finds its position
-("user_script:3: ") in its traceback. The line of a method call such as `a:b()` is odd, because Lua counts its arguments
-in another way.
+twice the line of its Lua node. An error finds its position ("user_script:3: ") in its traceback. The line of a method
+call such as `a:b()` is odd, because Lua counts its arguments in another way.
 
 **Variables.** Each local variable of Lua is a local variable of Python with a name of its own, such as `total_7`.
 Python's closures share variables like those of Lua. There is one difference: in Lua, each iteration of a loop has new
@@ -31,6 +30,14 @@ tables. And `redis.call` gets a list of its arguments, because this is the form 
 
 **Globals** cannot change, so `redis.call` is looked up once, when the script is compiled.
 
+**Tail calls** are ordinary calls while few calls are under way. Beyond that, `tail_calls.py` makes them.
+
+**Coroutines** need a second, resumable form of a program, which is written when the first one needs it. In this form
+each function is a generator. It makes no calls itself, but asks `coroutines.py` for them:
+
+    f(a)                (yield False, f_1, a_2)
+    return f(a)         return (yield True, f_1, a_2)
+
 **Steps.** Each iteration and each call takes one step. A block with many operations takes more
 (`_OPERATIONS_PER_STEP`).
 
@@ -43,11 +50,12 @@ from __future__ import annotations
 import ast
 from collections.abc import Callable, Container
 from types import CodeType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from raftkv.lua import tree
 from raftkv.lua.operations import BLOCK_NAME
 from raftkv.lua.scopes import ANY, COMPARISONS, Scopes, Variable, place_of
+from raftkv.lua.tail_calls import ORDINARY_DEPTH_MAX
 from raftkv.lua.values import CALL_DEPTH_MAX, Value
 
 _OPERATIONS_PER_STEP: Final = 20
@@ -71,6 +79,10 @@ _LIBRARY: Final = "lua."
 _WITH_LIST: Final = "list."
 """Names of library functions that get a list of their arguments begin with this, such as `list.redis.call`."""
 
+ONLY_IN_SCRIPTS: Final = frozenset(("ARGV", "KEYS"))
+"""Globals that each run of a script gets. A library of functions does not have them."""
+
+_YIELD: Final = _LIBRARY + "coroutine.yield"
 _LOAD: Final = ast.Load()
 _STORE: Final = ast.Store()
 _PLAIN_OPERATORS: Final = {"+": ast.Add(), "-": ast.Sub(), "*": ast.Mult()}
@@ -97,34 +109,61 @@ def body():
 assert isinstance(_BEGIN, ast.FunctionDef)
 assert isinstance(_BODY, ast.FunctionDef)
 _ONE_STEP = ast.parse("for _ in steps: break\nelse: raise OutOfSteps").body[0]
+_MAKES_GENERATOR = ast.parse("if False: yield").body[0]
 _TRY = _BODY.body[0]
 assert isinstance(_TRY, ast.Try)
 
 
-def compile_program(
-    program: tree.FunctionBody,
-    name: bytes,
-    libraries: dict[str, Value],
-    with_list: Container[str],
-    global_names: frozenset[str],
-) -> tuple[CodeType, bool]:
-    """Return the code of a Python function for a Lua program, and whether each run must pass lists to the function, and
-    not tables. Raises LuaError if the program is too deep or too large.
+class Globals(NamedTuple):
+    """The globals of a program.
 
-    name: of the script, for error messages.
     libraries: the value of each global and of each field of a library, such as "redis" and "redis.call".
     with_list: see `Engine`.
-    global_names: tables that each run passes to the function, in alphabetical order: ARGV and KEYS, or none.
+    passed: tables that each run passes to the function, in alphabetical order: ARGV and KEYS, or none.
     """
-    writer = _Writer(program, name, libraries, with_list, global_names)
+
+    libraries: dict[str, Value]
+    with_list: Container[str]
+    passed: frozenset[str]
+
+
+class Shape(NamedTuple):
+    """How large a Lua function is. height: how deep its blocks are nested. size: its expressions and variables."""
+
+    height: int
+    size: int
+
+
+class Compiled(NamedTuple):
+    """A compiled program.
+
+    takes_lists: each run must pass lists to the function, and not tables.
+    shares_globals: it may look for KEYS and ARGV in the table `_G`, or load a text that does.
+    shapes: by the name of the Python function.
+    """
+
+    code: CodeType
+    takes_lists: bool
+    shares_globals: bool
+    shapes: dict[str, Shape]
+
+
+def compile_program(
+    program: tree.FunctionBody, scopes: Scopes, names: Globals, *, is_loaded: bool, is_resumable: bool
+) -> Compiled:
+    """Return the code of a Python function for a Lua program.
+
+    is_loaded: the text comes from `loadstring` or `load`.
+    is_resumable: write the form for coroutines.
+    """
+    writer = _Writer(program, scopes, names, is_loaded, is_resumable)
     function = writer.function(
-        program, "main", [ast.arg(each, lineno=1, col_offset=0) for each in sorted(global_names)]
+        program, "main", [ast.arg(each, lineno=1, col_offset=0) for each in sorted(names.passed)]
     )
-    module = compile(
-        ast.Module([function], []), name.partition(b"\0")[0].decode("latin-1"), "exec", dont_inherit=True, optimize=0
-    )
+    # Scripts choose the names of loaded texts. Python would open a file of this name to show a warning.
+    module = compile(ast.Module([function], []), "<lua>", "exec", dont_inherit=True, optimize=0)
     code = next(constant for constant in module.co_consts if isinstance(constant, CodeType))
-    return code, writer.takes_lists
+    return Compiled(code, writer.takes_lists, writer.shares_globals, writer.shapes)
 
 
 class _PythonFunction:
@@ -151,18 +190,18 @@ class _Writer:
     `self._statements`."""
 
     def __init__(
-        self,
-        program: tree.FunctionBody,
-        name: bytes,
-        libraries: dict[str, Value],
-        with_list: Container[str],
-        global_names: frozenset[str],
+        self, program: tree.FunctionBody, scopes: Scopes, names: Globals, is_loaded: bool, is_resumable: bool
     ) -> None:
-        self._scopes = Scopes(program, name, global_names)
-        self._libraries = libraries
-        self._with_list = with_list
-        self._global_names = global_names
-        self.takes_lists = bool(global_names) and self._scopes.whole.isdisjoint({*global_names, "_G"})
+        self._scopes = scopes
+        self._libraries, self._with_list, self._global_names = names
+        self._is_loaded = is_loaded
+        self._is_resumable = is_resumable
+        self.shares_globals = not scopes.whole.isdisjoint(("_G", "load", "loadstring"))
+        self.takes_lists = bool(names.passed) and not self.shares_globals and scopes.whole.isdisjoint(names.passed)
+        self.shapes: dict[str, Shape] = {}
+        self._expressions = 0
+        self._chaining: set[int] = set()  # the `id` of functions with a tail call that may begin a long chain
+        self._written: set[int] = set()
         self._line = 1
         self._lua_function = self._program = program
         self._python_function = _PythonFunction(False)
@@ -234,6 +273,7 @@ class _Writer:
         before = self._lua_function, self._python_function, self._statements, self._operations, self._temporaries
         self._lua_function, self._python_function = node, _PythonFunction(False)
         self._statements, self._operations, self._temporaries = [], 0, 0
+        size_before = self._expressions + len(self._homes)
         variables = self._scopes.declared[id(node)]
         self._line = node.line
         for variable in variables:
@@ -253,12 +293,15 @@ class _Writer:
         self._line = node.line
         assert isinstance(_BEGIN, ast.FunctionDef)
         assert isinstance(_TRY, ast.Try)
-        body = [
-            *self._nonlocal(),
-            *_BEGIN.body,
-            self._go_deeper(1 + self._python_function.height),
-            ast.Try(self._statements, _TRY.handlers, [], _TRY.finalbody, lineno=self._place, col_offset=0),
-        ]
+        self._written.add(id(node))
+        height = self._python_function.height
+        self.shapes[name] = Shape(height, self._expressions + len(self._homes) - size_before)
+        if self._is_resumable:  # It must not touch the depth: Python ends a forgotten generator at any time.
+            begin, end = _BEGIN.body[:1], []
+        else:
+            begin, end = [*_BEGIN.body, self._go_deeper(1 + height)], _TRY.finalbody
+        guarded = ast.Try(self._statements, _TRY.handlers, [], end, lineno=self._place, col_offset=0)
+        body = [*self._nonlocal(), *begin, guarded]
         definition = self._definition(name, parameters, "varargs" if node.has_varargs else "_", body)
         self._lua_function, self._python_function, self._statements, self._operations, self._temporaries = before
         self._operations += _CONSTRUCTOR_OPERATIONS
@@ -280,6 +323,8 @@ class _Writer:
         more = None if rest is None else ast.arg(rest, lineno=self._place, col_offset=0)
         defaults: list[ast.expr] = [self._constant(None)] * len(parameters)
         arguments = ast.arguments([], parameters, more, [], [], None, defaults)
+        if self._is_resumable:
+            body = [*body, _MAKES_GENERATOR]
         return ast.FunctionDef(name, arguments, body, [], lineno=self._place, col_offset=0)
 
     def _nonlocal(self) -> list[ast.stmt]:
@@ -328,7 +373,9 @@ class _Writer:
 
     def _call_block(self, moved: _PythonFunction, variables: list[Variable]) -> None:
         """Call the function `block`, and go on as it says."""
-        call = self._call(BLOCK_NAME, *(self._name(each.code_name) for each in variables))
+        call: ast.expr = self._call(BLOCK_NAME, *(self._name(each.code_name) for each in variables))
+        if self._is_resumable:
+            call = ast.YieldFrom(call, lineno=self._place, col_offset=0)
         if not moved.breaks and not moved.returns:
             self._do(call)
             return
@@ -595,7 +642,8 @@ class _Writer:
         """Return what a function gives back: a value or a list."""
         if len(values) == 1:
             if isinstance(values[0], tree.Call):
-                return self._function_call(values[0], is_seen=self._lua_function is not self._program)
+                is_seen = self._is_loaded or self._lua_function is not self._program
+                return self._function_call(values[0], is_seen=is_seen, is_tail=True)
             if not isinstance(values[0], tree.Varargs):
                 return self._expression(values[0])
         return self._list(values)
@@ -604,6 +652,7 @@ class _Writer:
 
     def _expression(self, node: tree.Expression) -> ast.expr:
         """Return the node for one value."""
+        self._expressions += 1
         self._operations += 1
         self._line = node.line
         match node:
@@ -656,6 +705,8 @@ class _Writer:
             return self._name(name)
         if name in self._libraries:
             return self._library_value(name)
+        if self._is_loaded and name in ONLY_IN_SCRIPTS:
+            return self._call("index", self._name("runtime"), self._library_value("_G"), self._constant(name.encode()))
         return self._call("unknown_global", self._constant(name.encode("latin-1")))
 
     def _is_list(self, table: tree.Name) -> bool:
@@ -742,7 +793,7 @@ class _Writer:
         slow = self._call("index", self._name("runtime"), table, key_code, self._described(node))
         return self._choice(found, value, slow)
 
-    def _function_call(self, node: tree.Call, *, is_seen: bool = True) -> ast.expr:
+    def _function_call(self, node: tree.Call, *, is_seen: bool = True, is_tail: bool = False) -> ast.expr:
         """Return the node for a call. Its result is a value or a list. is_seen: see `Engine`, `with_list`."""
         self._operations += _CALL_OPERATIONS
         self._line = node.line
@@ -763,9 +814,38 @@ class _Writer:
             function = self._checked(first_method, method, name)
             arguments = [object_code, *self._arguments(node.arguments)]
         self._line = node.line
-        call = self._call(function, *arguments)
+        is_direct = isinstance(function, ast.Name) and function.id.startswith(_LIBRARY) and function.id != _YIELD
+        call: ast.expr
+        if is_direct or not self._is_resumable:
+            may_chain = is_tail and not is_direct and self._may_chain(node)
+            call = self._call(self._tail(function) if may_chain else function, *arguments)
+        else:
+            request = ast.Tuple(
+                [self._constant(is_tail), function, *arguments], _LOAD, lineno=self._place, col_offset=0
+            )
+            call = ast.Yield(request, lineno=self._place, col_offset=0)
         call.lineno += node.method is not None
         return call
+
+    def _may_chain(self, node: tree.Call) -> bool:
+        """Whether this tail call may be a part of a long chain. Most call a local function that ends the chain."""
+        if self._lua_function is self._program and not self._is_loaded:
+            return False
+        variable = self._scopes.uses.get(id(node.function))
+        if node.method is not None or variable is None or len(variable.values) > 1:
+            return True
+        called = id(variable.values[0])
+        return called not in self._written or called in self._chaining
+
+    def _tail(self, function: ast.expr) -> ast.expr:
+        """Return the node for the function of a tail call: `f if depth < 32 else tail(f, depth)`."""
+        self._chaining.add(id(self._lua_function))
+        first, function = self._hold(function)
+        depth = self._name("depth")
+        test: ast.expr = self._compare(depth, ast.Lt(), self._constant(ORDINARY_DEPTH_MAX))
+        if first is not function:
+            test = ast.BoolOp(ast.And(), [first, test], lineno=self._place, col_offset=0)
+        return self._choice(test, function, self._call("tail", function, depth))
 
     @staticmethod
     def _has_one_value(call: ast.expr) -> bool:

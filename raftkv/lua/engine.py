@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterator, Mapping
 from types import FunctionType, MappingProxyType
 from typing import Any, Final
 
-from raftkv.lua import base, bits, json, maths, msgpack, operations, packing, strings, tables
-from raftkv.lua.compiler import compile_program
-from raftkv.lua.parser import parse
+from raftkv.lua import base, bits, coroutines, json, loading, maths, msgpack, operations, packing, strings, tables
+from raftkv.lua.chunks import Chunk
+from raftkv.lua.compiler import ONLY_IN_SCRIPTS, Globals
+from raftkv.lua.tail_calls import tail_caller
 from raftkv.lua.values import (
     RULES,
     Function,
-    LuaError,
     OutOfSteps,
     ReadonlyTable,
     Rules,
@@ -23,9 +23,6 @@ from raftkv.lua.values import (
     array,
     first,
 )
-
-_ONLY_IN_SCRIPTS: Final = frozenset(("ARGV", "KEYS"))
-"""Globals that each run of a script gets. A library of functions does not have them."""
 
 _FRAMES_MAX: Final = 2500
 """How many Python functions may be under way inside each other. The limits of the engine strike long before. Python's
@@ -59,7 +56,8 @@ class Engine:
         with_list: Mapping[str, Callable[[list[Value], Iterator[None], bool], Value]] = MappingProxyType({}),
     ) -> None:
         self.runtime = runtime
-        self._globals = _read_only({**(standard_libraries(runtime) if with_standard else {}), **libraries})
+        standard = _standard_libraries(runtime, self._load_in_script) if with_standard else {}
+        self._globals = _read_only({**standard, **libraries})
         self._globals.hash[b"_G"] = self._globals
         self._globals.meta = ReadonlyTable({b"__index": _unknown_field})
         self._known: dict[str, Value] = {}
@@ -83,18 +81,18 @@ class Engine:
         name: for error messages, `user_script` or `user_function`. Only a `user_script` has KEYS and ARGV.
         """
         has_keys = name == b"user_script"
-        try:
-            global_names = _ONLY_IN_SCRIPTS if has_keys else frozenset()
-            code, takes_lists = compile_program(parse(text, name), name, self._known, self._with_list, global_names)
-        except (RecursionError, SyntaxError, ValueError):
-            # The limits of parser.py and scopes.py should strike first. But no script may stop a member.
-            raise LuaError(name + b":1: chunk has too many syntax levels", 0) from None
-        function = FunctionType(code, self._namespace)
-        if takes_lists:
+        names = Globals(self._known, self._with_list, ONLY_IN_SCRIPTS if has_keys else frozenset())
+        chunk = Chunk(text, name, names, self._namespace)
+        function = chunk.function()
+        if chunk.compiled.takes_lists:
             return function
         if not has_keys:
             return lambda _argv, _keys: function()
-        return self._with_globals(function) if b"_G" in text else _with_tables(function)
+        return self._with_globals(function) if chunk.compiled.shares_globals else _with_tables(function)
+
+    def _load_in_script(self, text: bytes, name: bytes) -> Chunk:
+        """Compile a text for `loadstring` or `load`. Takes steps."""
+        return Chunk(text, name, Globals(self._known, self._with_list, frozenset()), self._namespace, self.runtime)
 
     def run(
         self,
@@ -133,7 +131,7 @@ def _with_tables(function: Function) -> Program:
     return lambda argv, keys: function(array(argv), array(keys))
 
 
-def standard_libraries(runtime: Runtime) -> dict[bytes, Value]:
+def _standard_libraries(runtime: Runtime, translate: Callable[[bytes, bytes], Chunk]) -> dict[bytes, Value]:
     """Return the globals that redis-server gives to each script, without `redis`."""
     modules = {
         b"bit": bits,
@@ -144,7 +142,8 @@ def standard_libraries(runtime: Runtime) -> dict[bytes, Value]:
         b"struct": packing,
         b"table": tables,
     }
-    return {**base.library(runtime), **{name: _read_only(module.library(runtime)) for name, module in modules.items()}}
+    basic = base.library(runtime, _read_only(coroutines.library(runtime)), loading.library(runtime, translate))
+    return {**basic, **{name: _read_only(module.library(runtime)) for name, module in modules.items()}}
 
 
 def _read_only(fields: Mapping[Any, Value]) -> ReadonlyTable:
@@ -175,6 +174,7 @@ def _namespace(runtime: Runtime, known: dict[str, Value]) -> dict[str, Any]:
         "runtime": runtime,
         "spend": runtime.spend,
         "table": Table,
+        "tail": tail_caller(runtime),
         "type": type,
         "walk": walk,
         "zip": zip,

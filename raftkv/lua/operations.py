@@ -14,6 +14,7 @@ from functools import partial
 from itertools import count, islice
 from math import copysign, inf, isinf, nan
 from operator import length_hint
+from types import FunctionType
 from typing import Any, Final
 
 from raftkv.lua import elementary
@@ -35,6 +36,9 @@ from raftkv.lua.values import (
 
 BLOCK_NAME: Final = "block"
 """The name of Python functions that hold only a part of a Lua function."""
+
+CHUNK: Final = "chunk"
+"""The global of Python in which a Lua function has its `Chunk`. Library functions have none."""
 
 LONG: Final = 1024
 """Comparing strings of this length takes a step. Finding one in a table compares it, too."""
@@ -74,21 +78,18 @@ def leave(error: Exception) -> Exception:
         error = LuaError(b"stack overflow" if isinstance(error, RecursionError) else b"attempt to use a wrong value")
     error.functions_left += 1
     line, is_method = divmod(place.tb_lineno, 2)  # see compiler.py
-    error.line = error.line or line
+    chunk = place.tb_frame.f_globals[CHUNK]
+    if not chunk.is_loaded:
+        error.line = error.line or line
     if error.level > 1:
         error.level -= 1
     elif error.level == 1:
         error.level = 0
         if error.value.__class__ is bytes:
-            name = place.tb_frame.f_code.co_filename.encode("latin-1")
             text = error.value
-            if (
-                is_method
-                and inner is not None
-                and inner.tb_frame.f_code.co_filename != place.tb_frame.f_code.co_filename
-            ):
+            if is_method and inner is not None and CHUNK not in inner.tb_frame.f_globals:
                 text = _BAD_ARGUMENT.sub(_without_object, text)  # The method is a function of a library.
-            error.value = b"%b:%d: %b" % (name, line, text)
+            error.value = b"%b:%d: %b" % (chunk.name, line, text)
     return error
 
 
@@ -147,6 +148,11 @@ def callable_value(value: Value, name: str = "") -> Function:
         raise _wrong("call", value, name)
 
     return refuse
+
+
+def is_lua_function(value: Value) -> bool:
+    """Return whether the value is a function that is written in Lua."""
+    return value.__class__ is FunctionType and CHUNK in value.__globals__
 
 
 def index(runtime: Runtime, table: Value, key: Value, name: str = "") -> Value:

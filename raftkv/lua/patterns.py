@@ -32,17 +32,18 @@ Match = tuple[int, int, list[Value]]
 """The beginning of the match, its end, and the captures: texts, and numbers for the positions of `()`."""
 
 
-def pattern_of(runtime: Runtime, text: bytes, anchors: bool = True) -> Pattern:
+def pattern_of(runtime: Runtime, text: bytes, anchors: bool = True, closes: bool = False) -> Pattern:
     """Return the compiled pattern. The first use in a script takes steps.
 
     anchors: `^` at the beginning has its special meaning. In `string.gmatch` it has none.
+    closes: unfinished captures end with the pattern, and are no mistake.
     """
-    known: dict[tuple[bytes, bool], Pattern] = runtime.kept.setdefault("patterns", {})
-    pattern = known.get((text, anchors))
+    known: dict[tuple[bytes, bool, bool], Pattern] = runtime.kept.setdefault("patterns", {})
+    pattern = known.get((text, anchors, closes))
     if pattern is None:
         runtime.spend(_STEPS_FOR_PATTERN + _STEPS_FOR_ITEM * len(text))
-        pattern = (_compile_once if len(text) <= _KEPT_MAX else compile_pattern)(text, anchors)
-        known[text, anchors] = pattern
+        pattern = (_compile_once if len(text) <= _KEPT_MAX else compile_pattern)(text, anchors, closes)
+        known[text, anchors, closes] = pattern
     return pattern
 
 
@@ -128,12 +129,13 @@ class _Reader:
         self.captures = 0
         self.open: list[int] = []
 
-    def read(self) -> list[Item]:
+    def read(self, closes: bool) -> list[Item]:
         try:
             while self.text[self.place]:
                 self.items.append(self._item())
-            if self.open:
+            if self.open and not closes:
                 self._fail(b"unfinished capture")
+            self.items += [Item(CLOSE, number) for number in reversed(self.open)]
             self.items.append(Item(DONE))
         except LuaError as error:
             self.items.append(Item(WRONG, error.value))
@@ -335,6 +337,7 @@ class Pattern:
     choices: see `_choices`.
     size_max: the largest text for `expression`.
     positions: the numbers of the captures that are positions.
+    unfinished: the numbers of the captures that have no `)`.
     """
 
     items: list[Item]
@@ -345,6 +348,7 @@ class Pattern:
     choices: int
     size_max: int
     positions: list[int]
+    unfinished: list[int]
 
     @property
     def quick(self) -> re.Pattern[bytes] | None:
@@ -379,12 +383,12 @@ _ATTEMPTS_MAX: Final = 10_000
 _ATTEMPTS_PER_STEP: Final = 256
 
 
-def compile_pattern(text: bytes, anchors: bool) -> Pattern:
-    """Compile a pattern. anchors: `^` at the beginning has its special meaning."""
+def compile_pattern(text: bytes, anchors: bool, closes: bool = False) -> Pattern:
+    """Compile a pattern. See `pattern_of`."""
     text = text.partition(b"\0")[0]  # as in C
     anchored = anchors and text.startswith(b"^")
     reader = _Reader(text[anchored:])
-    items = _simplify(reader.read())
+    items = _simplify(reader.read(closes))
     expression = _translate(items)
     choices = _choices(items, anchored)
     size_max = sys.maxsize
@@ -405,6 +409,7 @@ def compile_pattern(text: bytes, anchors: bool) -> Pattern:
         choices,
         size_max,
         [value for kind, value in items if kind == HERE],
+        reader.open,
     )
 
 

@@ -66,8 +66,9 @@ class Scopes:
     with_varargs: functions that use `...`. In all others with this parameter, there is a table `arg` instead.
     elements: the nodes `KEYS` in `KEYS[1]`, where a global table is read at a place that the text names.
     whole: names of the globals that the program also uses in other ways.
+    size: see `SIZE_MAX`.
 
-    All but the last contain the `id` of nodes.
+    All but the last two contain the `id` of nodes.
     """
 
     def __init__(self, program: tree.FunctionBody, name: bytes, global_tables: frozenset[str]) -> None:
@@ -85,7 +86,7 @@ class Scopes:
         self._program = self._function = program
         self._loop: tree.Statement | None = None
         self._level = 0
-        self._size = 0
+        self.size = 0
         self._visit_function(program)
         self._find_kinds()
 
@@ -214,8 +215,8 @@ class Scopes:
         self._count(1)
 
     def _count(self, size: int) -> None:
-        self._size += size
-        if self._size > SIZE_MAX:
+        self.size += size
+        if self.size > SIZE_MAX:
             raise self.refusal(self._function.line, b"script is too large")
 
     def _visit_statement(self, statement: tree.Statement) -> None:

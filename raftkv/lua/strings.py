@@ -188,7 +188,10 @@ class _Strings:
         *_: Value,
     ) -> list[Value]:
         text = text_argument(text, 1, "gsub")
-        compiled = pattern_of(self.runtime, text_argument(pattern, 2, "gsub"))
+        pattern = text_argument(pattern, 2, "gsub")
+        compiled = pattern_of(self.runtime, pattern)
+        if compiled.unfinished and self.runtime.rules.is_complete and not self._reads(replacement, compiled.unfinished):
+            compiled = pattern_of(self.runtime, pattern, closes=True)
         count_max = to_int(optional_integer(count, 4, "gsub", len(text) + 1))
         if replacement.__class__ is float:
             replacement = to_text(replacement)
@@ -200,6 +203,14 @@ class _Strings:
                 self.runtime.spend(found + len(result) // BYTES_PER_STEP)
                 return [result, float(found)]
         return self._replace_all(text, compiled, self._replacer(text, replacement), count_max)
+
+    def _reads(self, replacement: Value, captures: list[int]) -> bool:
+        """Return whether a replacement of `gsub` reads one of these captures."""
+        if replacement.__class__ is not bytes:
+            return 0 in captures if isinstance(replacement, Table) else callable(replacement)
+        self.runtime.spend(len(captures) * (1 + len(replacement) // BYTES_PER_STEP))
+        template = replacement.replace(b"%%", b"")
+        return any(b"%%%d" % (number + 1) in template for number in captures if number < 9)
 
     def _replacer(self, text: bytes, replacement: Value) -> Callable[[Match], Value]:
         """Return a function that returns the replacement of a match. nil and false mean: the match stays."""

@@ -6,6 +6,7 @@
     string    bytes
     table     Table
     function  a Python function, called with positional arguments. Missing ones are nil, more are ignored
+    thread    Coroutine
     userdata  NULL only, which is `cjson.null`
 
 **Results of a function.** A function returns its value. If it returns no value or several, it returns a Python `list`
@@ -21,7 +22,7 @@ or much memory must take its steps *before* it does the work.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
 from itertools import islice
 from operator import length_hint
 from typing import Any, Final, NamedTuple
@@ -56,6 +57,8 @@ class Rules(NamedTuple):
     counts_all: whether `Runtime.spend_newly` takes steps.
     steps_in_microsecond: how many steps of a script take about as long as one step of a command
         (`redis/engine/limits.py`).
+    is_complete: there are coroutines, `load` and `loadstring`, a chain of tail calls may have any length, and `gsub`
+        accepts an unfinished capture that it does not read.
     """
 
     is_first: bool = False
@@ -65,6 +68,7 @@ class Rules(NamedTuple):
     searched_bytes: int = 256
     counts_all: bool = True
     steps_in_microsecond: int = 1
+    is_complete: bool = True
 
 
 RULES: Final = Rules()
@@ -75,6 +79,7 @@ RULES_OF_VERSION_8: Final = Rules(
     searched_bytes=sys.maxsize,
     counts_all=False,
     steps_in_microsecond=4,
+    is_complete=False,
 )
 """For log entries of the versions 8 to 10 of the Redis machine."""
 RULES_OF_VERSION_3: Final = RULES_OF_VERSION_8._replace(is_first=True)
@@ -216,6 +221,22 @@ class ReadonlyTable(Table):
         raise LuaError(b"Attempt to modify a readonly table", 0)
 
 
+class Coroutine:
+    """A coroutine (`coroutines.py`).
+
+    function: what it begins with.
+    status: what `coroutine.status` returns.
+    calls: its calls that are under way, from the outermost one. Each has the levels that it adds to `Runtime.depth`.
+    """
+
+    __slots__ = ("calls", "function", "status")
+
+    def __init__(self, function: Function) -> None:
+        self.function = function
+        self.status = b"suspended"
+        self.calls: list[tuple[Generator[Any, Any, Any], int]] = []
+
+
 def type_name(value: Value) -> bytes:
     """Return what the function `type` returns (manual 5.1)."""
     kind = value.__class__
@@ -231,7 +252,7 @@ def type_name(value: Value) -> bytes:
         return b"boolean"
     if kind is ReadonlyTable:
         return b"table"
-    return b"userdata" if value is NULL else b"function"
+    return b"userdata" if value is NULL else b"thread" if kind is Coroutine else b"function"
 
 
 def shown_key(key: Any) -> Value:
@@ -353,6 +374,11 @@ class Runtime:
             raise LuaError(b"attempt to call a " + type_name(value) + b" value", 0)
         called: Function = handler
         return called
+
+    def require_complete(self, what: str) -> None:
+        """Raise LuaError if the rules of this run do not have this part of Lua."""
+        if not self.rules.is_complete:
+            raise LuaError(f"raftkv does not support {what} in scripts".encode())
 
     def spend_bytes(self, size: int) -> None:
         """Take the steps for copying a text of this size."""

@@ -3,6 +3,8 @@
     python -m tests.lua.programs 2000         compares the programs 0 to 1999
     python -m tests.lua.programs 7 8          compares the program 7 only, and prints it
 
+These programs try the language. Those of `library_programs.py` use all libraries, too.
+
 Programs mostly use values of the right type. Sometimes they do not, so error texts and positions are compared, too.
 """
 
@@ -53,7 +55,7 @@ return table.concat(log, ' ')
 """
 
 
-class _Generator:
+class Generator:
     def __init__(self, seed: int) -> None:
         self._random = Random(seed)
         self._lines: list[str] = []
@@ -384,7 +386,7 @@ class _Generator:
 
 def generate(seed: int) -> bytes:
     """Return the program with this number."""
-    return _Generator(seed).program()
+    return Generator(seed).program()
 
 
 def run(engine: Engine, text: bytes, rules: Rules = RULES) -> bytes:
@@ -405,7 +407,9 @@ def comparable(result: Any) -> bytes:
     return _ADDRESS.sub(b"0x", text.replace(b"-nan", b"nan"))
 
 
-def differences(redis_eval: Callable[[bytes], Any], seeds: Iterable[int]) -> Iterator[tuple[int, bytes, bytes]]:
+def differences(
+    redis_eval: Callable[[bytes], Any], seeds: Iterable[int], generate: Callable[[int], bytes] = generate
+) -> Iterator[tuple[int, bytes, bytes]]:
     """Yield (seed, our result, redis-server's result) where they differ."""
     engine = Engine({}, Runtime())
     for seed in seeds:
@@ -415,11 +419,11 @@ def differences(redis_eval: Callable[[bytes], Any], seeds: Iterable[int]) -> Ite
             yield seed, ours, theirs
 
 
-def main(arguments: list[str]) -> None:
+def main(arguments: list[str], generate: Callable[[int], bytes] = generate) -> None:
     seeds = range(*map(int, arguments))
     with start_redis_server() as port, RespConnection(port, protocol=2) as connection:
         found = 0
-        for seed, ours, theirs in differences(lambda text: connection.call(b"EVAL", text, b"0"), seeds):
+        for seed, ours, theirs in differences(lambda text: connection.call(b"EVAL", text, b"0"), seeds, generate):
             found += 1
             place = next((place for place, (a, b) in enumerate(zip(ours, theirs, strict=False)) if a != b), 0)
             start = max(0, place - 60)
@@ -430,6 +434,7 @@ def main(arguments: list[str]) -> None:
         if len(seeds) == 1:
             print(generate(seeds[0]).decode())
         print(f"{len(seeds)} programs, {found} differences")
+    sys.exit(found > 0)
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftkv.lua.values import LuaError, OutOfSteps
+from raftkv.lua.values import OutOfSteps
 from tests.lua.comparing import Case, check, run
 
 CASES: list[Case] = [
@@ -131,13 +131,6 @@ def test_texts_without_addresses() -> None:
     """All members must have the same texts."""
     assert run(b"return tostring({})") == b"table: 0x000000000000"
     assert run(b"return tostring(type)") == b"function: 0x000000000000"
-
-
-@pytest.mark.parametrize("name", ["loadstring", "load", "coroutine.create", "coroutine.wrap"])
-def test_refused_functions(name: str) -> None:
-    with pytest.raises(LuaError) as caught:
-        run(f"return {name}('return 1')".encode())
-    assert b"does not support" in caught.value.value
 
 
 def test_pcall_does_not_catch_the_end_of_steps() -> None:

@@ -86,8 +86,8 @@ def random_pattern(chance: random.Random) -> bytes:
 def use_own_search(monkeypatch: pytest.MonkeyPatch) -> None:
     """Compile patterns so that `re` is never used."""
 
-    def compile_for_own_search(text: bytes, anchors: bool) -> Pattern:
-        pattern = compile_pattern(text, anchors)
+    def compile_for_own_search(text: bytes, anchors: bool, closes: bool) -> Pattern:
+        pattern = compile_pattern(text, anchors, closes)
         return dataclasses.replace(pattern, items=patterns._prepare(pattern.items), expression=None)
 
     monkeypatch.setattr(patterns, "_compile_once", lru_cache(compile_for_own_search))

@@ -9,8 +9,10 @@ from typing import Any
 
 import pytest
 
+from raftkv.lua import coroutines
 from raftkv.lua.engine import Engine
 from raftkv.lua.values import RULES, RULES_OF_VERSION_8, Rules, Runtime
+from tests.lua import library_programs
 from tests.lua.programs import STEPS, differences, generate, run
 
 STEPS_OF_PROGRAMS = {
@@ -35,3 +37,18 @@ def test_programs_take_the_same_steps_as_ever(rules: Rules) -> None:
 @pytest.mark.redis
 def test_random_programs(redis_eval: Callable[..., Any]) -> None:
     assert [*differences(redis_eval, range(150))] == []
+
+
+@pytest.mark.redis
+def test_random_programs_with_all_libraries(redis_eval: Callable[..., Any]) -> None:
+    assert [*differences(redis_eval, range(8), library_programs.generate)] == []
+
+
+@pytest.mark.redis
+def test_the_comparison_finds_a_fault(redis_eval: Callable[..., Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Here, a coroutine gets only the first value of `resume`."""
+    resume = coroutines._resume
+    monkeypatch.setattr(
+        coroutines, "_resume", lambda runtime, it, values, suspend: resume(runtime, it, values[:1], suspend)
+    )
+    assert any(differences(redis_eval, range(8), library_programs.generate))
