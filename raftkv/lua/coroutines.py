@@ -140,10 +140,10 @@ def _run(runtime: Runtime, coroutine: Coroutine, values: tuple[Value, ...], susp
         result = failure = None
         try:
             runtime.spend(1 + len(arguments) // _VALUES_PER_STEP)
-            if function.__class__ is partial:  # a table with `__call`
+            if isinstance(function, partial):  # a table with `__call`
                 function, arguments = function.func, [*function.args, *arguments]
             if function is suspend:
-                return arguments
+                return [*arguments]
             if is_lua_function(function):
                 _begin(runtime, coroutine, function, arguments)
                 if is_tail:

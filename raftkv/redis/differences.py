@@ -389,6 +389,22 @@ DIFFERENCES: Final = (
         "all members must get the same result, and each has other subscribers",
     ),
     KeyDifference(
+        "the steps of a script",
+        "a call is a step, also a tail call. In a coroutine, a call takes 5 steps or more, and a `resume` with its "
+        "`yield` 4. Translating takes about 400 steps for each line: the text of `loadstring` or `load`, and the whole "
+        "script when it first resumes a coroutine. More than 150 calls must not be under way at that moment",
+        "all members must end a script at the same place",
+    ),
+    KeyDifference(
+        "the functions of Lua 5.1",
+        "all that Redis has are there, except `string.dump`, which raises an error. `collectgarbage` and `gcinfo` "
+        "return constants, and `tostring` shows no addresses. About 100 coroutines may run inside each other. "
+        "`error(text, 2)` may name another line after a tail call. An error in a loaded text ends with the line of the "
+        "script. As in Redis 7.0, there are no `io`, `os`, `debug`, `package`, `require`, `module`, `dofile`, "
+        "`loadfile`, `print`, `getfenv` and `setfenv`",
+        "scripts are not translated to Lua's bytecode, and memory and addresses differ between members",
+    ),
+    KeyDifference(
         "scripts while the memory is full",
         "a script without a `#!lua` line is refused as a whole if it calls a command that may take memory, or "
         "if its text does not show which commands it calls. In Redis it runs up to the first such command",

@@ -14,6 +14,7 @@ import pytest
 from raftkv.lua.engine import Engine
 from raftkv.lua.values import RULES, RULES_OF_VERSION_8, LuaError, OutOfSteps, Runtime
 from tests.lua.comparing import STEPS, run, script
+from tests.redis_machine.casework import MachineClient
 
 SHORT = "local C = coroutine local Y, R, W, new = C.yield, C.resume, C.wrap, C.create "
 COUNT_DOWN = "local function f(n) if n == 0 then return 'end', 1 end return f(n - 1) end "
@@ -26,8 +27,8 @@ CASES = [
         " local s = '' for n in W(function() w(4) end) do s = s .. n end return s"
     ),
     (
-        "local a a = new(function() return C.status(a), C.running() == a, R(new(function() return C.status(a), R(a) end))"
-        " end) return C.status(a), {R(a)}, C.status(a), C.running(), type(a), tostring(a):sub(1, 10)"
+        "local a a = new(function() return C.status(a), C.running() == a, R(new(function() return C.status(a), R(a)"
+        " end)) end) return C.status(a), {R(a)}, C.status(a), C.running(), type(a), tostring(a):sub(1, 10)"
     ),
     "local a a = new(function() return R(a) end) return R(a)",
     (
@@ -92,6 +93,18 @@ CASES = [
 def test_the_result_is_that_of_redis(case: str, redis_eval: Callable[..., Any]) -> None:
     text = script(SHORT + case)
     assert run(text) == redis_eval(text)
+
+
+def test_commands_in_coroutines_and_loaded_texts() -> None:
+    client = MachineClient()
+    text = b"coroutine.wrap(loadstring('redis.call(\"SET\", KEYS[1], ARGV[1])'))() return loadstring(ARGV[2])()[1]"
+    assert client.call(b"EVAL", text, b"1", b"k", b"v", b"return redis.call('MGET', KEYS[1])") == b"v"
+    library = (
+        b"#!lua name=l\nlocal function get(k) coroutine.yield(redis.call('GET', k)) end"
+        b" redis.register_function('f', function(keys) return coroutine.wrap(get)(keys[1]) end)"
+    )
+    client.call(b"FUNCTION", b"LOAD", library)
+    assert [client.call(b"FCALL", b"f", b"1", b"k") for _ in range(2)] == [b"v", b"v"]
 
 
 def test_a_million_tail_calls() -> None:

@@ -103,7 +103,7 @@ COUNTED_STREAMS_SINCE: Final = 11
 """RESTORE counts the entries of a stream itself. Some versions of Redis have written wrong numbers."""
 
 MEASURED_STEPS_SINCE: Final = 11
-"""The steps of a script follow the time that its operations take."""
+"""The steps of a script follow the time that its operations take. Scripts have all of Lua (`Rules.is_complete`)."""
 
 PUT_OFF_SINCE: Final = 11
 """An entry that is much work puts off its last commands."""
