@@ -141,7 +141,8 @@ def _run(runtime: Runtime, coroutine: Coroutine, values: tuple[Value, ...], susp
         try:
             runtime.spend(1 + len(arguments) // _VALUES_PER_STEP)
             if isinstance(function, partial):  # a table with `__call`
-                function, arguments = function.func, [*function.args, *arguments]
+                arguments[:0] = function.args
+                function = function.func
             if function is suspend:
                 return [*arguments]
             if is_lua_function(function):
