@@ -382,10 +382,11 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "scripts",
-        "`pairs()` walks a table in the order in which its fields were added. If an array has holes, `#` may stop at "
-        "another one. At most 400 calls may be inside each other, and a loop with closures counts as a call. MEMORY, "
-        "INFO, COMMAND and CLUSTER are not allowed. KEYS replies in sorted order. `redis.log` writes nothing. PUBLISH "
-        "replies 0. Functions such as `math.log10` may differ in the last of 17 digits",
+        "`pairs()`, `cjson` and `cmsgpack` walk a table in the order in which its fields were added. If an array has "
+        "holes, `#` may stop at another one. At most 400 calls may be inside each other, and a loop with closures "
+        "counts as a call. MEMORY, INFO, COMMAND and CLUSTER are not allowed. KEYS replies in sorted order. "
+        "`redis.log` writes nothing. PUBLISH replies 0. Functions such as `math.log10` may differ in the last of 17 "
+        "digits",
         "all members must get the same result, and each has other subscribers",
     ),
     KeyDifference(
