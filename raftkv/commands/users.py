@@ -419,6 +419,17 @@ def _checked_hash(rule: bytes) -> bytes:
     return hash_
 
 
+def with_all_channels(rules: Iterable[bytes], *, is_new: bool) -> Iterator[bytes]:
+    """Yield the rules as `acl-pubsub-default allchannels` means them: a new user, a new selector and `reset` begin with
+    all channels. Raises Unclosed."""
+    if is_new:
+        yield b"allchannels"
+    for rule in merged(rules):
+        yield b"(allchannels " + rule[1:] if rule.startswith(b"(") else rule
+        if rule.lower() == b"reset":
+            yield b"allchannels"
+
+
 def merged(rules: Iterable[bytes]) -> Iterator[bytes]:
     """Yield the rules. A selector may be spread over several of them: its words from the one that begins with "(" to
     the one that ends with ")" become one rule. Raises Unclosed."""

@@ -52,7 +52,9 @@ def refusal(client: ClientState, row: Command | None, argv: list[bytes]) -> Erro
     if len(argv) != row.arity and not row.takes(len(argv)):
         return wrong_arity(row.name)
     if row.subcommands and len(argv) > 1 and isinstance(meant := row.chosen(argv), Error):
-        return meant
+        reason = LEFT_OUT.get(f"{row.name}|{printable(argv[1]).lower()}")
+        is_left_out = reason is not None and row.subcommand(argv[1]) is None
+        return Error(f"ERR unknown subcommand '{printable(argv[1])}': {reason}") if is_left_out else meant
     if len(argv) > WORDS_MAX and row.kind is LOCAL and not row.meant(argv).takes_many_words:
         return Error(f"ERR '{row.name}' takes at most {WORDS_MAX} words here, its name included")
     if not client.authenticated and not row.before_login:

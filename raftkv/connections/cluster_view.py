@@ -16,7 +16,11 @@ from raftkv.settings import split_address
 
 @dataclass(frozen=True, slots=True)
 class PeerView:
-    """Another member. Only the leader knows `match` and `next`. `silence_ms`: None if the member is not connected."""
+    """Another member. Only the leader knows `match` and `next`.
+
+    silence_ms: None if the member is not connected.
+    offset: `match`, which a follower hears from the leader once a second.
+    """
 
     id: int
     peer_address: str
@@ -25,6 +29,7 @@ class PeerView:
     silence_ms: int | None
     match: int | None
     next: int | None
+    offset: int
 
     @property
     def client_host_and_port(self) -> tuple[str, int]:
@@ -46,6 +51,7 @@ def peers(server: Server) -> list[PeerView]:
                 silence_ms=None if link is None else max(0, server.now_ms() - link.heard_ms),
                 match=peer.match,
                 next=peer.next,
+                offset=peer.told_match if peer.match is None else peer.match,
             )
         )
     return found

@@ -173,6 +173,7 @@ class ClientConnection(FastPathClient):
             return self._on_end()
         count = len(data)
         self.traffic.received_bytes += count
+        self.server.stats.reads += 1
         # A full buffer may mean that there is more, and the kernel reports each arrival only once (edge-triggered).
         is_full = count == wanted_bytes
         self._unread = is_full or self.ending

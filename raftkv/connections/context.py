@@ -204,7 +204,7 @@ class Server(Member):
         """The client for which a walk over all keys is under way (`cluster_keys.py`)."""
 
         self.unused_settings: dict[str, str] = {}
-        """Redis's settings that have no effect here, as clients have set them."""
+        """Redis's settings that are no settings of raftkv (`unused_names.py`), as clients have set them."""
 
         self.on_tls_client: Callable[[ClientState, bytes], None]
         """Called for a client that begins with a TLS handshake, and with its first bytes. Set by `ClientPort`."""

@@ -144,6 +144,7 @@ class FastPath:
             if not commands:  # its only command was too long to join
                 continue
             server.stats.commands += len(commands)
+            server.stats.reads += len(batch.clients)
             server.stats.traffic.received_bytes += batch.size_bytes
             if kind == DIRTY:
                 batch.on_replies(server.read_dirty(commands, batch.databases), 0, len(commands))

@@ -29,13 +29,19 @@ class LeaderWatch:
         self.since_ms = member.now_ms()
         """When this member noticed that leader."""
 
+        self.seen_ms = self.since_ms
+        """When this member could last reach a leader."""
+
     def look(self) -> None:
         """Called at every tick, and before somebody subscribes."""
         leader_id = self._member.reachable_leader()
         address = None if leader_id is None else self._member.client_address_of(leader_id)
-        if address is None or address == self.address:
+        if address is None:
             return
-        before, self.address, self.since_ms = self.address, address, self._member.now_ms()
+        self.seen_ms = self._member.now_ms()
+        if address == self.address:
+            return
+        before, self.address, self.since_ms = self.address, address, self.seen_ms
         if before is not None:
             self._publishing.deliver([Publication(CHANNEL, SWITCH, self._message(before, address))])
 

@@ -10,10 +10,8 @@ from typing import Final, Protocol
 
 from raftkv.commands.command import Command, Kind
 
-PAUSE_MS_MAX: Final = 3_600_000
-"""The longest pause. Redis has no limit, but a forgotten pause would hold clients and their memory for ever."""
-
-_MESSAGES: Final = frozenset({"publish", "spublish"})
+_LIKE_WRITES: Final = frozenset({"publish", "spublish", "pfcount"})
+"""Commands that change no data here, but that Redis passes on to its replicas, and so holds."""
 
 
 class Held(Protocol):
@@ -58,5 +56,5 @@ class Pause:
 
 
 def _writes(row: Command) -> bool:
-    """Whether CLIENT PAUSE WRITE holds a command. Messages count as writes, too."""
-    return row.kind is Kind.WRITE or row.name in _MESSAGES
+    """Whether CLIENT PAUSE WRITE holds a command."""
+    return row.kind is Kind.WRITE or row.name in _LIKE_WRITES

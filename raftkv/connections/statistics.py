@@ -75,6 +75,9 @@ class Stats:
         self.connections = 0
         self.rejected_connections = 0
         self.commands = 0
+        self.reads = 0
+        """How often bytes were read from a client."""
+
         self.commands_not_done = 0
         self.commands_unknown = 0
         self.output_buffer_limit_disconnections = 0

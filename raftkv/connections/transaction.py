@@ -12,7 +12,7 @@ own ones, and puts their replies between the machine's.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import Final
 
@@ -233,7 +233,7 @@ class TransactionRequest(InternalRequest):
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         [encoded] = replies
         if encoded == _REPLY_TOO_LARGE:
-            self._carry_out_own()
+            list(self._carry_out_own())
             self._answer(Encoded(encoded))
         elif encoded.startswith(b"-") or encoded in _NULL_ARRAYS:
             self._answer(_exec_reply(Encoded(encoded)))
@@ -254,12 +254,18 @@ class TransactionRequest(InternalRequest):
     def _answer_together(self, machine_replies: Sequence[Reply]) -> None:
         if not self.client.closed:
             remaining = iter(machine_replies)
-            self._answer([next(remaining) if own is None else Encoded(own) for own in self._carry_out_own()])
+            slots = self._carry_out_own()
+            self._answer([self._in_protocol(next(remaining)) if own is None else Encoded(own) for own in slots])
+
+    def _in_protocol(self, reply: Reply) -> Reply:
+        """Return a reply of the machine in the protocol that a HELLO before it has chosen."""
+        resp3 = self.client.resp3
+        return reply if resp3 == self.resp3 else Encoded(encode(reply, resp3))
 
     def _answer_interleaved(self, machine_replies: bytes) -> None:
         if self.client.closed:
             return
-        pieces = interleave(machine_replies, self._carry_out_own())
+        pieces = interleave(machine_replies, list(self._carry_out_own()))
         start = list(islice(pieces, 2))
         if len(start) == 1:
             self._answer(Encoded(start[0]))
@@ -267,10 +273,8 @@ class TransactionRequest(InternalRequest):
             self.client.end_transaction()
             self.client.answer_in_pieces(chain(start, pieces), len(machine_replies))
 
-    def _carry_out_own(self) -> list[bytes | None]:
-        """The machine has carried out its part, so now the connection does. Returns the connection's replies, with None
+    def _carry_out_own(self) -> Iterator[bytes | None]:
+        """The machine has carried out its part, so now the connection does. Yields the connection's replies, with None
         in the places of the machine's. Each reply is encoded at once, because HELLO changes the protocol version."""
-        return [
-            encode(_own_reply(self.client, row, argv), self.client.resp3) if row.kind is LOCAL else None
-            for row, argv in self._transaction.queue
-        ]
+        for row, argv in self._transaction.queue:
+            yield encode(_own_reply(self.client, row, argv), self.client.resp3) if row.kind is LOCAL else None

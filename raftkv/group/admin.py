@@ -13,6 +13,8 @@ reached* ("member 4 is a voter"). So repeating it is harmless, also when its lea
 
 Each turn looks at every waiting command. If its state is reached and committed, the command is answered. If not, and no
 change is under way, the change is proposed. So several commands are carried out one after another.
+
+Followers also ask this way how far the members are, for WAIT (`request.MATCHES`).
 """
 
 from __future__ import annotations
@@ -23,9 +25,9 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.replies import OK, Error, Reply
+from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.errors import InvalidMembership, LastServer, NotDone, RaftkvError, UnstableLeader, YourFault
-from raftkv.group.request import LEADERSHIP_LOST, Request
+from raftkv.group.request import LEADERSHIP_LOST, MATCHES, Request
 from raftkv.group.system.commands import SYNTAX
 from raftkv.raft.membership import Membership, are_enough, voter_sets_of
 from raftkv.raft.node import Node
@@ -49,7 +51,7 @@ Goal = Callable[[Membership], Membership]
 class _MembershipChange(msgspec.Struct, eq=False):
     """A waiting command.
 
-    member_id, goal: the member, and the role that it shall get. `goal` is None for RAFT.TRANSFER_LEADER.
+    member_id, goal: the member, and the role that it shall get. `goal` is None for RAFT.TRANSFER_LEADER and MATCHES.
     target: the member that shall lead.
     is_reached: tells whether a membership fulfils the request. This membership is committed and not joint.
     """
@@ -96,11 +98,12 @@ class Admin:
             changes.remove(change)
             _answer(change.request, OK)
         for change in changes:
-            reply = (
-                self._transfer(change, node)
-                if change.goal is None
-                else self._change_membership(change, change.goal, node)
-            )
+            if change.goal is not None:
+                reply = self._change_membership(change, change.goal, node)
+            elif change.request.commands == [[MATCHES]]:
+                reply = _matches(node)
+            else:
+                reply = self._transfer(change, node)
             if reply is None:
                 self.changes.append(change)
             else:
@@ -175,6 +178,14 @@ def _is_settled(node: Node) -> bool:
     return node.membership_is_committed and not node.membership.outgoing
 
 
+def _matches(node: Node) -> Reply | None:
+    """The reply to MATCHES. None: a new leader does not know yet what is committed."""
+    if not node.leads_and_is_ready:
+        return None if node.role is Role.LEADER else LEADERSHIP_LOST
+    matches = (node.progress[peer].match for peer in node.peers if peer in node.members)
+    return Simple(" ".join(map(str, (node.log.commit, *matches))))
+
+
 def _is_reached(change: _MembershipChange, node: Node) -> bool:
     return change.goal is not None and _is_settled(node) and change.is_reached(node.membership)
 
@@ -216,6 +227,8 @@ def _parse(request: Request) -> _MembershipChange | Error:
     if len(request.commands) != 1 or not request.commands[0]:
         return SYNTAX  # of no member of ours, which sends each alone
     [[name, *words]] = request.commands
+    if name == MATCHES and not words:
+        return _MembershipChange(request)
     name = name.lower()
     if name == b"raft.transfer_leader":
         target = _member_id(words[0]) if words else None

@@ -1,7 +1,7 @@
 """What members tell each other once a second, and at once on a new link: their date, the running time, and whether
-their disks have room (`Health`).
+their disks have room (`Health`). The leader also tells how far each member is.
 
-So a new leader has heard from every member that has voted for it. It knows the running time, or at least the dates by
+A new leader has heard from every member that has voted for it. It knows the running time, or at least the dates by
 which to find it again (`state.py`).
 
 A wrong date ends no key too early or too late. But EXPIREAT and people who read dates suffer from it, until the clocks
@@ -63,6 +63,9 @@ class HealthExchange:
         self.without_room: set[int] = set()
         """Members that have said that their disks are full."""
 
+        self.matches: dict[int, int] = {}
+        """How far the members were when a leader last told this one."""
+
         self._due_ms = 0
         self._wrong_looks = 0
         self._may_hand_over_ms = 0
@@ -86,6 +89,7 @@ class HealthExchange:
     def on_message(self, sender: int, health: Health) -> None:
         self.clocks.on_date(sender, health.date_ms - self._node.now_ms)
         (self.without_room.discard if health.has_room else self.without_room.add)(sender)
+        self.matches = health.matches or self.matches
         if health.time_ms:
             self._time.on_told(health.time_ms, by_leader=sender == self._node.leader_id)
 
@@ -106,7 +110,9 @@ class HealthExchange:
 
     def _health(self) -> Health:
         date_ms = self._node.now_ms + self.clocks.own_ahead_ms
-        return Health(max(0, date_ms), self._time.now_ms if self._time.is_known else 0, self.has_room)
+        progress = self._node.progress if self._node.leads_and_is_ready else {}
+        matches = {member: each.match for member, each in progress.items()}
+        return Health(max(0, date_ms), self._time.now_ms if self._time.is_known else 0, self.has_room, matches)
 
     # ---- wrong clocks
 

@@ -436,7 +436,7 @@ class Replica:
 
     def _status_of(self, peer: int, progress: Progress | None) -> PeerStatus:
         match, next_ = (None, None) if progress is None else (progress.match, progress.next)
-        return PeerStatus(match, next_, self.versions.known.get(peer))
+        return PeerStatus(match, next_, self.health.matches.get(peer, 0), self.versions.known.get(peer))
 
     def others_know_users(self, index: int) -> bool:
         """Whether all members with a link to this one have applied the change of users in entry `index`."""

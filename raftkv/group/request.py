@@ -102,6 +102,11 @@ class Responder(Protocol):
     def on_unknown(self, error: Error) -> None: ...
 
 
+MATCHES: Final = b"RAFT.MATCHES"
+"""An internal command of kind ADMIN. The leader replies with a line of numbers: its commit index, and for each other
+member the last entry that is certainly on its disk. A leader of version 0.2.0 replies with an error."""
+
+
 class OwnResponder(ABC):
     """The base of responders for requests that this member makes by itself. All failures mean the same to them."""
 

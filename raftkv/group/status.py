@@ -19,11 +19,13 @@ class PeerStatus(msgspec.Struct, frozen=True, gc=False):
 
     match: the last entry that is certainly on that member's disk. Only the leader knows it.
     next: the next entry that the leader will send. Only the leader knows it.
+    told_match: `match` as a leader has told it, once a second. 0: no leader has done so.
     machine_version: the version of its state machine, as of its last handshake with this member.
     """
 
     match: int | None
     next: int | None
+    told_match: int
     machine_version: int | None
 
 

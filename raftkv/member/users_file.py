@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.commands.replies import printable
-from raftkv.commands.users import BadRule, Find, Unclosed, User, has_spaces
+from raftkv.commands.users import BadRule, Find, Unclosed, User, has_spaces, with_all_channels
 from raftkv.errors import YourFault
 from raftkv.storage import text_files
 from raftkv.storage.files import Files
@@ -28,8 +28,8 @@ class BadUsersFile(YourFault):
     """The file cannot be read, or some lines are wrong. The text names them."""
 
 
-def read(path: str, find: Find) -> dict[bytes, bytes]:
-    """Return the users in a file: name -> text. Raises BadUsersFile."""
+def read(path: str, find: Find, *, all_channels: bool = False) -> dict[bytes, bytes]:
+    """Return the users in a file: name -> text. Raises BadUsersFile. `all_channels`: see `with_all_channels`."""
     try:
         lines = text_files.read(path).splitlines()
     except OSError as error:
@@ -48,14 +48,22 @@ def read(path: str, find: Find) -> dict[bytes, bytes]:
             wrong.append(f"WARNING: Duplicate user '{printable(words[1])}' found on line {number}.")
         else:
             try:
-                users[words[1]] = User().changed(words[2:], find).text()
+                rules = with_all_channels(words[2:], is_new=True) if all_channels else words[2:]
+                users[words[1]] = User().changed(rules, find).text()
             except BadRule as error:
-                wrong.append(f"{path}:{number}: {error.reason}.")
+                wrong.append(f"{path}:{number}: {_explained(error)}.")
             except Unclosed:
                 wrong.append(f"{path}:{number}: Unmatched parenthesis in selector definition.")
     if wrong:
         raise BadUsersFile(" ".join(wrong))
     return users
+
+
+def _explained(error: BadRule) -> str:
+    """Name the wrong rule if it is about rights. Any other word may be a password, and this text goes into the log."""
+    if not error.rule.startswith((b"+", b"-", b"~", b"%", b"&", b"(")):
+        return error.reason
+    return f"Error in applying operation '{printable(error.rule)}': {error.reason}"
 
 
 def write(path: str, users: dict[bytes, bytes]) -> None:

@@ -212,8 +212,10 @@ DIFFERENCES: Final = (
         "the password itself must not be in logs, snapshots and backups",
     ),
     KeyDifference(
-        "CONFIG SET of hz, latency-tracking, stop-writes-on-bgsave-error and some seventy others",
-        "accepted and shown as in Redis, but without an effect",
+        "CONFIG SET of save, appendonly, appendfsync, hz, client-output-buffer-limit for normal clients and replicas, "
+        "and some seventy others",
+        "accepted and shown as in Redis, but without an effect: the log is always written. With `storage.fsync = off`, "
+        "appendfsync takes only `no`",
         "raftkv has nothing that they could change, and some applications set them at their start",
     ),
     KeyDifference(
@@ -230,7 +232,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "proto-max-bulk-len",
-        "always 512 MiB",
+        "CONFIG GET shows the size of the largest command, which follows `peer.frame_bytes_max`. CONFIG SET refuses "
+        "any other value. A string can always grow to 512 MiB",
         "all members must refuse the same commands",
     ),
     KeyDifference(
@@ -255,6 +258,12 @@ DIFFERENCES: Final = (
         "PFMERGE a, SORT a STORE get STORE b, GEORADIUS a 1 1 1 km STORE a STORE b, for users with restrictions",
         "the user needs the right to write the last key. Redis 7.0 overlooks it",
         "otherwise the user could replace any key",
+    ),
+    KeyDifference(
+        "HELLO with another protocol in a transaction",
+        "at a follower that is far behind, or whose leader has version 0.2.0, the replies about data keep the protocol "
+        "that the connection had before EXEC",
+        "the leader has encoded these replies",
     ),
     KeyDifference(
         "AUTH, and HELLO with a password, in a transaction",
@@ -467,9 +476,9 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "CLIENT PAUSE",
-        "holds the clients of the asked member, for an hour at most; CLIENT UNPAUSE is always carried out. With WRITE, "
-        "PFCOUNT is not held, because it writes nothing here, but all scripts of EVAL are",
-        "a forgotten pause would hold clients and their memory for ever",
+        "holds the clients of the asked member; CLIENT UNPAUSE is always carried out. WRITE also holds an EVAL with "
+        "the flag no-writes",
+        "a long pause can be ended, and every EVAL goes through the log",
     ),
     KeyDifference(
         "subscriptions in a transaction",

@@ -245,8 +245,13 @@ class RedisMachine(StateMachine):
         return found
 
     def info(self) -> dict[str, dict[str, str]]:
-        databases = enumerate(self.keyspace.databases)
+        scripts, databases = self.keyspace.scripts, enumerate(self.keyspace.databases)
         return {
+            "Memory": {
+                "used_memory_lua": str(scripts.scripts_bytes),
+                "used_memory_scripts": str(scripts.scripts_bytes + scripts.libraries_bytes),
+                "number_of_cached_scripts": str(len(scripts.loaded) + len(scripts.evaled)),
+            },
             "Keyspace": {f"db{number}": _sizes(database) for number, database in databases if database.values},
             "Stats": {
                 "expired_keys": str(self._meter.expired_keys),

@@ -222,11 +222,13 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
     date_ms: the Unix time of the sender's clock.
     time_ms: the running time of the log (`group/state.py`), 0 if the sender does not know it yet.
     has_room: whether the sender's disk has room for entries (`group/disk_room.py`).
+    matches: member -> the last entry that is certainly on its disk. Only a leader fills it.
     """
 
     date_ms: _Milliseconds
     time_ms: _Milliseconds = 0
     has_room: bool = True
+    matches: dict[int, int] = {}
 
 
 class Greeting(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=27):

@@ -612,15 +612,16 @@ def test_a_wrong_file_changes_nothing(make_cluster: MakeCluster, tmp_path: Path)
     file.write_text("user admin on nopass +@all\n")
     cluster = make_cluster(client_users_file=str(file))
     cluster.advance(2000)
-    file.write_text("admin on\nuser a +nothing\nuser b\nuser b\nuser c (\n")
+    file.write_text("admin on\nuser a +nothing\nuser b\nuser b\nuser c (\nuser d >two words\n")
     admin = cluster.connect()
     admin.ask("auth admin x")
     reply = admin.ask("acl load").text
     for wrong in (
         ":1 should start with user",
-        ":2: Unknown command",
+        ":2: Error in applying operation '+nothing': Unknown command",
         "Duplicate user 'b' found on line 4",
         ":5: Unmatched",
+        ":6: Syntax error",  # the word may be a part of a password
     ):
         assert wrong in reply
     assert admin.ask("acl users") == [b"admin", b"default"]

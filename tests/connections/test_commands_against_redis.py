@@ -402,6 +402,8 @@ def test_settings_without_an_effect_accept_the_same_values_as_redis(redis_port: 
     different: list[tuple[str, str]] = []
     with RespConnection(redis_port) as theirs:
         for name, _default, _read, _key in UNUSED:
+            if name in START_SETTINGS:
+                continue
             first = theirs.call(b"CONFIG", b"GET", name.encode())
             assert ours.call(b"CONFIG", b"GET", name.encode()) == first
             for value in ("yes", "no", "0", "-1", "2147483647", "2147483648", "64mb", "x", "", first[1].decode()):
@@ -410,6 +412,37 @@ def test_settings_without_an_effect_accept_the_same_values_as_redis(redis_port: 
                 different.extend((name, value) for our, their in answers if our != their)
     # This redis-server was built without the allocator that `activedefrag` needs.
     assert different == [("activedefrag", "yes"), ("activedefrag", "yes")]
+
+
+START_SETTINGS = {
+    "save": ["900 1 300 10", "900", "0 1", "1 -1", "900  1", "+5 01", "a b", ""],
+    "appendfsync": ["everysec", "ALWAYS", "x", "no"],
+    "appendonly": ["no"],
+    "client-output-buffer-limit": ["normal 0 0 0 slave 0 0 0", "normal 1mb 2 3", "replica 4 5 6 pubsub 7 8 9", "x"],
+    "latency-tracking-info-percentiles": ["50.0 99.99 1e1 0 100", "101", "-1", "a", "nan", "50  60", ""],
+}
+
+
+@pytest.mark.parametrize("name", START_SETTINGS)
+def test_settings_of_start_scripts(client: Client, name: str) -> None:
+    with start_redis_server() as port, RespConnection(port) as theirs:
+        for value in START_SETTINGS[name]:
+            for line in ([b"SET", name.encode(), value.encode()], [b"GET", name.encode()]):
+                assert client.call(b"CONFIG", *line) == theirs.call(b"CONFIG", *line), value
+
+
+def test_new_users_get_the_channels_of_acl_pubsub_default(cluster: Cluster) -> None:
+    ours = cluster.connect(resp3=True)
+    with start_redis_server() as port, RespConnection(port, protocol=3) as theirs:
+        for default in (b"allchannels", b"resetchannels"):
+            for rules in (b"on", b"resetchannels &a", b"off", b"reset", b"(+get ~a) (resetchannels)"):
+                found = []
+                for each in (ours, theirs):
+                    assert each.call(b"CONFIG", b"SET", b"acl-pubsub-default", default) == OK
+                    assert each.call(b"ACL", b"SETUSER", default, *rules.split()) == OK
+                    user = each.call(b"ACL", b"GETUSER", default)
+                    found.append([selector[b"channels"] for selector in (user, *user[b"selectors"])])
+                assert found[0] == found[1], rules
 
 
 def test_setting_and_removing_a_password(redis_port: int, cluster: Cluster) -> None:

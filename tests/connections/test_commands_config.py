@@ -136,7 +136,7 @@ def test_config_set_changes_all_settings_or_none(client: Client) -> None:
         ),
         ("databases 16", failed("databases", "can't set immutable config")),
         ("client-port 7001", failed("client-port", "can't set immutable config")),
-        ("appendonly no", failed("appendonly", "can't set immutable config")),
+        ("daemonize yes", failed("daemonize", "can't set immutable config")),
         (
             "raft-no-leader-wait-ms 6000",
             failed(
@@ -152,7 +152,18 @@ def test_refusals(client: Client, line: str, error: Error) -> None:
 
 
 def test_a_constant_setting_may_be_set_to_its_present_value(client: Client) -> None:
-    assert client.call(b"CONFIG", b"SET", b"save", b"", b"appendonly", b"yes") == OK
+    assert client.call(b"CONFIG", b"SET", b"daemonize", b"no", b"replicaof", b"") == OK
+
+
+def test_no_promise_of_a_disk_that_is_not_waited_for(make_cluster: Callable[..., Cluster]) -> None:
+    client = make_cluster(storage_fsync="off").connect()
+    assert "storage.fsync = always" in client.ask("config set appendfsync everysec").text
+    assert get(client, "appendfsync") == {"appendfsync": "no"}
+    assert client.ask("config set appendfsync no") == OK
+
+
+def test_no_promise_of_larger_commands(client: Client) -> None:
+    assert "peer.frame_bytes_max" in client.ask("config set proto-max-bulk-len 512mb").text
 
 
 @pytest.mark.parametrize(

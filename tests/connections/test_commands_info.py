@@ -11,9 +11,13 @@ import pytest
 from raftkv.cli.status import show_tables
 from raftkv.commands.replies import OK, Error, Simple, Verbatim
 from raftkv.connections.commands.info import human
+from raftkv.group import admin
 from raftkv.member import clock
 from raftkv.member.memory import resident_bytes
+from raftkv.raft.messages import Append
+from raftkv.redis.differences import LEFT_OUT
 from raftkv.redis.machine import RedisMachine
+from raftkv.wire.peer import Forward
 from tests.support.cluster import Client, Cluster
 
 
@@ -96,6 +100,51 @@ def test_replication_on_a_follower(follower: Client) -> None:
     assert (shown["raft_role"], shown["raft_leader_id"], shown["raft_voters"]) == ("follower", "1", "1,2,3")
 
 
+def test_a_follower_tells_about_its_link_and_its_log(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster(voters=3, at=2)
+    client = cluster.connect()
+    client.ask("set a 1")
+    cluster.advance(100)
+    shown = info(client)
+    assert (shown["master_last_io_seconds_ago"], shown["master_sync_in_progress"]) == ("0", "0")
+    assert shown["slave_read_repl_offset"] == shown["repl_backlog_histlen"] == shown["raft_last"]
+    assert (shown["repl_backlog_active"], shown["repl_backlog_first_byte_offset"]) == ("1", "1")
+    assert "master_link_down_since_seconds" not in shown
+    cluster.cut_off = {1, 3}
+    cluster.advance(3000, step_ms=100)
+    shown = info(client)
+    assert (shown["master_last_io_seconds_ago"], shown["master_link_down_since_seconds"]) == ("-1", "3")
+
+
+def test_fields_that_dashboards_read(cluster: Cluster, client: Client) -> None:
+    before = info(client)
+    client.call(b"SCRIPT", b"LOAD", b"return 1")
+    client.call(b"EVAL", b"return 1", b"0")
+    client.call(b"EVAL", b"return 2", b"0")
+    client.ask("GET a")
+    shown = info(client)
+    assert int(shown["total_reads_processed"]) - int(before["total_reads_processed"]) == 5
+    assert (shown["number_of_cached_scripts"], shown["used_memory_lua"], shown["hz"]) == ("2", "16", "10")
+    parts = int(shown["used_memory_overhead"]) + int(shown["used_memory_dataset"])
+    assert parts == max(int(shown["used_memory"]), int(shown["used_memory_overhead"]))
+    assert 0 <= int(shown["lru_clock"]) < 2**24
+    cluster.does_jobs = True
+    client.ask("bgsave")
+    cluster.advance(200)
+    assert (shown["rdb_saves"], info(client)["rdb_saves"]) == ("0", "1")
+
+
+def test_percentiles_can_be_chosen(client: Client) -> None:
+    assert client.call(b"CONFIG", b"SET", b"latency-tracking-info-percentiles", b"90.0 99.99") == OK
+    client.ask("ping")
+    assert re.fullmatch(r"p90=[\d.]+,p99\.99=[\d.]+", info(client, "latencystats")["latency_percentiles_usec_ping"])
+
+
+@pytest.mark.parametrize("line", ["MODULE LOAD x", "module unload x", "MEMORY MALLOC-STATS"])
+def test_a_subcommand_that_is_left_out_gives_the_reason(client: Client, line: str) -> None:
+    assert LEFT_OUT["|".join(line.lower().split()[:2])] in client.ask(line).text
+
+
 @pytest.mark.parametrize(
     ("size", "text"),
     [(0, "0B"), (1023, "1023B"), (1024, "1.00K"), (1536, "1.50K"), (1 << 20, "1.00M"), (3 << 30, "3.00G")],
@@ -170,13 +219,60 @@ def test_wait_gives_up_after_its_time(three: Cluster) -> None:
     assert client.receive() == 1
 
 
-def test_wait_on_a_follower_counts_only_the_majority(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster(voters=3, at=2)
-    client = cluster.connect()
-    assert client.pipeline("set a 1", "wait 1 0") == [OK, 1]
-    client.send([b"WAIT", b"2", b"50"])
-    cluster.advance(50)
+@pytest.mark.parametrize("timeout", [b"2000", b"0"])
+def test_wait_on_a_follower_counts_all_members(three: Cluster, timeout: bytes) -> None:
+    client = three.connect(at=2)
+    client.send([b"SET", b"a", b"1"], [b"WAIT", b"2", timeout])
+    assert client.receive() == OK
+    assert not client.is_silent
+    assert client.receive() == 2
+
+
+@pytest.mark.parametrize("leader", [1, 2])
+def test_wait_on_a_follower_waits_for_the_last_member(three: Cluster, leader: int) -> None:
+    client = three.connect(at=2)
+    three.cut_off = {3}
+    assert client.pipeline("set a 1", "wait 2 50") == [OK, 1]
+    client.send([b"WAIT", b"2", b"0"])
+    if leader == 2:
+        three.replicas[1].node.transfer_leadership(2)
+    three.advance(100)
+    assert three.replicas[leader].leads
+    assert client.is_silent
+    three.cut_off = set()
+    three.advance(1000)
+    assert not client.is_silent
+    assert client.receive() == 2
+
+
+def test_wait_on_a_follower_does_not_trust_its_own_commit_index(three: Cluster) -> None:
+    client = three.connect(at=2)
+    three.advance(1100)
+    take = three.replicas[2].on_message
+    three.replicas[2].on_message = lambda sender, message: isinstance(message, Append) or take(sender, message)
+    assert three.connect().ask("set a 1") == OK
+    assert client.ask("wait 2 50") == 1
+
+
+def test_wait_with_a_leader_of_0_2_0_counts_the_majority(three: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(admin, "MATCHES", b"unknown there")
+    client, seen = three.connect(at=2), three.noted(1, Forward)
+    client.send([b"WAIT", b"2", b"3000"])
+    three.advance(3000)
     assert client.receive() == 1
+    assert 1 < len(seen) < 30
+
+
+def test_a_follower_tells_the_offsets_of_the_others(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster(voters=3, at=2, client_routing="redirect")
+    client, leader = cluster.connect(resp3=True), cluster.connect(at=1)
+    leader.ask("set a 1")
+    cluster.advance(1100)
+    offset = leader.ask("role")[1]
+    replicas = client.ask(f"sentinel replicas {cluster.server.settings.cluster.sentinel_name}")
+    assert [int(each[b"slave-repl-offset"]) for each in replicas] == [offset] * 2
+    [shard] = client.ask("cluster shards")
+    assert [each[b"replication-offset"] for each in shard[b"nodes"]] == [offset] * 3
 
 
 def test_wait_ends_when_the_member_stops(three: Cluster) -> None:

@@ -153,6 +153,25 @@ def test_a_pause_holds_transactions_that_write_and_messages(cluster: Cluster) ->
     assert second.receive() == 0
 
 
+def test_a_pause_may_last_for_days(cluster: Cluster) -> None:
+    operator, writer = cluster.connect(), cluster.connect()
+    assert operator.ask("CLIENT PAUSE 99999999999 WRITE") == OK
+    writer.send(b"SET a 1".split())
+    cluster.advance(7_200_000, step_ms=3_600_000)
+    assert writer.is_silent
+    operator.ask("CLIENT UNPAUSE")
+    assert writer.receive() == OK
+
+
+def test_a_pause_of_writes_holds_pfcount_as_in_redis(cluster: Cluster) -> None:
+    operator, client = cluster.connect(), cluster.connect()
+    operator.ask("CLIENT PAUSE 60000 WRITE")
+    client.send(b"PFCOUNT a".split())
+    assert client.is_silent
+    operator.ask("CLIENT UNPAUSE")
+    assert client.receive() == 0
+
+
 def test_a_pause_can_hold_all_commands(cluster: Cluster) -> None:
     operator, client, gone = (cluster.connect() for _ in range(3))
     operator.ask("CLIENT PAUSE 60000")
@@ -170,7 +189,7 @@ def test_a_pause_can_hold_all_commands(cluster: Cluster) -> None:
     ("line", "reply"),
     [
         ("CLIENT PAUSE a", "ERR timeout is not an integer or out of range"),
-        ("CLIENT PAUSE 99999999999", "ERR timeout is not an integer or out of range"),
+        ("CLIENT PAUSE 9223372036854775808", "ERR timeout is not an integer or out of range"),
         ("CLIENT PAUSE -1", "ERR timeout is negative"),
         ("CLIENT PAUSE 1 foo", "ERR CLIENT PAUSE mode must be WRITE or ALL"),
         ("CLIENT PAUSE 1 ALL x", "ERR unknown subcommand or wrong number of arguments for 'PAUSE'. Try CLIENT HELP."),

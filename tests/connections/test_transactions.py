@@ -701,3 +701,15 @@ def test_hello_changes_the_protocol_of_the_replies_after_it(client: Client) -> N
     lines = ["multi", "config get hz", "hello 3", "config get hz", "exec"]
     [before, greeting, after] = [client.call(*line.encode().split()) for line in lines][-1]
     assert (before, type(greeting), after) == ([b"hz", b"10"], dict, {b"hz": b"10"})
+
+
+@pytest.mark.parametrize("at", [1, 2])
+@pytest.mark.parametrize("first", ["ping", "set a 1"])
+def test_hello_changes_the_protocol_of_replies_about_data(
+    make_cluster: Callable[..., Cluster], at: int, first: str
+) -> None:
+    client = make_cluster(voters=3, at=at, newest=True).connect()
+    client.ask("hset h a 1")
+    lines = ["multi", first, "hgetall h", "hello 3", "hgetall h", "hello 2", "hgetall h", "hello 3", "exec"]
+    assert client.pipeline(*lines)[-1][1::2] == [[b"a", b"1"], {b"a": b"1"}, [b"a", b"1"]]
+    assert client.pipeline("multi", "hello 2", "hgetall h", "exec")[-1][1] == [b"a", b"1"]

@@ -57,7 +57,7 @@ def nodes(server: Server, leader_id: int | None) -> list[ClusterNode]:
         if host:
             identity, peer_port = node_id(server, peer.id), host_and_port(peer.peer_address)[1]
             leads = peer.id == leader_id
-            offset = server.replica.status().commit if leads else peer.match or 0
+            offset = server.replica.status().commit if leads else peer.offset
             found.append(ClusterNode(identity, host, port, peer_port, False, leads, peer.is_connected, offset))
     return sorted(found, key=lambda node: not node.leads)
 

@@ -73,7 +73,7 @@ def replicas(client: ClientState, argv: list[bytes]) -> Reply:
 
 def _replica(server: Server, peer: PeerView) -> Fields:
     host, port = peer.client_host_and_port
-    return _as_replica(server, peer.id, host, port, peer.silence_ms, peer.match or 0)
+    return _as_replica(server, peer.id, host, port, peer.silence_ms, peer.offset)
 
 
 def _own_replica(server: Server) -> Fields:

@@ -23,8 +23,10 @@ from raftkv.commands.users import (
     Unclosed,
     has_spaces,
     user_of,
+    with_all_channels,
 )
 from raftkv.connections.accounts import AclLogEntry
+from raftkv.connections.commands.unused_names import value_of
 from raftkv.connections.context import MUST_NOT_WAIT, ClientState
 from raftkv.connections.internal_requests import InternalRequest
 from raftkv.connections.no_reply import NO_REPLY, NoReply
@@ -184,7 +186,8 @@ def set_user(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     def compute(texts: Texts) -> tuple[Texts, Reply]:
         user = user_of(texts.get(name, b""))
         try:
-            return {name: user.changed(rules, client.server.lookup, _fits).text()}, OK
+            meant = with_all_channels(rules, is_new=not texts.get(name)) if _gives_all_channels(client) else rules
+            return {name: user.changed(meant, client.server.lookup, _fits).text()}, OK
         except BadRule as error:
             raise Refused(
                 Error(f"ERR Error in ACL SETUSER modifier '{printable(error.rule)}': {error.reason}")
@@ -194,6 +197,10 @@ def set_user(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
             raise Refused(Error(f"ERR {reason}")) from error
 
     return ChangingUsers(client, argv, compute).begin()
+
+
+def _gives_all_channels(client: ClientState) -> bool:
+    return value_of("acl-pubsub-default", client.server.unused_settings) == "allchannels"
 
 
 def _fits(password: bytes, hash_: bytes) -> bool:
@@ -218,7 +225,7 @@ def load(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
     def read() -> dict[bytes, bytes] | users_file.BadUsersFile:
         try:
-            return users_file.read(path, client.server.lookup)
+            return users_file.read(path, client.server.lookup, all_channels=_gives_all_channels(client))
         except users_file.BadUsersFile as error:
             return error
 

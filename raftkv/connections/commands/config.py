@@ -20,8 +20,8 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.glob import glob_matcher, has_wildcard
 from raftkv.commands.replies import OK, Encoded, Error, Reply, printable
 from raftkv.commands.rows import MULTIPLE, argument
-from raftkv.connections.commands.config_names import NAMES, Name
-from raftkv.connections.commands.config_values import BadValue
+from raftkv.connections.commands.config_names import APPENDFSYNC, BUFFER_LIMITS, NAMES, Name
+from raftkv.connections.commands.config_values import BadValue, buffer_limits
 from raftkv.connections.context import MUST_NOT_WAIT, ClientState, Server
 from raftkv.connections.internal_requests import InternalRequest
 from raftkv.connections.no_reply import NO_REPLY, NoReply
@@ -60,8 +60,11 @@ def _find(server: Server, asked: bytes) -> Name | None:
 def _present(server: Server, name: Name) -> bytes:
     if name.replicated:
         return b"%d" % server.replica.machine.settings()[name.replicated]
-    shown_value = server.unused_settings.get(name.unused) if name.unused else None
-    return (shown_value or name.show(server.settings)).encode("utf-8", "surrogateescape")
+    unused, shown = server.unused_settings, name.show(server.settings)
+    if name is BUFFER_LIMITS:
+        normal, slave = (unused.get(f"{name.name} {kind}", "0 0 0") for kind in ("normal", "slave"))
+        shown = f"normal {normal} slave {slave} pubsub {shown}"
+    return unused.get(name.unused, shown).encode("utf-8", "surrogateescape")
 
 
 def _matching(server: Server, pattern: bytes) -> list[tuple[bytes, Name]]:
@@ -86,6 +89,8 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
             change.add(name, name.read(text))
         except BadValue as error:
             return _failed(name, str(error))
+    if change.unused.get(APPENDFSYNC.unused, "no") != "no" and client.server.settings.storage.fsync != "always":
+        return _failed(APPENDFSYNC, "this member does not wait for its disk: start it with storage.fsync = always")
     try:
         wanted = config.changed(client.server.settings, change.here | change.shared)
         if any(name.startswith("tls.") for name in change.here):
@@ -127,7 +132,14 @@ class Change:
         self.unused: dict[str, str] = {}
 
     def add(self, name: Name, value: str) -> None:
-        if name.replicated:
+        """Raises BadValue."""
+        if name is BUFFER_LIMITS:
+            for kind, limit in buffer_limits(value).items():
+                if kind == "pubsub":
+                    self.here[name.setting] = limit
+                else:
+                    self.unused[f"{name.name} {kind}"] = limit
+        elif name.replicated:
             self.of_machine[name.replicated] = int(value)
         elif name.unused:
             self.unused[name.unused] = value

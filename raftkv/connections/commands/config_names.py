@@ -18,7 +18,6 @@ from raftkv.connections.commands.config_values import (
     event_classes,
     memory_size,
     one_of,
-    pubsub_buffer_limit,
     share_or_size,
     whole_number,
     yes_or_no,
@@ -95,6 +94,17 @@ def _replicated(name: str, read: Callable[[str, int], int], *more_names: str) ->
         yield Name(each, lambda _: "", read=lambda text: str(read(text, 0)), replicated=name.replace("-", "_"))
 
 
+BUFFER_LIMITS: Final = _alias("client-output-buffer-limit", "client.pubsub_buffer_limit", str)
+"""The setting is the limit of the class "pubsub". The limits of the other classes have no effect."""
+
+APPENDFSYNC: Final = Name(
+    "appendfsync",
+    lambda settings: "always" if settings.storage.fsync == "always" else "no",
+    read=one_of({word: word for word in ("everysec", "always", "no")}),
+    unused="appendfsync",
+)
+"""It has no effect: `storage.fsync` decides."""
+
 _LOG_LEVELS: Final = {"debug": "debug", "verbose": "info", "notice": "info", "warning": "warning"}
 _REDIS_NAMES: Final = (
     _alias("bind", "client.host"),
@@ -107,12 +117,7 @@ _REDIS_NAMES: Final = (
     _alias("aclfile", "client.users_file"),
     _alias("protected-mode", "client.protected_mode"),
     _alias("client-query-buffer-limit", "client.query_buffer_bytes_max", lambda text: str(memory_size(text, 1 << 20))),
-    Name(
-        "client-output-buffer-limit",
-        lambda settings: f"normal 0 0 0 slave 0 0 0 pubsub {settings.client.pubsub_buffer_limit}",
-        "client.pubsub_buffer_limit",
-        pubsub_buffer_limit,
-    ),
+    BUFFER_LIMITS,
     Name(
         "timeout",
         lambda settings: str(settings.client.idle_timeout_ms // 1000),
@@ -128,9 +133,7 @@ _REDIS_NAMES: Final = (
     _alias("slowlog-log-slower-than", "log.slow_us_min", lambda text: str(whole_number(text, -1))),
     _alias("slowlog-max-len", "log.slow_commands_max", lambda text: str(min(whole_number(text, 0), SLOW_COMMANDS_MAX))),
     _alias("latency-monitor-threshold", "log.latency_ms_min", lambda text: str(whole_number(text, 0))),
-    _constant("latency-tracking-info-percentiles", "50 99 99.9"),
-    Name("appendfsync", lambda settings: "always" if settings.storage.fsync == "always" else "no"),
-    _constant("appendonly", "yes"),
+    APPENDFSYNC,
     Name("cluster-enabled", lambda settings: "yes" if settings.client.routing == "redirect" else "no"),
     _constant("daemonize", "no"),
     _alias("maxmemory", "redis.memory_bytes_max", lambda text: str(memory_size(text, 0))),
@@ -139,8 +142,11 @@ _REDIS_NAMES: Final = (
     _alias("maxmemory-samples", "redis.eviction_samples"),
     _alias("lfu-log-factor", "redis.lfu_log_factor"),
     _alias("lfu-decay-time", "redis.lfu_decay_minutes"),
-    Name("proto-max-bulk-len", lambda settings: str(command_bytes_max(settings))),
-    _constant("save", ""),
+    Name(
+        "proto-max-bulk-len",
+        lambda settings: str(command_bytes_max(settings)),
+        refusal="a command must fit into a message between members: start them with another peer.frame_bytes_max",
+    ),
     Name(
         "tls-port",
         lambda settings: "0" if settings.tls.clients == "off" else str(settings.client.port),

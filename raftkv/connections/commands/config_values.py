@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -54,9 +56,8 @@ def share_or_size(text: str) -> str:
 _CLASSES: Final = frozenset({"normal", "slave", "replica", "pubsub"})
 
 
-def pubsub_buffer_limit(text: str) -> str:
-    """Parse `client-output-buffer-limit`: a class of clients with two sizes and some seconds, then the next class. Only
-    the class "pubsub" has a limit here."""
+def buffer_limits(text: str) -> dict[str, str]:
+    """Parse `client-output-buffer-limit`: a class of clients with two sizes and some seconds, then the next class."""
     words = text.lower().split(" ")
     if len(words) % 4:
         raise BadValue("Wrong number of arguments in buffer limit configuration.")
@@ -65,13 +66,41 @@ def pubsub_buffer_limit(text: str) -> str:
         if name not in _CLASSES:
             raise BadValue("Invalid client class specified in buffer limit configuration.")
         try:
-            limits[name] = f"{memory_size(hard, 0)} {memory_size(soft, 0)} {whole_number(seconds, 0, _SECONDS_MAX)}"
+            limit = f"{memory_size(hard, 0)} {memory_size(soft, 0)} {whole_number(seconds, 0, _SECONDS_MAX)}"
         except BadValue:
             reason = "Error in hard, soft or soft_seconds setting in buffer limit configuration."
             raise BadValue(reason) from None
-    if "pubsub" not in limits:
-        raise BadValue("Only the class pubsub has a limit here, and it is missing.")
-    return limits["pubsub"]
+        limits["slave" if name == "replica" else name] = limit
+    return limits
+
+
+def save_points(text: str) -> str:
+    """Parse `save`: pairs of seconds and changes."""
+    words = text.split(" ") if text else []
+    numbers = [int(word) for word in words if re.fullmatch(r"\+?[0-9]{1,18}", word)]
+    if len(numbers) < len(words) or len(numbers) % 2 or 0 in numbers[::2]:
+        raise BadValue("Invalid save parameters")
+    return " ".join(map(str, numbers))
+
+
+PERCENTILES_MAX: Final = 32
+"""INFO computes each percentile for each command."""
+
+
+def percentiles(text: str) -> str:
+    """Parse `latency-tracking-info-percentiles`."""
+    words = text.split(" ") if text else []
+    if len(words) > PERCENTILES_MAX:
+        raise BadValue(f"at most {PERCENTILES_MAX} percentiles are possible")
+    try:
+        numbers = [float(word) for word in words]
+    except ValueError:
+        numbers = [math.nan]
+    if any(map(math.isnan, numbers)):
+        raise BadValue("Invalid latency-tracking-info-percentiles parameters")
+    if not all(0 <= number <= 100 for number in numbers):
+        raise BadValue("latency-tracking-info-percentiles parameters should sit between [0.0,100.0]")
+    return " ".join(f"{number:f}".rstrip("0").rstrip(".") for number in numbers)
 
 
 def _in_range(number: int, least: int, most: int) -> int:

@@ -20,17 +20,17 @@ from raftkv.commands.replies import Reply, Verbatim
 from raftkv.commands.rows import MULTIPLE, OPTIONAL, REDIS_VERSION, argument
 from raftkv.connections.cluster_view import forty_digits, host_and_port, is_cluster, leader_address, leads, mode, peers
 from raftkv.connections.commands.snapshots import last_save
+from raftkv.connections.commands.unused_names import PERCENTILES, value_of
 from raftkv.connections.context import ClientState, Server
 from raftkv.connections.limits import clients_max
 from raftkv.connections.rows import container, local
 from raftkv.connections.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.group.status import GroupStatus
-from raftkv.member.memory import available_bytes, resident_bytes
+from raftkv.member.memory import PROGRAM, available_bytes, resident_bytes
 
 NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types"})
 EVERYTHING: Final = frozenset({"all", "everything"})
 TYPES_KEYS_MAX: Final = 2000
-PERCENTILES: Final = (50, 99, 99.9)
 
 
 def info(client: ClientState, argv: list[bytes]) -> Reply:
@@ -106,6 +106,7 @@ ROWS: tuple[Command, ...] = (
 Fields = Mapping[str, object]
 
 _SECONDS_PER_DAY: Final = 86_400
+_LRU_CLOCK_SECONDS: Final = 2**24
 _UNITS: Final = "KMGTP"
 
 
@@ -136,6 +137,8 @@ def _server(server: Server) -> Fields:
         "server_time_usec": server.date_us(),
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // _SECONDS_PER_DAY,
+        **dict.fromkeys(("hz", "configured_hz"), value_of("hz", server.unused_settings)),
+        "lru_clock": server.date_us() // 1_000_000 % _LRU_CLOCK_SECONDS,
         "executable": sys.executable,
         "config_file": "",
     }
@@ -161,6 +164,9 @@ def _memory(server: Server) -> Fields:
     peak_bytes = max(in_ram_bytes, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
     system_bytes = available_bytes()
     limit_bytes = server.settings.redis.memory_bytes_max
+    beside = overhead(server)
+    beside_bytes = sum(each if isinstance(each, int) else sum(each.values()) for each in beside.values())
+    dataset_bytes = max(0, used_bytes - beside_bytes)
     return {
         "used_memory": used_bytes,
         "used_memory_human": human(used_bytes),
@@ -169,16 +175,36 @@ def _memory(server: Server) -> Fields:
         "used_memory_peak": peak_bytes,
         "used_memory_peak_human": human(peak_bytes),
         "used_memory_peak_perc": f"{100 * used_bytes / peak_bytes:.2f}%",
+        "used_memory_overhead": beside_bytes,
+        "used_memory_startup": PROGRAM.size_bytes,
+        "used_memory_dataset": dataset_bytes,
+        "used_memory_dataset_perc": f"{100 * dataset_bytes / max(1, used_bytes - PROGRAM.size_bytes):.2f}%",
+        **server.replica.machine.info().get("Memory", {}),
         "total_system_memory": system_bytes,
         "total_system_memory_human": human(system_bytes),
         "maxmemory": limit_bytes,
         "maxmemory_human": human(limit_bytes),
         "maxmemory_policy": server.settings.redis.eviction_policy,
-        "mem_not_counted_for_evict": server.replica.status().uncounted_bytes,
+        "mem_not_counted_for_evict": beside["replication.backlog"],
+        "mem_replication_backlog": beside["replication.backlog"],
         "mem_clients_slaves": 0,
         "mem_clients_normal": server.clients_bytes,
         "mem_fragmentation_ratio": f"{in_ram_bytes / used_bytes:.2f}",
+        "mem_fragmentation_bytes": in_ram_bytes - used_bytes,
         "mem_allocator": "python",
+    }
+
+
+def overhead(server: Server) -> dict[str, int | Mapping[str, int]]:
+    """The bytes of everything but keys and values, with the names of MEMORY STATS."""
+    return {
+        "startup.allocated": PROGRAM.size_bytes,
+        "replication.backlog": server.replica.status().uncounted_bytes,
+        "clients.slaves": 0,
+        "clients.normal": server.clients_bytes,
+        "cluster.links": 0,
+        "aof.buffer": 0,
+        **server.replica.machine.overhead(),
     }
 
 
@@ -202,8 +228,10 @@ def _persistence(server: Server) -> Fields:
         "rdb_last_bgsave_status": "err" if snapshots.last_failed else "ok",
         "rdb_last_bgsave_time_sec": -1,
         "rdb_current_bgsave_time_sec": -1,
+        "rdb_saves": snapshots.taken,
         "aof_enabled": 1,
         "aof_rewrite_in_progress": 0,
+        "aof_rewrite_scheduled": 0,
         "aof_last_bgrewrite_status": "ok",
         "aof_last_write_status": "ok",
         "log_fsync": server.settings.storage.fsync,
@@ -259,6 +287,7 @@ def _stats(server: Server) -> Fields:
         "latest_fork_usec": 0,
         "total_forks": 0,
         "total_error_replies": sum(server.meter.errors.values()),
+        "total_reads_processed": stats.reads,
         "acl_access_denied_auth": stats.rejected_logins,
         "internal_errors": stats.internal_errors,
         "pubsub_channels": len(audiences[CHANNEL]),
@@ -271,20 +300,34 @@ def _stats(server: Server) -> Fields:
 
 
 def _replication(server: Server) -> Fields:
+    """An offset is an index of the log. What Redis calls the backlog is the log, so its length counts entries."""
+    status = server.replica.status()
     common = {
         "master_failover_state": "no-failover",
         "master_replid": forty_digits(server.cluster_id),
-        "master_repl_offset": server.replica.status().commit,
+        "master_repl_offset": status.commit,
+        "repl_backlog_active": 1,
+        "repl_backlog_size": value_of("repl-backlog-size", server.unused_settings),
+        "repl_backlog_first_byte_offset": status.first,
+        "repl_backlog_histlen": status.last - status.first + 1 if status.first else 0,
     }
     if not leads(server):
         host, port = host_and_port(leader_address(server))
+        silence_ms = next((peer.silence_ms for peer in peers(server) if peer.id == status.leader_id), None)
+        down_s = (server.now_ms() - server.leader_watch.seen_ms) // 1000
         followed = {
             "role": "slave",
             "master_host": host,
             "master_port": port,
-            "master_link_status": "up" if host else "down",
-            "slave_repl_offset": server.replica.applied,
+            "master_link_status": "down" if silence_ms is None else "up",
+            "master_last_io_seconds_ago": -1 if silence_ms is None else silence_ms // 1000,
+            "master_sync_in_progress": int(server.replica.snapshots.receiver.reception is not None),
+            "slave_read_repl_offset": status.last,
+            "slave_repl_offset": status.applied,
+            **({"master_link_down_since_seconds": down_s} if silence_ms is None else {}),
+            "slave_priority": value_of("replica-priority", server.unused_settings),
             "slave_read_only": 0,
+            "replica_announced": 1,
             "connected_slaves": 0,
         }
         return followed | common
@@ -293,7 +336,7 @@ def _replication(server: Server) -> Fields:
     for number, peer in enumerate(replicas):
         host, port = peer.client_host_and_port
         lag_s = (peer.silence_ms or 0) // 1000
-        lines[f"slave{number}"] = f"ip={host},port={port},state=online,offset={peer.match or 0},lag={lag_s}"
+        lines[f"slave{number}"] = f"ip={host},port={port},state=online,offset={peer.offset},lag={lag_s}"
     return {"role": "master", "connected_slaves": len(replicas), **lines, **common}
 
 
@@ -328,9 +371,10 @@ def _errorstats(server: Server) -> Fields:
 
 
 def _latencystats(server: Server) -> Fields:
+    percents = value_of(PERCENTILES, server.unused_settings).split()
     return {
         f"latency_percentiles_usec_{name}": ",".join(
-            f"p{percent}={figures.durations.percentile_ns(percent) / 1000:.3f}" for percent in PERCENTILES
+            f"p{percent}={figures.durations.percentile_ns(float(percent)) / 1000:.3f}" for percent in percents
         )
         for name, figures in server.meter.commands.items()
         if figures.durations.count

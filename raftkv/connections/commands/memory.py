@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from raftkv.commands.command import Command
 from raftkv.commands.replies import OK, Reply, Verbatim
-from raftkv.connections.commands.info import databases_of, fields_of, human
+from raftkv.connections.commands.info import databases_of, fields_of, human, overhead
 from raftkv.connections.context import ClientState, Server
 from raftkv.connections.rows import Handler, container, local
 from raftkv.member.memory import PROGRAM
@@ -42,23 +42,13 @@ def stats(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     used_bytes, in_ram_bytes, peak_bytes = (sizes[f"used_memory{name}"] for name in ("", "_rss", "_peak"))
     data_bytes = max(1, used_bytes - PROGRAM.size_bytes)
     keys = _count_keys(server)
-    beside: dict[str, int | Mapping[str, int]] = {
-        "startup.allocated": PROGRAM.size_bytes,
-        "replication.backlog": sizes["mem_not_counted_for_evict"],
-        "clients.slaves": 0,
-        "clients.normal": sizes["mem_clients_normal"],
-        "cluster.links": 0,
-        "aof.buffer": 0,
-        **server.replica.machine.overhead(),
-    }
-    beside_bytes = sum(each if isinstance(each, int) else sum(each.values()) for each in beside.values())
-    dataset_bytes = max(0, used_bytes - beside_bytes)
+    dataset_bytes = sizes["used_memory_dataset"]
     free_bytes, free_ratio = in_ram_bytes - used_bytes, in_ram_bytes / used_bytes
     fields: dict[str, Any] = {
         "peak.allocated": peak_bytes,
         "total.allocated": used_bytes,
-        **beside,
-        "overhead.total": beside_bytes,
+        **overhead(server),
+        "overhead.total": sizes["used_memory_overhead"],
         "keys.count": keys,
         "keys.bytes-per-key": data_bytes // keys if keys else 0,
         "dataset.bytes": dataset_bytes,

@@ -9,7 +9,6 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, printable
 from raftkv.commands.rows import OPTIONAL, argument
 from raftkv.connections.context import ClientState
-from raftkv.connections.pause import PAUSE_MS_MAX
 from raftkv.connections.rows import choice, local
 
 NOT_A_TIMEOUT: Final = Error("ERR timeout is not an integer or out of range")
@@ -24,7 +23,7 @@ def pause(client: ClientState, argv: list[bytes]) -> Reply:
     if mode not in (b"write", b"all"):
         return Error("ERR CLIENT PAUSE mode must be WRITE or ALL")
     timeout_ms = parse_integer(argv[2])
-    if timeout_ms is None or timeout_ms > PAUSE_MS_MAX:
+    if timeout_ms is None:
         return NOT_A_TIMEOUT
     if timeout_ms < 0:
         return Error("ERR timeout is negative")

@@ -1,7 +1,8 @@
-"""Redis's settings that have no effect here.
+"""Redis's settings that are no settings of raftkv. Nearly all have no effect here.
 
 Many applications set some of them when they start, and some do not start if that fails. So CONFIG SET accepts the
-values that Redis accepts, and CONFIG GET shows them. The values belong to one member, and last until it stops.
+values that Redis accepts, and CONFIG GET shows them. The values belong to one member, and last until it stops. Two of
+them are read by the commands that they concern: `acl-pubsub-default` and `latency-tracking-info-percentiles`.
 
 A setting that promises something which raftkv does not do can only be set to the value that holds here. Somebody who
 makes a member the replica of a Redis (`replicaof`) should hear that this is not possible.
@@ -12,7 +13,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from raftkv.connections.commands.config_values import INTEGER_MAX, memory_size, one_of, whole_number, yes_or_no
+from raftkv.connections.commands.config_values import (
+    INTEGER_MAX,
+    memory_size,
+    one_of,
+    percentiles,
+    save_points,
+    whole_number,
+    yes_or_no,
+)
 
 
 class Unused(NamedTuple):
@@ -24,6 +33,7 @@ class Unused(NamedTuple):
     key: str
 
 
+PERCENTILES: Final = "latency-tracking-info-percentiles"
 _INT: Final = 2**31 - 1
 _SWITCHES: Final = """
     activedefrag no, activerehashing yes, aof-disable-auto-gc no, aof-load-truncated yes,
@@ -107,6 +117,9 @@ def _unused() -> Iterator[Unused]:
         yield Unused(name, str(number), _number_reader(least, most), name)
     for name, (default, words) in _WORDS.items():
         yield Unused(name, default, one_of({word: word for word in words.split()}), name)
+    yield Unused("save", "", save_points, "save")
+    yield Unused("appendonly", "yes", yes_or_no, "appendonly")
+    yield Unused(PERCENTILES, "50 99 99.9", percentiles, PERCENTILES)
     yield Unused("hz", "10", _read_hz, "hz")
     for name in ("ignore-warnings", "masterauth", "masteruser"):
         yield Unused(name, "", str, name)
@@ -127,6 +140,12 @@ def _read_hz(text: str) -> str:
 
 _BY_NAME: Final = {each.name: each for each in _unused()}
 UNUSED: Final = (*_BY_NAME.values(), *(_BY_NAME[key]._replace(name=name) for name, key in _OLD_NAMES.items()))
+
+
+def value_of(name: str, changed: Mapping[str, str]) -> str:
+    """The present value of one of these settings. `changed`: `Server.unused_settings`."""
+    return changed.get(name, _BY_NAME[name].default)
+
 
 _FIXED_TABLE: Final = """
     always-show-logo no, disable-thp yes, enable-module-command no, enable-protected-configs no, io-threads 1,

@@ -78,6 +78,9 @@ class SnapshotManager:
             # The last life ended before it had removed old snapshots. If this happened again and again, they would fill
             # the disk.
             self.taker.prune()
+        self.taken = 0
+        """How many snapshots this member has taken since its start."""
+
         self._tell_taken = on_taken
         self._tell_received = on_received
         self._report = report
@@ -173,6 +176,7 @@ class SnapshotManager:
     def _on_taken(self, info: SnapshotInfo) -> None:
         self.newest = info
         self._served, self._outcome = self._serving, info.meta.index
+        self.taken += 1
         self._tell_taken()
 
     def _on_failed(self, error: Exception) -> None:
