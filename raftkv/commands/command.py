@@ -19,7 +19,7 @@ class Kind(enum.IntEnum):
     READ = 1  # linearizable, without an entry in the log
     DIRTY = 2  # answered at once by the member that was asked, from a state that may be old
     LOCAL = 3  # carried out by the connection itself: PING, CLIENT, INFO ...
-    ADMIN = 4  # changes of the cluster's members, for the leader (`group/admin.py`)
+    ADMIN = 4  # changes of the cluster's members, for the leader (`group/parts/members.py`)
 
 
 KINDS = tuple(Kind)

@@ -41,8 +41,8 @@ import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply, unknown_command
-from raftkv.group.effects import EffectQueue
-from raftkv.group.eviction import Eviction
+from raftkv.group.parts.effects import EffectQueue
+from raftkv.group.parts.eviction import Eviction
 from raftkv.group.remote_replies import RemoteResponder
 from raftkv.group.request import OUT_OF_MEMORY, TIMED_OUT_UNKNOWN, PendingRequests, Request, answer, join
 from raftkv.group.settings import GroupSettings
@@ -51,7 +51,7 @@ from raftkv.group.system.commands import close_command, opens_session
 from raftkv.group.system.machine import SET_SESSION_KEY, SystemMachine
 from raftkv.group.system.sessions import SESSION_KEY_BYTES, SessionLimits
 from raftkv.group.system.versions import Check, Versions
-from raftkv.group.waiting_queue import WaitingQueue
+from raftkv.group.parts.waiting.queue import WaitingQueue
 from raftkv.machine.interface import IN_DATABASE_0, Batch, Origin, ReadContext, Waiter
 from raftkv.machine.meter import Meter
 from raftkv.raft.node import Node

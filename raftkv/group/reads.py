@@ -39,7 +39,7 @@ from typing import Final
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
-from raftkv.group.callbacks import Report, internal_error
+from raftkv.group.parts.callbacks import Report, internal_error
 from raftkv.group.proposer import Admission, Proposer, read_one_by_one
 from raftkv.group.request import PendingRequests, Request, RequestBatch, answer, by_age, join, prepare
 from raftkv.group.state import LogTime, ReplicatedState

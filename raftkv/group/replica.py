@@ -50,12 +50,12 @@ import msgspec
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import ProtocolError, StorageCorrupt
-from raftkv.group.admin import Admin
-from raftkv.group.callbacks import Callbacks, Report
-from raftkv.group.consistency_check import ComparisonMarks, ConsistencyCheck, StateDifference, StateHasher, is_verify
-from raftkv.group.contained_exceptions import ContainedExceptions
-from raftkv.group.disk_room import DiskRoom
-from raftkv.group.effects import EffectQueue
+from raftkv.group.parts.members import Admin
+from raftkv.group.parts.callbacks import Callbacks, Report
+from raftkv.group.parts.comparison import ComparisonMarks, ConsistencyCheck, StateDifference, StateHasher, is_verify
+from raftkv.group.parts.contained_exceptions import ContainedExceptions
+from raftkv.group.parts.disk_room import DiskRoom
+from raftkv.group.parts.effects import EffectQueue
 from raftkv.group.events import (
     ClientServed,
     Event,
@@ -67,10 +67,10 @@ from raftkv.group.events import (
     SettingsChanged,
     WaitEnded,
 )
-from raftkv.group.eviction import Eviction
+from raftkv.group.parts.eviction import Eviction
 from raftkv.group.forwarding import Forwarder, Router
 from raftkv.group.greetings import Greeted, Greeter
-from raftkv.group.health import HealthExchange
+from raftkv.group.parts.health import HealthExchange
 from raftkv.group.outbound import Outbound
 from raftkv.group.proposer import Admission, Housekeeping, Proposer
 from raftkv.group.put_off import continued
@@ -96,8 +96,8 @@ from raftkv.group.state import Effects, LogTime, ReplicatedState, Share, recover
 from raftkv.group.status import GroupStatus, PeerStatus
 from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.versions import Versions
-from raftkv.group.waiting_clients import WaitingClients
-from raftkv.group.waiting_queue import WaitingQueue
+from raftkv.group.parts.waiting.clients import WaitingClients
+from raftkv.group.parts.waiting.queue import WaitingQueue
 from raftkv.machine.interface import IN_DATABASE_0, PUT_OFF, Batch, StateMachine
 from raftkv.machine.meter import COMMIT, SNAPSHOT_SLICE, Meter
 from raftkv.raft.membership import Membership, decode_membership

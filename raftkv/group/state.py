@@ -37,7 +37,7 @@ from typing import Final
 
 from raftkv.commands.replies import Reply
 from raftkv.errors import Fatal, StorageCorrupt
-from raftkv.group.callbacks import Report
+from raftkv.group.parts.callbacks import Report
 from raftkv.group.clocks import ClockSamples
 from raftkv.group.snapshots.manager import Extent, restore
 from raftkv.group.system.machine import SystemMachine

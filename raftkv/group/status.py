@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from raftkv.group.consistency_check import ConsistencyVerdict
+from raftkv.group.parts.comparison import ConsistencyVerdict
 from raftkv.raft.membership import Membership
 
 

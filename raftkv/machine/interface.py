@@ -292,7 +292,7 @@ class Context:
 
         self.exceptions: list[tuple[str, Exception]] = []
         """(name of a command that raised, its exception). These are not a part of the state: see
-        `group/contained_exceptions.py`."""
+        `group/parts/contained_exceptions.py`."""
 
         self._first = 0
         self._random: Random | None = None

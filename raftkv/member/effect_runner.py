@@ -1,6 +1,6 @@
 """Carries out the machine's effects in tasks of their own, so that an effect delays nobody.
 
-The replica says which effects are due, and `group/effects.py` has the promises about them. `StateMachine.run_effect`
+The replica says which effects are due, and `group/parts/effects.py` has the promises about them. `StateMachine.run_effect`
 does the work. A plain function runs in this thread and must not block. If it returns an awaitable, this is awaited, at
 most for `effects.timeout_ms`; it is then cancelled, and has failed. (`trio.to_thread` is the way for blocking work.) An
 exception is logged and counted, and harms nobody. A plain effect has then had its one chance. A durable one is tried
@@ -18,7 +18,7 @@ from typing import Any
 
 import trio
 
-from raftkv.group.effects import Due
+from raftkv.group.parts.effects import Due
 from raftkv.group.replica import Replica
 from raftkv.machine.interface import StateMachine
 from raftkv.settings import EffectSettings as EffectSettings

@@ -25,9 +25,9 @@ from raftkv.connections.client_port import ClientPort
 from raftkv.connections.command_table import commands_of
 from raftkv.connections.context import Server
 from raftkv.errors import NotVoter, Removed, StateDiffers
-from raftkv.group.consistency_check import ConsistencyVerdict, StateDifference
+from raftkv.group.parts.comparison import ConsistencyVerdict, StateDifference
 from raftkv.group.events import Event, MembersChanged, RoleChanged
-from raftkv.group.health import WrongClock
+from raftkv.group.parts.health import WrongClock
 from raftkv.group.replica import Replica
 from raftkv.group.settings import group_settings
 from raftkv.machine.interface import StateMachine

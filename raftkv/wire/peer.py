@@ -204,7 +204,7 @@ class StateDigest(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=22
     """The hash of the sender's state after the entry (`term`, `index`), to compare the members (RAFT.VERIFY).
 
     digest: empty if the sender could not compute it.
-    version: see `group/consistency_check.py`.
+    version: see `group/parts/comparison.py`.
     """
 
     term: int
@@ -217,11 +217,11 @@ _Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 
 class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
-    """Sent by each member to all others once a second (`group/health.py`).
+    """Sent by each member to all others once a second (`group/parts/health.py`).
 
     date_ms: the Unix time of the sender's clock.
     time_ms: the running time of the log (`group/state.py`), 0 if the sender does not know it yet.
-    has_room: whether the sender's disk has room for entries (`group/disk_room.py`).
+    has_room: whether the sender's disk has room for entries (`group/parts/disk_room.py`).
     matches: member -> the last entry that is certainly on its disk. Only a leader fills it.
     """
 
@@ -309,7 +309,7 @@ class PublicationsDelivered(msgspec.Struct, array_like=True, frozen=True, gc=Fal
 
 
 class MemoryExcess(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=37):
-    """Tells the leader that the sender uses more memory than it may (`group/eviction.py`).
+    """Tells the leader that the sender uses more memory than it may (`group/parts/eviction.py`).
 
     applied: the last entry that the sender had applied when it measured its memory.
     """

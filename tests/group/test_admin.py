@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.group.admin import BAD_ADDRESS, BAD_ID
+from raftkv.group.parts.members import BAD_ADDRESS, BAD_ID
 from raftkv.group.replica import Replica
 from raftkv.group.request import LEADERSHIP_LOST, REMOVED
 from raftkv.group.system.commands import SYNTAX

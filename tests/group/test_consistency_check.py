@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.group.consistency_check import PARTS_PER_TICK
+from raftkv.group.parts.comparison import PARTS_PER_TICK
 from raftkv.group.replica import Replica
 from raftkv.redis import snapshot
 from raftkv.redis.machine import RedisMachine

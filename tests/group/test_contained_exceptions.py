@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.errors import MachineTooOld
-from raftkv.group.contained_exceptions import COMPARISON_INTERVAL_MS
+from raftkv.group.parts.contained_exceptions import COMPARISON_INTERVAL_MS
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.machine.interface import Batch, Context

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftkv.group.clocks import SAMPLES
-from raftkv.group.health import HAND_OVER_AGAIN_MS, INTERVAL_MS, WRONG_LOOKS_MIN, WrongClock
+from raftkv.group.parts.health import HAND_OVER_AGAIN_MS, INTERVAL_MS, WRONG_LOOKS_MIN, WrongClock
 from tests.support.cluster import Cluster
 
 OFF_MS = 600_000

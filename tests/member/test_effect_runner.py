@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import trio
 
-from raftkv.group.effects import Due
+from raftkv.group.parts.effects import Due
 from raftkv.machine.interface import Effect
 from raftkv.member.effect_runner import EffectRunner, EffectStats
 from raftkv.member.logs import library_log

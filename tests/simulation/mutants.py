@@ -16,8 +16,8 @@ import pytest
 
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.group import state
-from raftkv.group.admin import Admin, Goal, _MembershipChange
-from raftkv.group.callbacks import Report
+from raftkv.group.parts.members import Admin, Goal, _MembershipChange
+from raftkv.group.parts.callbacks import Report
 from raftkv.group.forwarding import Forwarder
 from raftkv.group.greetings import Greeted, Greeter
 from raftkv.group.outbound import Outbound
@@ -35,8 +35,8 @@ from raftkv.group.state import LogTime, ReplicatedState
 from raftkv.group.system import sessions
 from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.sessions import NEW, Session, SessionLimits, Sessions, SessionWalk
-from raftkv.group.waiting_clients import WaitingClients
-from raftkv.group.waiting_queue import _Client
+from raftkv.group.parts.waiting.clients import WaitingClients
+from raftkv.group.parts.waiting.queue import _Client
 from raftkv.machine.interface import Context, Origin, StateMachine
 from raftkv.raft import election, reads, replication
 from raftkv.raft import membership as membership_module

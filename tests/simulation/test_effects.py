@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from raftkv.commands.replies import Reply
-from raftkv.group.effects import Due, EffectQueue
+from raftkv.group.parts.effects import Due, EffectQueue
 from raftkv.machine.interface import Context, Effect
 from raftkv.redis.machine import RedisMachine
 from raftkv.testing.failure import RuleBroken

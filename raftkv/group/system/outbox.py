@@ -1,5 +1,5 @@
 """The outbox: durable effects that were perhaps not carried out yet. A part of the replicated state; see
-`group/effects.py`."""
+`group/parts/effects.py`."""
 
 from __future__ import annotations
 

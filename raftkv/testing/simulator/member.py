@@ -22,8 +22,8 @@ from typing import Protocol
 
 from raftkv.commands.command import Kind
 from raftkv.errors import LeaseInForce, ProtocolError
-from raftkv.group.consistency_check import ConsistencyVerdict
-from raftkv.group.effects import Due
+from raftkv.group.parts.comparison import ConsistencyVerdict
+from raftkv.group.parts.effects import Due
 from raftkv.group.events import Event
 from raftkv.group.replica import Replica, Turn
 from raftkv.group.request import Responder

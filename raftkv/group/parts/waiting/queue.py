@@ -27,12 +27,12 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import Fatal, ProtocolError
-from raftkv.group.callbacks import Report
+from raftkv.group.parts.callbacks import Report
 from raftkv.group.greetings import Send
 from raftkv.group.request import WAITER_BYTES_MAX, waiting_bytes
 from raftkv.group.state import ReplicatedState
-from raftkv.group.waiting_clients import MEMBER_BYTES_MAX
-from raftkv.group.written_keys import KeyFinder
+from raftkv.group.parts.waiting.clients import MEMBER_BYTES_MAX
+from raftkv.group.parts.waiting.written_keys import KeyFinder
 from raftkv.machine.interface import Waiter
 from raftkv.raft.node import Node
 from raftkv.wire.limits import command_bytes

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftkv.commands.replies import Error, Reply
-from raftkv.group.callbacks import Report
+from raftkv.group.parts.callbacks import Report
 from raftkv.group.request import OwnResponder
 
 COMPARISON_INTERVAL_MS: Final = 60_000

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.group.health import HealthExchange
+from raftkv.group.parts.health import HealthExchange
 from raftkv.group.outbound import Outbound
 from raftkv.group.proposer import Admission
 from raftkv.group.snapshots.manager import SnapshotManager
