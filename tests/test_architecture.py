@@ -49,7 +49,7 @@ FLOORS = {
 DOOR = {"raftkv.group", "raftkv.group.replica", "raftkv.group.request", "raftkv.group.status", "raftkv.group.events"}
 DOOR_NAMES = {
     "applied", "commands", "leader_id", "leads", "machine", "memory_is_full", "meter", "read_dirty", "snapshots",
-    "status", "steps_of", "stop_waiting", "submit", "trigger_election", "wait"
+    "status", "steps_of", "submit", "trigger_election", "waiting"
 }  # fmt: skip
 """What the connection layer may use of a `Replica`."""
 

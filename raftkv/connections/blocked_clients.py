@@ -140,7 +140,7 @@ class BlockedClients:
                 self._deadlines = [each for each in self._deadlines if each[1] in self._blocked]
                 heapify(self._deadlines)
         waiting = client.wait_for_answer()
-        (self.reads.begin if only_reads else member.replica.wait)(blocked.ticket, blocked.database, argv)
+        (self.reads.begin if only_reads else member.replica.waiting.begin)(blocked.ticket, blocked.database, argv)
         # As in Redis, a client that has closed its sending side does not wait.
         if client.ending and client.blocked is blocked:
             client.close("closed by client")
@@ -156,7 +156,7 @@ class BlockedClients:
                 self.reads.stop(blocked.ticket)
                 self.on_event(WaitEnded(blocked.ticket))
             else:
-                self._member.replica.stop_waiting(blocked.ticket)
+                self._member.replica.waiting.stop(blocked.ticket)
 
     def on_closed(self, client: Client) -> None:
         """The client's connection is closed."""

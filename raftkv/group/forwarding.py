@@ -36,7 +36,8 @@ committed before the question.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -46,26 +47,24 @@ from raftkv.commands.command import Kind
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import ProtocolError
-from raftkv.group.greetings import Greeted
-from raftkv.group.outbound import Outbound
-from raftkv.group.proposer import Admission
+from raftkv.group.part import Group, Handlers, Part, Tick
+from raftkv.group.parts.greetings import Greeted
+from raftkv.group.parts.users import Users
 from raftkv.group.put_off import Submit, continued
 from raftkv.group.reads import FollowerReads
 from raftkv.group.request import (
     OUTCOME_UNKNOWN,
     REMOVED,
     TIMED_OUT_UNKNOWN,
-    PendingRequests,
     Request,
     answer,
     join,
     with_errors,
 )
-from raftkv.group.settings import GroupSettings
-from raftkv.machine.interface import Origin
+from raftkv.machine.interface import Origin, StateMachine
 from raftkv.machine.internal_commands import SETTINGS, USERS
-from raftkv.raft.node import Node
-from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, Greeting
+from raftkv.raft.state import Role
+from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, ForwardUnknown, Greeting
 from raftkv.wire.resp_encode import encode
 
 SHORT_BYTES_MAX: Final = 64 * 1024
@@ -250,82 +249,92 @@ class Forwarder:
         return again
 
 
-class Router:
+class Router(Part):
     def __init__(
-        self,
-        node: Node,
-        pending: PendingRequests,
-        follower_reads: FollowerReads,
-        forwarder: Forwarder,
-        greeted: Greeted,
-        links: Outbound,
-        admission: Admission,
-        settings: GroupSettings,
-        *,
-        has_effects: bool,
+        self, group: Group, follower_reads: FollowerReads, greeted: Greeted, users: Users, submit: Submit
     ) -> None:
-        """`has_effects`: whether replies may have to wait for effects, which only the leader carries out."""
-        self.settings = settings
+        super().__init__(group)
+        greeted.settling.append(lambda: users.try_again(self.forwarder.settle(greeted, group.links.connected)))
+        self.forwarder = Forwarder(group.random, group.settings.message_bytes_max)
         self.applies_entries = True
         """Whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader answers
         them."""
 
-        self.users_needed = 0
+        self._users_needed = 0
         """The leader takes no commands from this member before it has applied the change of users in this entry."""
 
-        self._node = node
-        self._pending = pending
-        self._follower_reads = follower_reads
-        self._forwarder = forwarder
-        self._greeted = greeted
-        self._has_effects = has_effects
-        self._links = links
-        self._admission = admission
+        self._has_effects = type(group.state.machine).run_effect is not StateMachine.run_effect
+        """Whether replies may have to wait for effects, which only the leader carries out."""
 
-    def route(self, now_ms: int, users_index: int) -> None:
-        """Send the waiting requests to the leader, tell their clients where it is, or let them wait for one.
-        `users_index`: the last change of users that this member has applied."""
-        pending = self._pending
+        self._follower_reads = follower_reads
+        self._greeted = greeted
+        self._users = users
+        self._submit = submit
+
+    def messages(self) -> Handlers:
+        return {
+            ForwardReply: partial(self.forwarder.on_reply, submit=self._submit),
+            ForwardRefused: self._on_refused,
+            ForwardUnknown: lambda *_: None,  # from a leader of 0.2.0. This member's own time limit ends now, too
+        }
+
+    def _on_refused(self, sender: int, message: ForwardRefused) -> None:
+        self._users_needed = max(self._users_needed, message.users_index)
+        self._users.try_again(self.forwarder.on_refused(sender, message))
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        self._users_needed = 0  # a faulty leader may have asked for an entry that never comes
+
+    def on_tick(self, tick: Tick) -> None:
+        self.group.pending.requeue(self.forwarder.give_up_older_than(tick.timed_out_ms))
+
+    def on_restored(self) -> None:
+        self.forwarder.on_state_replaced()
+
+    def route(self) -> None:
+        """Send the waiting requests to the leader, tell their clients where it is, or let them wait for one."""
+        group, node = self.group, self.group.node
+        pending = group.pending
         if pending.reads.clients and self.applies_entries:
             self._keep_reads()
         if self._follower_reads.wants_turn:
-            self._follower_reads.ask(now_ms, pending.reads)
+            self._follower_reads.ask(node.now_ms, pending.reads)
         if not pending:
             return
         mine = pending.take_all()
-        if self._node.is_removed:
+        if node.is_removed:
             # Nobody will hear this member again. Its clients should not find that out by waiting.
             for request in mine:
                 request.responder.on_not_done(REMOVED)
             return
-        leader_id = self._node.leader_id
-        if leader_id is not None and not self.settings.forwards:
+        leader_id = node.leader_id
+        if leader_id is not None and not group.settings.forwards:
             mine = _redirect(mine, leader_id)
-        if leader_id is None or leader_id not in self._links.connected or not self._greeted.is_current:
+        if leader_id is None or leader_id not in group.links.connected or not self._greeted.is_current:
             pending.requeue(mine)
             return
-        mine = self._admission.admit_for(leader_id, mine)
-        if users_index < self.users_needed:
+        mine = group.admission.admit_for(leader_id, mine)
+        if self._users.index < self._users_needed:
             pending.requeue([request for request in mine if request.commands])
             mine = [request for request in mine if not request.commands]
         greeted = self._greeted
         is_behind = not (greeted.is_settled and self.applies_entries)
         wants_replies = is_behind or self._has_effects or not greeted.greeting.names_forwards
-        for message in self._forwarder.forward(
-            mine, greeted, now_ms, self.settings.entry_bytes_max, wants_replies=wants_replies
+        for message in self.forwarder.forward(
+            mine, greeted, node.now_ms, group.settings.entry_bytes_max, wants_replies=wants_replies
         ):
-            self._links.send(leader_id, message)
+            group.links.send(leader_id, message)
 
     def _keep_reads(self) -> None:
         """Keep the reads that this member answers itself: those of its own clients, for the machine. Questions for the
         read index go to the leader."""
-        for request in self._pending.reads.take_all():
+        for request in self.group.pending.reads.take_all():
             is_ours = request.commands and not request.system
-            is_welcome = self.settings.forwards or request.responder.readonly  # others are told who leads
+            is_welcome = self.group.settings.forwards or request.responder.readonly  # others are told who leads
             if is_ours and is_welcome:
                 self._follower_reads.take(request)
             else:
-                self._pending.reads.add(request)
+                self.group.pending.reads.add(request)
 
 
 def _redirect(requests: list[Request], leader_id: int) -> list[Request]:

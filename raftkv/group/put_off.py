@@ -71,7 +71,7 @@ class _Continuation:
         else:
             request.responder.on_replies(self._replies, 0, start)
 
-    def on_redirect(self, leader_id: int) -> None:  # noqa: ARG002
+    def on_redirect(self, leader_id: int) -> None:
         self.on_not_done(LEADERSHIP_LOST)
 
     def on_not_done(self, error: Error) -> None:

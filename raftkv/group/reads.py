@@ -39,13 +39,14 @@ from typing import Final
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
-from raftkv.group.parts.callbacks import Report, internal_error
-from raftkv.group.proposer import Admission, Proposer, read_one_by_one
-from raftkv.group.request import PendingRequests, Request, RequestBatch, answer, by_age, join, prepare
-from raftkv.group.state import LogTime, ReplicatedState
-from raftkv.machine.interface import IN_DATABASE_0, ReadContext, StateMachine
-from raftkv.machine.meter import READ_ROUND, Meter
-from raftkv.raft.node import Node
+from raftkv.group.admission import read_one_by_one
+from raftkv.group.part import Group
+from raftkv.group.parts.callbacks import internal_error
+from raftkv.group.proposer import Proposer
+from raftkv.group.request import Request, RequestBatch, answer, by_age, join, prepare
+from raftkv.group.state import ReplicatedState
+from raftkv.machine.interface import IN_DATABASE_0, ReadContext
+from raftkv.machine.meter import READ_ROUND
 from raftkv.raft.state import Role
 
 ROUND_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -54,23 +55,16 @@ ROUND_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 class LeaderReads:
-    def __init__(
-        self,
-        node: Node,
-        state: ReplicatedState,
-        pending: PendingRequests,
-        proposer: Proposer,
-        reader: ReadExecutor,
-    ) -> None:
+    def __init__(self, group: Group, proposer: Proposer, reader: ReadExecutor) -> None:
         self.requests: list[Request] = []
         """The reads in the round under way. Empty: there is no round."""
 
         self.confirmed: deque[tuple[int, list[Request], list[Reply] | None]] = deque()
         """(read index, reads, their answers if they were read ahead)"""
 
-        self._node = node
-        self._state = state
-        self._pending = pending
+        self._node = group.node
+        self._state = group.state
+        self._pending = group.pending
         self._proposer = proposer
         self._reader = reader
         self._ahead: list[Reply] | None = None
@@ -156,14 +150,12 @@ class LeaderReads:
 
 
 class ReadExecutor:
-    def __init__(
-        self, machine: StateMachine, admission: Admission, time: LogTime, report: Report, meter: Meter
-    ) -> None:
-        self._machine = machine
-        self._admission = admission
-        self._time = time
-        self._report = report
-        self._meter = meter
+    def __init__(self, group: Group) -> None:
+        self._machine = group.state.machine
+        self._admission = group.admission
+        self._time = group.state.time
+        self._report = group.report
+        self._meter = group.state.meter
 
     def read_requests(self, requests: Sequence[Request]) -> list[Reply]:
         """Answer the reads of one round. They share one limit of work, so a very long one is answered alone. Otherwise
@@ -196,11 +188,11 @@ class ReadExecutor:
 
 
 class FollowerReads:
-    def __init__(self, applied: Callable[[], int]) -> None:
+    def __init__(self, state: ReplicatedState) -> None:
         self.answered = 0
         """How many reads were answered here since the start."""
 
-        self._applied = applied
+        self._state = state
         self.waiting = RequestBatch()
         """Reads for which no question was asked yet."""
 
@@ -241,7 +233,7 @@ class FollowerReads:
 
     def on_own_answer(self, question: _Question) -> None:
         """This member leads by now, and has applied the read index."""
-        self.on_answered(question, self._applied())
+        self.on_answered(question, self._state.applied)
 
     def on_failed(self, question: _Question, tell: Callable[[Request], None]) -> None:
         self.asked = None
@@ -250,7 +242,7 @@ class FollowerReads:
 
     def take_answerable(self) -> list[Request]:
         """Take the reads that may be answered from the present state."""
-        if not self.confirmed or self.confirmed[0][0] > self._applied():
+        if not self.confirmed or self.confirmed[0][0] > self._state.applied:
             return []
         _, requests = self.confirmed.popleft()
         self.waiting.on_answered(requests)
@@ -283,7 +275,7 @@ class _Question:
         self.requests = requests
         self._reads = reads
 
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         self._reads.on_own_answer(self)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:

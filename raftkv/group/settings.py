@@ -7,11 +7,23 @@ from typing import Any
 
 import msgspec
 
-from raftkv.group.snapshots.manager import SnapshotSettings
 from raftkv.group.system.sessions import SessionLimits
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.raft.settings import RaftSettings
 from raftkv.settings import DEFAULTS, FRAME_SLACK_BYTES, Settings
+
+
+class SnapshotSettings(msgspec.Struct, frozen=True):
+    """`raftkv/settings.py` explains the fields under the same names."""
+
+    log_entries_max: int = DEFAULTS.snapshot.log_entries_max
+    log_bytes_max: int = DEFAULTS.snapshot.log_bytes_max
+    keep: int = DEFAULTS.snapshot.keep
+    send_bytes_per_s_max: int = DEFAULTS.snapshot.send_bytes_per_s_max
+
+    send_chunk_bytes: int = 256 * 1024
+    """How much of a snapshot goes into one message. A heartbeat may have to wait until such a message is sent. Users
+    cannot change this."""
 
 
 class GroupSettings(msgspec.Struct, frozen=True):
@@ -42,6 +54,11 @@ class GroupSettings(msgspec.Struct, frozen=True):
     apply_commands_max: int = 10_000
     """About how many commands are applied in one turn. A member that catches up must still send and receive messages.
     Users cannot change this."""
+
+    @property
+    def message_bytes_max(self) -> int:
+        """The largest entry or reply that members can send each other."""
+        return self.frame_bytes_max - FRAME_SLACK_BYTES
 
 
 def group_settings(settings: Settings) -> GroupSettings:

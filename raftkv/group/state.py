@@ -37,11 +37,10 @@ from typing import Final
 
 from raftkv.commands.replies import Reply
 from raftkv.errors import Fatal, StorageCorrupt
-from raftkv.group.parts.callbacks import Report
 from raftkv.group.clocks import ClockSamples
-from raftkv.group.snapshots.manager import Extent, restore
+from raftkv.group.snapshots.slices import restore
 from raftkv.group.system.machine import SystemMachine
-from raftkv.machine.interface import PUT_OFF, Batch, Context, Effect, StateMachine
+from raftkv.machine.interface import PUT_OFF, Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.log import Log
 from raftkv.raft.membership import Membership, decode_membership
@@ -50,25 +49,19 @@ from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
 from raftkv.storage.interface import LogStore, SnapshotInfo, SnapshotMeta, SnapshotStore
 
-Effects = list[tuple[int, Effect]]
-"""(position of the command that wants the effect, effect)"""
-
 Share = tuple[int, int]
 """Where the commands of an entry begin and end whose clients wait for the replies on this member."""
 
-OnRaised = Callable[[Sequence[tuple[str, Exception]]], None]
-"""Called with the commands of an entry that have raised exceptions, and these exceptions."""
+Extent = tuple[int, int]
+"""(last applied entry, bytes of all entries that this member has applied since its start)"""
+
+Report = Callable[[str, Exception], None]
+"""Takes an exception that does not stop the member, and the name of the work that has raised it."""
 
 
 class ReplicatedState:
     def __init__(
-        self,
-        machine: StateMachine,
-        system_machine: SystemMachine,
-        members: Membership,
-        time: LogTime,
-        on_raised: OnRaised,
-        meter: Meter,
+        self, machine: StateMachine, system_machine: SystemMachine, members: Membership, time: LogTime, meter: Meter
     ) -> None:
         """`members`: the members that the cluster began with. `meter`: measures the commands whose replies somebody
         waits for."""
@@ -77,7 +70,7 @@ class ReplicatedState:
 
         self.applied_bytes = 0
         """The size of all entries that were applied since the start of this member. Entries that took long count more
-        (`REPLAYED_BYTES_PER_S` in `replica.py`)."""
+        (`REPLAYED_BYTES_PER_S` in `applier.py`)."""
 
         self.membership = members
         """The members as of `applied`. The consensus (`node.membership`) may know newer ones."""
@@ -85,7 +78,6 @@ class ReplicatedState:
         self.machine = machine
         self.system_machine = system_machine
         self.time = time
-        self._on_raised = on_raised
         self.meter = meter
 
     @property
@@ -117,7 +109,7 @@ class ReplicatedState:
             mark = self.meter.begin()
             commands = batch.commands
             replies = carry_out(context, commands)
-            if len(shares) == 1 and shares[0] == (0, len(commands)) and replies[-1] is not PUT_OFF:
+            if len(shares) == 1 and shares[0] == (0, len(commands)) and not (replies and replies[-1] is PUT_OFF):
                 self.meter.end(mark, commands, replies)
             else:
                 own = [at for start, stop in shares for at in range(start, stop) if replies[at] is not PUT_OFF]
@@ -126,11 +118,9 @@ class ReplicatedState:
             replies = carry_out(context, batch.commands)
         if context.removed:
             self.time.on_keys_removed()
-        if context.exceptions:
-            self._on_raised(context.exceptions)
         return replies, context
 
-    def apply_without_commands(self, entry: Entry, *, tells_machine: bool = True) -> Effects:
+    def apply_without_commands(self, entry: Entry, *, tells_machine: bool = True) -> Context:
         """Apply the first entry of a leader, or a change of the members. The machine is told who the members are, as in
         ExRaft, unless an operator has had this entry skipped."""
         self.applied = entry.index
@@ -150,7 +140,7 @@ class ReplicatedState:
         )
         if tells_machine:
             self.machine.handle_system_write("config", list(self.membership.voters), context)
-        return context.effects
+        return context
 
     def restore(self, store: SnapshotStore, info: SnapshotInfo) -> None:
         """Replace the whole state by a snapshot. Raises StorageCorrupt; the state is then unusable."""

@@ -1,8 +1,8 @@
 """The contract for machines that can delete some of their data to make room (`maxmemory-policy` of Redis).
 
-The leader decides how many bytes have to go (`group/parts/eviction.py`), and the machine chooses what goes. Its choice is a
-command, which travels through the log. So all members delete the same, although each of them knows something else about
-the use of the data.
+The leader decides how many bytes have to go (`group/parts/eviction.py`), and the machine chooses what goes. Its choice
+is a command, which travels through the log. So all members delete the same, although each of them knows something else
+about the use of the data.
 """
 
 from __future__ import annotations

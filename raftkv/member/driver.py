@@ -142,7 +142,7 @@ class Driver:
             # Applying may have taken long. New entries must not carry an old time, and a lease must still hold after
             # the answers were read.
             self.read_clock()
-        if replica.events:
+        if replica.group.events:
             for event in replica.take_events():
                 self._owner.on_event(event)
         if replica.effects.has_input:
@@ -163,7 +163,7 @@ class Driver:
         if now - self._owner_ticked_ms >= self._owner.pause_ms:
             self._owner_ticked_ms = now
             date = wall_ms()
-            self.replica.on_date(self.read_clock(), date)
+            self.replica.health.on_date(self.read_clock(), date)
             self._owner.on_tick()
 
     def _carry_out(self, turn: Turn) -> None:

@@ -1,10 +1,10 @@
 """Carries out the machine's effects in tasks of their own, so that an effect delays nobody.
 
-The replica says which effects are due, and `group/parts/effects.py` has the promises about them. `StateMachine.run_effect`
-does the work. A plain function runs in this thread and must not block. If it returns an awaitable, this is awaited, at
-most for `effects.timeout_ms`; it is then cancelled, and has failed. (`trio.to_thread` is the way for blocking work.) An
-exception is logged and counted, and harms nobody. A plain effect has then had its one chance. A durable one is tried
-again after a while, until it ends well, or until another member leads.
+The replica says which effects are due, and `group/parts/effects.py` has the promises about them.
+`StateMachine.run_effect` does the work. A plain function runs in this thread and must not block. If it returns an
+awaitable, this is awaited, at most for `effects.timeout_ms`; it is then cancelled, and has failed. (`trio.to_thread` is
+the way for blocking work.) An exception is logged and counted, and harms nobody. A plain effect has then had its one
+chance. A durable one is tried again after a while, until it ends well, or until another member leads.
 
 At most `effects.concurrent_max` effects run at a time, in any order.
 """
@@ -131,5 +131,5 @@ class EffectRunner:
         return well
 
     def _end(self, due: Due, well: bool) -> None:
-        self._replica.on_effect_ended(due.id, well)
+        self._replica.effects.on_ended(due.id, well)
         self._wake()

@@ -127,7 +127,7 @@ class SharedSettings:
         self.users = users
         self._share(decided)
         if had_other_users:
-            replica.reconsider()
+            replica.users.reconsider()
         is_late = replica.state.time.now_ms - replica.system_machine.settings_time_ms > LATE_MS
         if is_late and password != self._member.settings.client.requirepass:
             # Clients have logged in with a password that the cluster had already replaced.
@@ -204,11 +204,11 @@ class SharedSettings:
 
     def judge_requests(self, is_still_allowed: Callable[[Request], bool]) -> None:
         """Have `is_still_allowed` asked about requests that wait while users change."""
-        self._member.replica.is_still_allowed = is_still_allowed
+        self._member.replica.users.is_still_allowed = is_still_allowed
 
     def others_follow(self, index: int) -> bool:
         """Whether all members that this one is connected to know the change of users in entry `index`."""
-        return self._member.replica.others_know_users(index)
+        return self._member.replica.users.are_known_everywhere(index)
 
     # ---- once a second
 

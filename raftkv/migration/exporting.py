@@ -13,7 +13,7 @@ from contextlib import closing
 from typing import IO, Final, Protocol
 
 from raftkv.errors import StorageCorrupt, YourFault
-from raftkv.group.snapshots.taker import MACHINE
+from raftkv.group.snapshots.slices import MACHINE
 from raftkv.redis.engine.values import Value
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers

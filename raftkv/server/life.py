@@ -25,8 +25,8 @@ from raftkv.connections.client_port import ClientPort
 from raftkv.connections.command_table import commands_of
 from raftkv.connections.context import Server
 from raftkv.errors import NotVoter, Removed, StateDiffers
-from raftkv.group.parts.comparison import ConsistencyVerdict, StateDifference
 from raftkv.group.events import Event, MembersChanged, RoleChanged
+from raftkv.group.parts.comparison import ConsistencyVerdict, StateDifference
 from raftkv.group.parts.health import WrongClock
 from raftkv.group.replica import Replica
 from raftkv.group.settings import group_settings
@@ -178,8 +178,8 @@ class MemberLife:
         if self._applying is not None and plan.settings.storage.fsync == "always":
             check_log_end(self._applying, self.replica.node.log.last_index, plan.settings.node.data_dir)
         date_ms = clock.wall_ms()
-        self.replica.on_date(clock.now_ms(), date_ms)
-        self.replica.consistency_check.tell = self._tell_verdict
+        self.replica.health.on_date(clock.now_ms(), date_ms)
+        self.replica.comparison.check.tell = self._tell_verdict
         self.replica.health.tell = self._tell_wrong_clock
         self._driver = Driver(self.replica, self)
         self._links = Links(
@@ -205,7 +205,7 @@ class MemberLife:
             partial(self.replica.meter.note_duration, DISK_SYNC),
             is_awaited=lambda: self.replica.node.role is not Role.FOLLOWER,
         )
-        self._driver.jobs = JobThread(event_loop, self.replica.on_job_done)
+        self._driver.jobs = JobThread(event_loop, self.replica.snapshots.on_job_done)
         self.server = Server(
             plan.settings,
             event_loop=event_loop,
@@ -460,7 +460,11 @@ class MemberLife:
                 to_do="if there is no leader, start all other members, or see 'When a majority is lost' in the docs",
             )
         node = self.replica.node
-        if node.is_removed or node.unelected_leader is not None or self.replica.difference is not None:
+        if (
+            node.is_removed
+            or node.unelected_leader is not None
+            or self.replica.comparison.majority.difference is not None
+        ):
             self._must_end.set()
 
     def on_event(self, event: Event) -> None:
@@ -483,8 +487,8 @@ class MemberLife:
     async def _end_when_needed(self) -> None:
         """End this life when the member was removed, or when its data must not be used."""
         await self._must_end.wait()
-        if self.replica.difference is not None:
-            raise self._quarantine(self._differs(self.replica.difference))
+        if self.replica.comparison.majority.difference is not None:
+            raise self._quarantine(self._differs(self.replica.comparison.majority.difference))
         if self.replica.node.unelected_leader is not None:
             raise self._quarantine(self._is_old_copy(self.replica.node.unelected_leader))
         await self.drain()  # a client that asked this very member for its removal should hear that it is done

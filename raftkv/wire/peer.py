@@ -152,7 +152,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     databases, system: as in `machine.interface.Batch`.
     size_bytes: the size that the commands count in an entry. Commands that take long count more than their words.
     life: names the sender in the entry of these writes (`machine.interface.Origin`). 0: the entry names nobody.
-    term, greeting: the greeting that these writes follow (`group/greetings.py`).
+    term, greeting: the greeting that these writes follow (`group/parts/greetings.py`).
     wants_replies: whether the leader sends the replies. Otherwise the sender has them when it applies the entry.
     """
 
@@ -232,7 +232,7 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
 
 
 class Greeting(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=27):
-    """The sender leads `term`, and has forgotten what the receiver has asked for. See `group/greetings.py`.
+    """The sender leads `term`, and has forgotten what the receiver has asked for. See `group/parts/greetings.py`.
 
     number: distinguishes the greetings of this leader. Later ones have higher numbers.
     index: the leader's newest entry.

@@ -8,6 +8,7 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error, Simple
@@ -16,6 +17,7 @@ from raftkv.connections.transaction import QUEUED
 from raftkv.errors import ProtocolError
 from raftkv.group.forwarding import Forwarder
 from raftkv.group.request import REPLY_TOO_LARGE, Request
+from raftkv.settings import FRAME_SLACK_BYTES
 from raftkv.wire import resp_encode, resp_interleave
 from raftkv.wire.peer import ForwardReply, Greeting
 from tests.support.cluster import Client, Cluster
@@ -41,7 +43,7 @@ def follower(make_cluster: Callable[..., Cluster]) -> Cluster:
     """Clients talk to a member whose disk is full, so that it gets no entries. The leader answers all its commands."""
     cluster = make_cluster(voters=3, at=2)
     fill(cluster.connect())
-    cluster.replicas[2].on_disk_measured(is_enough=False)
+    cluster.replicas[2].disk_room.on_measured(is_enough=False)
     cluster.advance(600)
     return cluster
 
@@ -148,7 +150,7 @@ def test_the_leader_answers_a_member_that_gets_no_entries(follower: Cluster) -> 
 
 def test_a_reply_that_fits_into_no_message_is_an_error(follower: Cluster) -> None:
     for replica in follower.replicas.values():
-        replica._reply_bytes_max = 1000
+        replica.follow_settings(replace(replica.group.settings, frame_bytes_max=FRAME_SLACK_BYTES + 1000))
     client = follower.connect()
     assert client.pipeline("LRANGE l 0 89", "LRANGE l 90 -1") == [Error(REPLY_TOO_LARGE.text), ITEMS[90:]]
 

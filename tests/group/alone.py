@@ -124,7 +124,7 @@ class Alone:
     def do_job(self) -> str:
         """Carry out the oldest job, and return its kind."""
         job = self.jobs.popleft()
-        self.replica.on_job_done(job, *job.carry_out())
+        self.replica.snapshots.on_job_done(job, *job.carry_out())
         self.run()
         return job.what
 

@@ -301,7 +301,7 @@ def test_receiving_a_long_snapshot_counts_as_progress(monkeypatch: pytest.Monkey
     """The member's log does not grow until the snapshot is complete."""
     member, responder = new_voter()
     arrived = 0
-    monkeypatch.setattr(member.replica.admin, "_snapshot_offset", lambda _member: arrived)
+    monkeypatch.setattr(member.replica.members, "_snapshot_offset", lambda _member: arrived)
     for _ in range(10):
         member.advance(20_000)
         arrived += 1
@@ -362,6 +362,6 @@ def test_an_overdue_key_does_not_stop_a_new_leader_that_hands_over(cluster: Clus
     cluster.run()
     replica._leads_in_term = 0  # as if it had just been elected
     replica.node.transferring = 2
-    replica.on_clock(replica._now_ms + 200)
+    replica.on_clock(replica.node.now_ms + 200)
     replica.apply()
     assert not replica._proposer.proposals.waiting

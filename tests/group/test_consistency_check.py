@@ -118,7 +118,7 @@ def test_writes_go_on_while_states_are_hashed(three: Cluster, client: Client, mo
         three.event_loop._pass(0.0)
         for member, replica in three.replicas.items():
             three._turn(member, replica)
-            seen += replica.state_hasher.under_way is not None
+            seen += replica.comparison.hasher.under_way is not None
         three.event_loop.send_all()
     assert seen > 50, "hashing must take many turns, otherwise this test shows nothing"
     three.advance(300)
@@ -136,7 +136,7 @@ def test_hashing_takes_only_a_part_of_the_members_time(
     hurried = three.replicas[2]
     hurried.snapshots.request(hurried.applied)
     three.advance(10)
-    assert [bool(replica.state_hasher.under_way) for replica in three.replicas.values()] == [True, False, True]
+    assert [bool(replica.comparison.hasher.under_way) for replica in three.replicas.values()] == [True, False, True]
     assert hurried.snapshots.taker.under_way, "the snapshot waits for the end of hashing, so member 2 hurries"
     while client.is_silent:
         three.advance(10)
@@ -210,7 +210,7 @@ def test_a_restart_does_not_hash_the_state_of_old_marks(three: Cluster, client: 
         machine=RedisMachine(),
         store=MemoryLogStore([Write(stored._hard_state, entries)]),
         snapshots=old.snapshots.store,
-        settings=old.settings,
+        settings=old.group.settings,
         random=Random(1),
         now_ms=three.now_ms,
     )
@@ -221,15 +221,15 @@ def test_a_restart_does_not_hash_the_state_of_old_marks(three: Cluster, client: 
         again.on_link_up(peer)
     three.advance(200)
     assert (again.node.term, again.applied) == (old.node.term, three.replicas[1].applied)
-    assert not again.state_hasher.under_way
-    assert not hasattr(again.state_hasher, "_parts"), "hashing never began"
+    assert not again.comparison.hasher.under_way
+    assert not hasattr(again.comparison.hasher, "_parts"), "hashing never began"
 
 
 def test_hashing_ends_when_the_state_is_replaced(three: Cluster) -> None:
     replica = three.replicas[3]
-    assert replica.state_hasher.begin(1, 7) is None
-    assert replica.state_hasher.abandon() == StateDigest(1, 7, b"")
-    assert replica.state_hasher.abandon() is None
+    assert replica.comparison.hasher.begin(1, 7) is None
+    assert replica.comparison.hasher.abandon() == StateDigest(1, 7, b"")
+    assert replica.comparison.hasher.abandon() is None
     assert not replica.system_machine.sessions._walks
     assert isinstance(replica.machine, RedisMachine)
     assert all(database.old_contents is None for database in replica.machine.keyspace.databases), (
@@ -247,7 +247,7 @@ def test_two_clients_can_ask_at_the_same_time(three: Cluster, client: Client) ->
 def test_the_check_repeats_by_itself_when_an_interval_is_set() -> None:
     cluster = Cluster(voters=3, raft_verify_interval_s="1")
     heard: list[Any] = []
-    cluster.replicas[1].consistency_check.tell = heard.append
+    cluster.replicas[1].comparison.check.tell = heard.append
     cluster.advance(3500)
     assert [verdict.differing for verdict in heard] == [[], [], []]
     cluster.close()

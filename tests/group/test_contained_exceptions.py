@@ -71,10 +71,12 @@ def test_a_system_command_that_raises_is_contained_too(member: Alone, monkeypatc
 
 def test_the_replica_knows_which_entry_it_is_applying(member: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
     seen = []
-    monkeypatch.setitem(module._WRITE_HANDLERS, b"GETDEL", (lambda *_: seen.append(member.replica.applying), 2))
+    monkeypatch.setitem(
+        module._WRITE_HANDLERS, b"GETDEL", (lambda *_: seen.append(member.replica.applier.applying.index), 2)
+    )
     member.write(b"GETDEL", b"a")
     assert seen == [member.replica.applied]
-    assert member.replica.applying == 0
+    assert member.replica.applier.applying.index == 0
 
 
 def test_after_a_fatal_exception_the_failed_entry_is_known(member: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -84,7 +86,7 @@ def test_after_a_fatal_exception_the_failed_entry_is_known(member: Alone, monkey
     monkeypatch.setitem(module._WRITE_HANDLERS, b"GETDEL", (run_out, 2))
     with pytest.raises(MemoryError):
         member.write(b"GETDEL", b"a")
-    assert member.replica.applying == member.replica.applied > 0
+    assert member.replica.applier.applying.index == member.replica.applied > 0
 
 
 def test_a_skipped_entry_still_moves_the_time(member: Alone) -> None:
@@ -156,7 +158,7 @@ def test_an_exception_in_the_eviction_of_keys_costs_only_this_work(
         assert member.read(b"STRLEN", b"a") == 100
         member.advance(2000)
         member.replica.eviction.on_measured(1000, 10)
-        member.replica.eviction.on_message(2, KeysRead([1]))
+        member.replica.on_message(2, KeysRead([1]))
         member.run()
         member.restart(RedisMachine())
     assert {str(error) for _, error in member.reported} == {"a bug"}

@@ -10,7 +10,7 @@ def test_a_full_member_takes_entries_when_another_one_is_dead() -> None:
     """Once, the leader counted the dead member, and no entry was ever committed."""
     three = Cluster(voters=3)
     client = three.connect()
-    three.replicas[3].on_disk_measured(is_enough=False)
+    three.replicas[3].disk_room.on_measured(is_enough=False)
     three.advance(1000)
     assert client.ask("SET a 1") == OK
     three.cut_off = {2}

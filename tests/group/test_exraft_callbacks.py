@@ -12,9 +12,10 @@ import pytest
 from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.replies import NO_ANSWER, OK, Error, Reply
 from raftkv.errors import Fatal, MemberFailed, NonDeterministic
-from raftkv.group.snapshots.manager import SnapshotSettings
+from raftkv.group.settings import SnapshotSettings
 from raftkv.machine.interface import IN_DATABASE_0, Context, Effect, ReadContext, StateMachine
 from raftkv.raft.membership import Membership
+from raftkv.raft.state import Role
 from tests.group.alone import Alone, Together
 from tests.support.current import current
 
@@ -360,7 +361,7 @@ def test_a_reply_that_waits_is_sent_when_the_effect_has_ended() -> None:
     late, other = member.send(Kind.WRITE, [b"LATE", b"a"]), member.send(Kind.WRITE, [b"PUT", b"b"])
     assert late.replies is None
     assert other.replies == [OK], "other clients do not wait for this effect"
-    member.replica.on_effect_ended("3.0", True)
+    member.replica.effects.on_ended("3.0", True)
     assert late.replies == [OK]
 
 
@@ -370,7 +371,7 @@ def test_in_a_batch_only_the_client_with_the_effect_waits() -> None:
     member.replica.submit(Kind.WRITE, commands, IN_DATABASE_0, 1, responder, clients=3)
     member.run()
     assert [each.replies for each in responder.responders] == [[OK], None, [OK]]
-    member.replica.on_effect_ended("3.1", True)
+    member.replica.effects.on_ended("3.1", True)
     assert responder.responders[1].replies == [OK]
     assert responder.replies is None
 
@@ -380,7 +381,7 @@ def test_a_failing_effect_does_not_harm_the_reply() -> None:
     again."""
     member = Alone(WithEffects())
     late = member.send(Kind.WRITE, [b"LATE", b"a"])
-    member.replica.on_effect_ended("3.0", False)
+    member.replica.effects.on_ended("3.0", False)
     assert late.replies == [OK]
     assert len(member.replica.system_machine.outbox) == 1, "the effect stays in the outbox and is tried again"
 
@@ -388,17 +389,17 @@ def test_a_failing_effect_does_not_harm_the_reply() -> None:
 def test_a_reply_waits_for_an_effect_at_most_as_long_as_a_request_may_take() -> None:
     member = Alone(WithEffects())
     late = member.send(Kind.WRITE, [b"LATE", b"a"], [b"LATE", b"b"])
-    member.replica.on_effect_ended("3.0", True)
+    member.replica.effects.on_ended("3.0", True)
     assert late.replies is None, "the reply also waits for the second effect"
     member.advance(member.settings.request_timeout_ms + 1)
     assert current(late.replies) == [OK, OK]
-    member.replica.on_effect_ended("3.1", True)
+    member.replica.effects.on_ended("3.1", True)
 
 
 def test_held_replies_are_released_when_the_leader_steps_down() -> None:
     member = Alone(WithEffects())
     late = member.send(Kind.WRITE, [b"LATE", b"a"])
-    member.replica.effects.on_leading(False)
+    member.replica.effects.on_role([Role.FOLLOWER])
     assert late.replies == [OK]
 
 
@@ -407,7 +408,7 @@ def test_a_durable_effect_stays_until_an_entry_records_its_end() -> None:
     member.send(Kind.WRITE, [b"LATE", b"a"])
     names(member)
     assert list(member.replica.system_machine.outbox.waiting) == ["3.0"]
-    member.replica.on_effect_ended("3.0", True)
+    member.replica.effects.on_ended("3.0", True)
     assert list(member.replica.system_machine.outbox.waiting) == ["3.0"], (
         "the effect leaves the outbox only when this entry is committed"
     )
@@ -442,7 +443,7 @@ def test_a_full_outbox_refuses_writes_and_loses_nothing() -> None:
     assert refused.text.startswith("BUSY The outbox is full")
     assert member.read(b"LAST") == b"b", "reads go on"
     for effect_id, _ in names(member):
-        member.replica.on_effect_ended(effect_id, True)
+        member.replica.effects.on_ended(effect_id, True)
     member.run()
     assert late.replies == [OK, OK]
     assert member.write(b"PUT", b"c") == OK
@@ -481,7 +482,7 @@ def test_the_outbox_has_a_limit_in_bytes_too() -> None:
     refused = member.write(b"PUT", b"c")
     assert isinstance(refused, Error)
     for effect_id, _ in names(member):
-        member.replica.on_effect_ended(effect_id, True)
+        member.replica.effects.on_ended(effect_id, True)
     member.run()
     assert member.replica.system_machine.outbox.size_bytes == 0
     assert member.write(b"PUT", b"c") == OK

@@ -38,13 +38,13 @@ def pipeline(client, *commands) -> list:
 @pytest.mark.parametrize("place", ["leader", "follower", "follower that is behind"])
 def test_the_client_gets_all_replies_in_order_and_nothing_is_done_twice(make_cluster, place: str) -> None:
     cluster = cluster_of_three(make_cluster, at=1 if place == "leader" else 2)
-    cluster.replicas[2].on_disk_measured(is_enough=place != "follower that is behind")
+    cluster.replicas[2].disk_room.on_measured(is_enough=place != "follower that is behind")
     cluster.advance(1000 * (place == "follower that is behind"))
     client, before = cluster.connect(), cluster.replicas[1].applied
     replies = pipeline(client, LONG, INCR, (b"SELECT", b"0"), LONG, LONG, (b"GET", b"n"), INCR)
     assert replies == [2, 3, OK, 4, 5, b"5", 6]
     assert cluster.replicas[1].applied - before >= 4
-    cluster.replicas[2].on_disk_measured(is_enough=True)
+    cluster.replicas[2].disk_room.on_measured(is_enough=True)
     cluster.advance(2000)
     assert len({replica.machine.state_hash() for replica in cluster.replicas.values()}) == 1
     assert cluster.replicas[1].meter.errors.total() == 0
@@ -85,8 +85,8 @@ def test_if_the_rest_fails_the_client_still_gets_the_first_replies(lone: Alone) 
     lone.replica.submit(Kind.WRITE, [list(LONG), list(INCR)], {}, 100, responder)
     lone.replica.on_synced(lone.replica.turn().sequence)
     lone.replica.apply()
-    lone.replica.is_still_allowed = lambda request: request.responder.clients != [responder]
-    lone.replica.reconsider()
+    lone.replica.users.is_still_allowed = lambda request: request.responder.clients != [responder]
+    lone.replica.users.reconsider()
     first, second = responder.replies
     assert first == 1
     assert isinstance(second, Error)

@@ -7,7 +7,9 @@ from typing import Any
 
 import pytest
 
-from raftkv.group.replica import DEAF_MS_MIN, REPLAYED_BYTES_PER_S, REST, Replica
+from raftkv.group.applier import REPLAYED_BYTES_PER_S, REST
+from raftkv.group.parts.timeouts import DEAF_MS_MIN
+from raftkv.group.replica import Replica
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.membership import Membership
 from raftkv.redis.machine import RedisMachine

@@ -11,10 +11,11 @@ import pytest
 from raftkv.errors import StorageCorrupt, Unsupported
 from raftkv.group.events import KeysChanged
 from raftkv.group.replica import LOOK_INTERVAL_MS
+from raftkv.group.settings import SnapshotSettings
 from raftkv.group.snapshots import receiver as receiving
 from raftkv.group.snapshots import taker
-from raftkv.group.snapshots.file_jobs import Job, ignore
-from raftkv.group.snapshots.manager import SnapshotManager, SnapshotSettings
+from raftkv.group.snapshots.file_jobs import Job
+from raftkv.group.snapshots.manager import Snapshots
 from raftkv.group.snapshots.receiver import SnapshotReceiver
 from raftkv.group.snapshots.sender import PATIENCE_MS, SILENCE_MS_MAX, WINDOW_CHUNKS, SnapshotSender
 from raftkv.group.snapshots.taker import RETRY_MS
@@ -226,17 +227,17 @@ def test_old_snapshots_left_by_a_killed_process_are_removed_at_the_next_start() 
     store = MemorySnapshotStore()
     for index in (1, 2, 3, 4):
         store.create(SnapshotMeta(index, 1, 0, b"", "redis", 1, "")).finish()
-    snapshots = SnapshotManager(
-        store,
-        SnapshotSettings(keep=2),
-        on_taken=lambda: None,
-        on_received=ignore,
-        tell=lambda _index, _offset: None,
-        report=lambda _what, _error: None,
-    )
+    group = Alone(RedisMachine(), snapshots=SnapshotSettings(keep=2)).replica.group
+    snapshots = Snapshots(group, store, "")
     [job] = snapshots.take_jobs()
     job.carry_out()
     assert [info.meta.index for info in store.list()] == [4, 3]
+
+
+def chunks_for_2(member: Alone) -> list:
+    member.replica.group.links.on_up(2)
+    member.replica.node.wanting_snapshot = [2]
+    return member.replica.snapshots.chunks()
 
 
 def test_a_damaged_snapshot_that_somebody_needs_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -259,12 +260,12 @@ def test_a_damaged_snapshot_that_somebody_needs_is_replaced(monkeypatch: pytest.
     with pytest.raises(OSError, match="checksum of the header is wrong"):
         snapshots.open(damaged)  # for a backup
     member.reported.clear()
-    assert snapshots.send(1, [2], member.now_ms) == []
+    assert chunks_for_2(member) == []
     assert [what for what, _ in member.reported] == ["reading a snapshot"]
     member.advance(LOOK_INTERVAL_MS)
     member.do_jobs()
     [sound] = store.list()
-    [(_, offer)] = snapshots.send(1, [2], member.now_ms)
+    [(_, offer)] = chunks_for_2(member)
     assert offer.index == sound.meta.index > damaged.meta.index
 
 
@@ -352,14 +353,19 @@ def test_a_snapshot_that_a_member_has_refused_is_taken_anew() -> None:
     request(member)
     member.do_jobs()
     snapshots = member.replica.snapshots
-    [(_, offer)] = snapshots.send(1, [2], member.now_ms)
+
+    def tell(reply: SnapshotReply) -> None:
+        member.replica.node.snapshot_inputs.append((2, reply))
+        snapshots.take_inputs()
+
+    [(_, offer)] = chunks_for_2(member)
     for offset in (0, offer.size_bytes):
         assert not snapshots.taker.wanted
-        snapshots.on_message(2, SnapshotReply(1, offer.index, offset, False), member.now_ms)
-    snapshots.on_message(2, SnapshotReply(1, offer.index, 0, True), member.now_ms)
+        tell(SnapshotReply(1, offer.index, offset, False))
+    tell(SnapshotReply(1, offer.index, 0, True))
     assert not current(snapshots.taker.wanted), "it was installed, and is not needed any more"
-    snapshots.on_message(2, SnapshotReply(1, offer.index, offer.size_bytes, False), member.now_ms)
-    snapshots.on_message(2, SnapshotReply(1, offer.index, 0, False), member.now_ms)
+    tell(SnapshotReply(1, offer.index, offer.size_bytes, False))
+    tell(SnapshotReply(1, offer.index, 0, False))
     assert current(snapshots.taker.wanted)
     assert snapshots.taker.replaces_all
 
@@ -595,7 +601,7 @@ def received_by(member: Alone, index: int) -> SnapshotInfo:
         writer.write(kind, data)
     info = writer.finish()
     job = Job("verify", lambda: info, member.replica.snapshots.receiver._on_finished, lambda _error: None)
-    member.replica.on_job_done(job, info)
+    member.replica.snapshots.on_job_done(job, info)
     member.run()
     return info
 

@@ -95,7 +95,7 @@ def test_a_leader_with_older_software_gets_no_newer_commands() -> None:
     out."""
     three = Cluster(voters=3, at=2, machine_class=f"{__name__}:Newer")
     leader = three.replicas[1]
-    leader.machine.commands, leader.versions._newest = RegisterMachine().commands, 1
+    leader.machine.commands, leader.admission.versions._newest = RegisterMachine().commands, 1
     leader.admission.follow_system_state()
     client = three.connect()
     replies = client.pipeline("CLEAR", "SET abc", "CLEAR", "GET", "CLEAR")
@@ -111,7 +111,7 @@ def test_a_leader_with_older_software_gets_no_newer_commands() -> None:
 def test_a_member_that_was_never_heard_counts_as_older(three: Cluster) -> None:
     client = three.connect()
     say(three, 2, 2)
-    del three.replicas[1].versions.known[3]
+    del three.replicas[1].admission.versions.known[3]
     assert "member 3 has not been heard since this leader started" in refused(client, "CLEAR")
 
 
@@ -153,6 +153,6 @@ def test_learners_in_the_first_membership_count() -> None:
         random=Random(1),
         now_ms=0,
     )
-    assert replica.versions.lowest == 1, "an unknown version counts as the oldest"
+    assert replica.admission.versions.lowest == 1, "an unknown version counts as the oldest"
     replica.on_link_up(2, 2)
-    assert replica.versions.lowest == 2
+    assert replica.admission.versions.lowest == 2

@@ -8,8 +8,8 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.errors import ProtocolError
 from raftkv.group.events import ClientServed, Event, WaitEnded
-from raftkv.group.request import TOO_LONG_TO_WAIT, TOO_MANY_WAIT, WAITER_BYTES_MAX
 from raftkv.group.parts.waiting.clients import MEMBER_BYTES_MAX
+from raftkv.group.request import TOO_LONG_TO_WAIT, TOO_MANY_WAIT, WAITER_BYTES_MAX
 from raftkv.machine.interface import Waiter
 from raftkv.raft.state import Role
 from raftkv.redis.machine import RedisMachine
@@ -34,7 +34,7 @@ def events_of(alone: Alone) -> list[Event]:
 
 def test_commands_that_are_too_long_do_not_wait() -> None:
     alone = leader(RedisMachine())
-    alone.replica.wait(1, 0, [b"BLPOP", b"x" * WAITER_BYTES_MAX, b"0"])
+    alone.replica.waiting.begin(1, 0, [b"BLPOP", b"x" * WAITER_BYTES_MAX, b"0"])
     assert events_of(alone) == [WaitEnded(1, TOO_LONG_TO_WAIT)]
 
 
@@ -43,11 +43,11 @@ def test_the_waiting_commands_of_one_member_take_limited_memory() -> None:
     command = [b"BLPOP", b"x" * (WAITER_BYTES_MAX - 1000), b"0"]
     count = MEMBER_BYTES_MAX // (WAITER_BYTES_MAX - 1000)
     for ticket in range(count + 1):
-        alone.replica.wait(ticket, 0, command)
+        alone.replica.waiting.begin(ticket, 0, command)
     assert events_of(alone) == [WaitEnded(count, TOO_MANY_WAIT)]
-    alone.replica.stop_waiting(0)
+    alone.replica.waiting.stop(0)
     assert events_of(alone) == [WaitEnded(0)]
-    alone.replica.wait(count + 1, 0, command)
+    alone.replica.waiting.begin(count + 1, 0, command)
     assert events_of(alone) == [], "the ended command has made room"
 
 
@@ -55,7 +55,7 @@ def test_a_member_that_has_just_started_does_not_refuse_its_first_clients() -> N
     """It has not applied the entry yet that says which version is in force. Workers connect at once after a restart."""
     alone = leader(RedisMachine())
     alone.restart(RedisMachine(), leads=False)
-    alone.replica.wait(1, 0, BLPOP)
+    alone.replica.waiting.begin(1, 0, BLPOP)
     alone.advance(10)
     assert alone.write(b"RPUSH", b"q", b"a") == 1
     assert events_of(alone) == [ClientServed(1, [b"q", b"a"])]
@@ -63,8 +63,8 @@ def test_a_member_that_has_just_started_does_not_refuse_its_first_clients() -> N
 
 def test_a_command_that_waits_for_a_newer_version_is_refused_when_the_version_is_certain() -> None:
     alone = Alone(RedisMachine(), leads=False)
-    alone.replica.wait(1, 0, BLPOP)
-    alone.replica.versions.known[1] = 1  # as if another member had older software
+    alone.replica.waiting.begin(1, 0, BLPOP)
+    alone.replica.admission.versions.known[1] = 1  # as if another member had older software
     alone.advance(10)
     [event] = events_of(alone)
     assert isinstance(event, WaitEnded)
@@ -83,7 +83,7 @@ class CannotServe(RedisMachine):
 
 def test_an_exception_in_awaited_keys_costs_one_command() -> None:
     alone = leader(CannotTell())
-    alone.replica.wait(1, 0, BLPOP)
+    alone.replica.waiting.begin(1, 0, BLPOP)
     [event] = events_of(alone)
     assert isinstance(event, WaitEnded)
     assert "ZeroDivisionError" in str(event.refusal)
@@ -92,7 +92,7 @@ def test_an_exception_in_awaited_keys_costs_one_command() -> None:
 
 def test_after_an_exception_in_can_serve_the_client_waits() -> None:
     alone = leader(CannotServe())
-    alone.replica.wait(1, 0, BLPOP)
+    alone.replica.waiting.begin(1, 0, BLPOP)
     assert events_of(alone) == []
     assert alone.reported[0][0] == "can_serve"
     assert alone.write(b"RPUSH", b"q", b"a") == 1
@@ -103,7 +103,7 @@ def test_a_command_that_older_members_lack_does_not_wait() -> None:
     alone = Alone(RedisMachine())
     alone.replica.system_machine.version = 1
     alone.replica.admission.follow_system_state()
-    alone.replica.wait(1, 0, BLPOP)
+    alone.replica.waiting.begin(1, 0, BLPOP)
     [event] = events_of(alone)
     assert isinstance(event, WaitEnded)
     assert "needs version 4" in str(event.refusal)
@@ -118,11 +118,11 @@ def test_an_impossible_report_costs_the_link(begun: list[NewWaiter]) -> None:
     member = OneOfThree(Role.LEADER)
     member.third_agrees()
     member.advance(10)
-    number = member.replica._greeter._numbers[2]
+    number = member.replica._queue._greeter._numbers[2]
     with pytest.raises(ProtocolError):
         member.tell(2, WaitReport(1, number, begun, []))
     member.replica.on_link_down(2)
-    assert not member.replica._waiting_queue.clients
+    assert not member.replica._queue.clients
 
 
 def test_a_blocking_command_in_a_write_does_not_wait() -> None:
@@ -139,7 +139,7 @@ def test_entries_with_many_waiting_clients_can_be_sent() -> None:
     alone.advance(100)
     keys = [b"%d" % number for number in range(20)]
     for ticket, key in enumerate(keys):
-        alone.replica.wait(ticket, 0, [b"BLPOP", key, key + b"x" * 100_000, b"0"])
+        alone.replica.waiting.begin(ticket, 0, [b"BLPOP", key, key + b"x" * 100_000, b"0"])
     assert events_of(alone) == []
     pushes = b"for i = 1, 10 do redis.call('RPUSH', KEYS[i], 'a') end"
     alone.write(b"EVAL", pushes, b"10", *keys[:10])

@@ -25,7 +25,7 @@ class WritingReplica:
 
     needs_turn = can_answer = True
     next_tick_ms = 1 << 62
-    events: tuple[()] = ()
+    group = SimpleNamespace(events=())
     node = SimpleNamespace(awaits_heartbeat_replies=False)
     effects = SimpleNamespace(has_input=False)
 
@@ -103,7 +103,7 @@ def test_a_lease_counts_from_when_the_heartbeat_was_received(monkeypatch: pytest
     monkeypatch.setattr("raftkv.member.driver.now_ns", lambda: times_ms.pop() * 1_000_000)
     driver.read_clock()
     driver.on_heartbeat(1, Heartbeat(1, 0, 1))
-    assert member.node.no_vote_before_ms == 9000 + member.settings.raft.election_timeout_ms_min
+    assert member.node.no_vote_before_ms == 9000 + member.group.settings.raft.election_timeout_ms_min
 
 
 def test_the_link_to_an_unreachable_machine_is_closed() -> None:

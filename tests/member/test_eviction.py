@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.commands.replies import OK, Error
-from raftkv.group import eviction
+from raftkv.group.parts import eviction
 from raftkv.group.replica import Replica
 from raftkv.machine.internal_commands import EVICT
 from raftkv.member.memory import MemoryGauge
@@ -59,7 +59,7 @@ def cache(make_cluster: Callable[..., Cluster], policy: str = "allkeys-lru", **a
     client = cluster.connect()
     assert client.ask(f"CONFIG SET maxmemory {LIMIT_BYTES} maxmemory-policy {policy}") == OK
     for replica in cluster.replicas.values():  # only the one with a server follows CONFIG SET by itself
-        replica.follow_settings(cluster.server.replica.settings)
+        replica.follow_settings(cluster.server.replica.group.settings)
         replica.eviction.on_measured(-DATA_BYTES_MAX, DATA_BYTES_MAX)
     return cluster
 

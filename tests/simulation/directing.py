@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from raftkv.group.settings import GroupSettings
-from raftkv.group.snapshots.manager import SnapshotSettings
+from raftkv.group.settings import GroupSettings, SnapshotSettings
 from raftkv.raft.settings import RaftSettings
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.scenario import Scenario

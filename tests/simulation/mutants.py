@@ -16,27 +16,29 @@ import pytest
 
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.group import state
-from raftkv.group.parts.members import Admin, Goal, _MembershipChange
-from raftkv.group.parts.callbacks import Report
+from raftkv.group.applier import Applier
 from raftkv.group.forwarding import Forwarder
-from raftkv.group.greetings import Greeted, Greeter
 from raftkv.group.outbound import Outbound
-from raftkv.group.proposer import Proposal, Proposals
+from raftkv.group.part import Group
+from raftkv.group.parts.greetings import Greeted, Greeter
+from raftkv.group.parts.health import HealthExchange
+from raftkv.group.parts.members import Goal, Members, _MembershipChange
+from raftkv.group.parts.waiting.clients import WaitingClients
+from raftkv.group.parts.waiting.queue import _Client
+from raftkv.group.proposer import Proposal, Proposals, Proposer
 from raftkv.group.reads import FollowerReads
 from raftkv.group.remote_replies import RemoteResponder
 from raftkv.group.replica import Replica, Turn
 from raftkv.group.request import Request, RequestBatch
-from raftkv.group.settings import GroupSettings
+from raftkv.group.settings import GroupSettings, SnapshotSettings
 from raftkv.group.snapshots import manager
-from raftkv.group.snapshots.manager import SnapshotManager, SnapshotSettings
+from raftkv.group.snapshots.manager import Snapshots
 from raftkv.group.snapshots.receiver import SnapshotReceiver
 from raftkv.group.snapshots.sender import SnapshotSender, _Transfer
-from raftkv.group.state import LogTime, ReplicatedState
+from raftkv.group.state import LogTime, ReplicatedState, Report
 from raftkv.group.system import sessions
 from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.sessions import NEW, Session, SessionLimits, Sessions, SessionWalk
-from raftkv.group.parts.waiting.clients import WaitingClients
-from raftkv.group.parts.waiting.queue import _Client
 from raftkv.machine.interface import Context, Origin, StateMachine
 from raftkv.raft import election, reads, replication
 from raftkv.raft import membership as membership_module
@@ -379,8 +381,10 @@ def repeats_forwarded_writes(patch: pytest.MonkeyPatch) -> None:
 
     def hasty(self: Replica, peer: int) -> None:
         on_link_down(self, peer)
-        lost = [number for number, each in self._forwarder.under_way.items() if each.leader_id == peer]
-        self._pending.requeue([request for at in lost for request in self._forwarder.under_way.pop(at).requests])
+        lost = [number for number, each in self._router.forwarder.under_way.items() if each.leader_id == peer]
+        self.group.pending.requeue(
+            [request for at in lost for request in self._router.forwarder.under_way.pop(at).requests]
+        )
 
     patch.setattr(Replica, "on_link_down", hasty)
 
@@ -404,9 +408,9 @@ def takes_lost_leadership_for_lost_writes(patch: pytest.MonkeyPatch) -> None:
     def hasty(self: Replica, now_ms: int) -> None:
         on_tick(self, now_ms)
         if self.node.role is not Role.LEADER:
-            for proposal in self._proposals.waiting:
+            for proposal in self._proposer.proposals.waiting:
                 requests, proposal.requests = proposal.requests, []
-                self._pending.requeue(requests)
+                self.group.pending.requeue(requests)
 
     patch.setattr(Replica, "on_tick", hasty)
 
@@ -439,13 +443,13 @@ def believes_its_own_clock(patch: pytest.MonkeyPatch) -> None:
 def lives_by_dates(patch: pytest.MonkeyPatch) -> None:
     """The running time follows the leader's date, and stands still while this date is behind. This was so in an early
     version."""
-    on_date = Replica.on_date
+    on_date = HealthExchange.on_date
 
-    def dated(self: Replica, now_ms: int, date_ms: int) -> None:
+    def dated(self: HealthExchange, now_ms: int, date_ms: int) -> None:
         on_date(self, now_ms, date_ms)
-        self.state.time._ahead_ms = date_ms - now_ms
+        self.group.state.time._ahead_ms = date_ms - now_ms
 
-    patch.setattr(Replica, "on_date", dated)
+    patch.setattr(HealthExchange, "on_date", dated)
     patch.setattr(LogTime, "on_told", lambda self, time_ms, by_leader: None)
 
 
@@ -462,10 +466,10 @@ def forgets_sessions_at_restart(patch: pytest.MonkeyPatch) -> None:
     """Only the member that answers a client remembers its session. After a restart, or on another member, the session
     is unknown."""
     keep = Session.keep
-    apply = Replica._apply_entry
+    apply = Applier._apply_entry
     answering: list[bool] = []
 
-    def told(self: Replica, entry: Entry) -> int:
+    def told(self: Applier, entry: Entry) -> int:
         waiting = self._proposals.waiting
         answering[:] = [bool(waiting) and waiting[0].index == entry.index]
         return apply(self, entry)
@@ -474,7 +478,7 @@ def forgets_sessions_at_restart(patch: pytest.MonkeyPatch) -> None:
         if answering[0]:
             keep(self, seq, packed, limits)
 
-    patch.setattr(Replica, "_apply_entry", told)
+    patch.setattr(Applier, "_apply_entry", told)
     patch.setattr(Session, "keep", forgetful)
     _hide_sessions_from_hashes(patch)
 
@@ -561,13 +565,13 @@ def digests_what_came_later(patch: pytest.MonkeyPatch) -> None:
 
 def cuts_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> None:
     """Old log entries are removed as soon as a snapshot has begun."""
-    begin = SnapshotManager.begin
+    begin = Snapshots._begin
 
-    def hasty(self: SnapshotManager, meta: SnapshotMeta, *state: object) -> None:
+    def hasty(self: Snapshots, meta: SnapshotMeta, *state: object) -> None:
         begin(self, meta, *state)  # type: ignore[arg-type]
         self.newest = SnapshotInfo(meta, 0)
 
-    patch.setattr(SnapshotManager, "begin", hasty)
+    patch.setattr(Snapshots, "_begin", hasty)
 
 
 def says_installed_before_it_is(patch: pytest.MonkeyPatch) -> None:
@@ -646,30 +650,26 @@ def takes_chunks_of_any_place(patch: pytest.MonkeyPatch) -> None:
 
 def takes_with_the_members_of_the_logs_end(patch: pytest.MonkeyPatch) -> None:
     """A snapshot contains the newest membership of the log, although its entry may never be committed."""
-    begin = Replica._go_on_with_snapshot
+    work = Snapshots.work
 
-    def newest(self: Replica) -> bool:
-        applied, self.state.membership = self.state.membership, self.node.membership
+    def newest(self: Snapshots) -> bool:
+        state = self.group.state
+        applied, state.membership = state.membership, self.group.node.membership
         try:
-            return begin(self)
+            return work(self)
         finally:
-            self.state.membership = applied
+            state.membership = applied
 
-    patch.setattr(Replica, "_go_on_with_snapshot", newest)
+    patch.setattr(Snapshots, "work", newest)
 
 
 def takes_skipped_writes_for_lost(patch: pytest.MonkeyPatch) -> None:
     """A received snapshot may contain pending writes of this member. The bug repeats these writes."""
-    received = Replica._on_snapshot_received
 
-    def hasty(self: Replica, info: SnapshotInfo) -> None:
-        for proposal in self._proposals.waiting:
-            if proposal.index <= info.meta.index:
-                requests, proposal.requests = proposal.requests, []
-                self._pending.requeue(requests)
-        received(self, info)
+    def hasty(self: Proposer) -> None:
+        self.group.pending.requeue(self.proposals.on_skipped(self.group.state.applied))
 
-    patch.setattr(Replica, "_on_snapshot_received", hasty)
+    patch.setattr(Proposer, "on_restored", hasty)
 
 
 def cuts_what_a_snapshot_under_way_needs(patch: pytest.MonkeyPatch) -> None:
@@ -689,12 +689,12 @@ def overwrites_what_is_not_written_yet(patch: pytest.MonkeyPatch) -> None:
 
 def says_done_before_it_is_committed(patch: pytest.MonkeyPatch) -> None:
     """A change of the membership is answered when the leader uses it, before it is committed."""
-    change = Admin._change_membership
+    change = Members._change_membership
 
-    def hasty(self: Admin, request: _MembershipChange, goal: Goal, node: Node) -> Reply | None:
+    def hasty(self: Members, request: _MembershipChange, goal: Goal, node: Node) -> Reply | None:
         return OK if request.is_reached(node.membership) else change(self, request, goal, node)
 
-    patch.setattr(Admin, "_change_membership", hasty)
+    patch.setattr(Members, "_change_membership", hasty)
 
 
 def goes_by_a_membership_that_was_cut(patch: pytest.MonkeyPatch) -> None:
@@ -805,24 +805,18 @@ def brings_old_stamps_to_life(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Watches, "enter", naive)
 
 
-# ---- greetings. Each mutant leaves out one of the rules in group/greetings.py. They hold for forwarded writes and for
-# waiting clients
+# ---- greetings. Each mutant leaves out one of the rules in group/parts/greetings.py. They hold for forwarded writes
+# and for waiting clients
 
 
 def greets_with_an_old_entry(patch: pytest.MonkeyPatch) -> None:
     """Rule 1: a greeting names the first entry of the log, and not the newest one."""
 
-    def greet(self: Greeter, member: int) -> None:
-        def send(receiver: int, message: PeerMessage) -> None:
-            assert isinstance(message, Greeting)
-            sent(receiver, msgspec.structs.replace(message, index=1))
+    def send(self: Group, member: int, message: PeerMessage) -> None:
+        original(self, member, msgspec.structs.replace(message, index=1) if isinstance(message, Greeting) else message)
 
-        sent, self._send = self._send, send
-        original(self, member)
-        self._send = sent
-
-    original = Greeter._greet
-    patch.setattr(Greeter, "_greet", greet)
+    original = Group.send
+    patch.setattr(Group, "send", send)
 
 
 def remembers_what_it_was_asked(patch: pytest.MonkeyPatch) -> None:

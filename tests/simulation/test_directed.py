@@ -147,7 +147,7 @@ def test_a_leader_that_hands_over_and_answers_late_is_asked_only_once() -> None:
 
 def links(member: SimulatedMember) -> set[int]:
     assert member.replica is not None
-    return member.replica._links.connected
+    return member.replica.group.links.connected
 
 
 def test_an_expired_key_is_not_returned_and_stays_gone() -> None:

@@ -9,10 +9,10 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.errors import StorageCorrupt
+from raftkv.group.proposer import Proposer
 from raftkv.group.replica import Replica
-from raftkv.group.snapshots.manager import SnapshotSettings
+from raftkv.group.settings import SnapshotSettings
 from raftkv.raft.messages import Entry
-from raftkv.storage.interface import SnapshotInfo
 from raftkv.testing.simulator.history import Outcome
 from raftkv.testing.simulator.linearizability import check_history
 from raftkv.testing.simulator.member import SimulatedMember
@@ -141,13 +141,7 @@ def test_the_log_keeps_these_entries_until_the_receiver_has_them(monkeypatch: py
     leader, away, _ = fall_behind(simulation)
     away.disk.slow_factor = 50
     installed = []
-    restore = Replica._restore
-
-    def note(replica: Replica, info: SnapshotInfo) -> None:
-        installed.append(info.meta.index)
-        restore(replica, info)
-
-    monkeypatch.setattr(Replica, "_restore", note)
+    monkeypatch.setattr(Proposer, "on_restored", lambda self: installed.append(self.group.state.applied))
     while not installed:
         simulation.ask_until_done(leader, Kind.WRITE, OTHER, 1000)
     assert len(leader.log) > installed[0] + 30

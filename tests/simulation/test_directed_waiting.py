@@ -8,7 +8,7 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.group.events import ClientServed, Event, WaitEnded, WaitLost
 from raftkv.group.request import NO_LEADER, OUTCOME_UNKNOWN
-from raftkv.group.snapshots.manager import SnapshotSettings
+from raftkv.group.settings import SnapshotSettings
 from raftkv.machine.interface import Batch
 from raftkv.raft.messages import Entry
 from raftkv.raft.settings import RaftSettings

@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from raftkv.commands.replies import Reply
-from raftkv.group.parts.effects import Due, EffectQueue
+from raftkv.group.parts.effects import Due, Effects
 from raftkv.machine.interface import Context, Effect
 from raftkv.redis.machine import RedisMachine
 from raftkv.testing.failure import RuleBroken
@@ -88,24 +88,22 @@ def is_broken(seed: int) -> bool:
 
 
 def test_a_leader_that_forgets_the_outbox_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    on_leading = EffectQueue.on_leading
+    on_leading = Effects._on_leading
 
-    def forgetful(self: EffectQueue, leading: bool) -> None:
+    def forgetful(self: Effects, leading: bool) -> None:
         waiting, self._outbox.waiting = self._outbox.waiting, {}
         on_leading(self, leading)
         self._outbox.waiting = waiting
 
-    monkeypatch.setattr(EffectQueue, "on_leading", forgetful)
+    monkeypatch.setattr(Effects, "_on_leading", forgetful)
     assert any(map(is_broken, SEEDS))
 
 
 def test_effects_that_every_member_carries_out_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    on_applied = EffectQueue.on_applied
+    on_applied = Effects.on_applied
 
-    def eager(
-        self: EffectQueue, index: int, effects: list[tuple[int, Effect]], *, is_own: bool
-    ) -> dict[int, list[str]]:
+    def eager(self: Effects, index: int, effects: list[tuple[int, Effect]], *, is_own: bool) -> dict[int, list[str]]:
         return on_applied(self, index, effects, is_own=True)
 
-    monkeypatch.setattr(EffectQueue, "on_applied", eager)
+    monkeypatch.setattr(Effects, "on_applied", eager)
     assert any(map(is_broken, SEEDS))

@@ -221,7 +221,7 @@ class Cluster:
             if number in self.ports:
                 self.ports[number]._server.on_event(event)
         for job in jobs:
-            replica.on_job_done(job, *job.carry_out())
+            replica.snapshots.on_job_done(job, *job.carry_out())
         return True
 
     def deliver(self, sender: int, sends: Sequence[tuple[int, PeerMessage]]) -> None:

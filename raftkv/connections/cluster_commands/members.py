@@ -1,7 +1,7 @@
 """RAFT.NODE, RAFT.TRANSFER_LEADER and RAFT.TRIGGER_ELECTION: who belongs to the cluster, and who leads it.
 
-Changes of the members go to the leader, whichever member is asked (`group/parts/members.py`), and are answered when they are
-committed. They name the state that is wanted, so repeating them is harmless.
+Changes of the members go to the leader, whichever member is asked (`group/parts/members.py`), and are answered when
+they are committed. They name the state that is wanted, so repeating them is harmless.
 """
 
 from __future__ import annotations

@@ -7,16 +7,14 @@ a client whose command could not be judged gets an error.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Sequence
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.errors import Fatal, MemberFailed
+from raftkv.group.part import Group, Part
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.state import Role
-
-Report = Callable[[str, Exception], None]
-"""(callback of the machine, its exception)"""
 
 
 def internal_error(argv: list[bytes], error: Exception) -> Error:
@@ -25,25 +23,32 @@ def internal_error(argv: list[bytes], error: Exception) -> Error:
     return Error(f"ERR internal error of the machine in {name!r}: {type(error).__name__}; it was not carried out")
 
 
-class Callbacks:
-    def __init__(self, machine: StateMachine, report: Report) -> None:
-        """Calls the machine's `init`. Raises MemberFailed if that raises an exception."""
-        self.judges_commands = type(machine).is_command is not StateMachine.is_command
-        """Whether the machine has its own `is_command`."""
+def initialise(machine: StateMachine) -> None:
+    """Call the machine's `init`. Raises MemberFailed if that raises an exception."""
+    try:
+        machine.init()
+    except Fatal:
+        raise
+    except Exception as error:
+        name = f"{machine.name!r} ({type(machine).__name__})"
+        raise MemberFailed(f"init of the machine {name} raised {error!r}") from error
 
-        self._machine = machine
-        self._report = report
+
+class Callbacks(Part):
+    def __init__(self, group: Group) -> None:
+        super().__init__(group)
+        self._machine = group.state.machine
+        self._report = group.report
         self._told_role = ""
-        try:
-            machine.init()
-        except Fatal:
-            raise
-        except Exception as error:
-            raise MemberFailed(
-                f"init of the machine {machine.name!r} ({type(machine).__name__}) raised {error!r}"
-            ) from error
+        self._tell_role(Role.FOLLOWER)
+        if type(self._machine).is_command is not StateMachine.is_command:
+            group.admission.checks.append(self._refusal)
 
-    def tell_role(self, role: Role) -> None:
+    def on_role(self, entered: Sequence[Role]) -> None:
+        for role in entered:
+            self._tell_role(role)
+
+    def _tell_role(self, role: Role) -> None:
         """Call `transition` when the role has changed. A pre-candidate still counts as a follower, because its role
         changes nothing yet."""
         if role is Role.PRE_CANDIDATE or (role.value == self._told_role and role is not Role.CANDIDATE):
@@ -56,8 +61,8 @@ class Callbacks:
         except Exception as error:
             self._report("transition", error)
 
-    def is_command(self, kind: Kind, argv: list[bytes]) -> Error | None:  # noqa: ARG002
-        """Why the machine refuses a write (`proposer.Check`). None: the machine takes it."""
+    def _refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
+        """Why the machine refuses a write. None: the machine takes it."""
         row = self._machine.commands.get(argv[0].lower()) if argv else None
         if row is None or row.kind is not Kind.WRITE:
             return None
@@ -71,16 +76,3 @@ class Callbacks:
         if isinstance(verdict, Error):
             return verdict
         return None if verdict else Error(f"ERR the machine does not take this {row.name!r}; it was not carried out")
-
-    def wait_refusal(self, argv: list[bytes]) -> Error | None:
-        """Why a command cannot wait. None: it can. The leader asks the machine the same questions, and must not fail at
-        a client's command."""
-        try:
-            self._machine.awaited_keys(argv)
-            self._machine.awaited_kind(argv)
-        except (Fatal, MemoryError):
-            raise
-        except Exception as error:
-            self._report("awaited_keys", error)
-            return internal_error(argv, error)
-        return None

@@ -19,23 +19,22 @@ that differ, nobody can tell which one is right, and nobody stops. So a quorum a
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import Final
 
 import msgspec
 
 from raftkv.commands.replies import Reply
 from raftkv.errors import Fatal
-from raftkv.group.outbound import Outbound
+from raftkv.group.part import Applied, Group, Handlers, Part, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import LEADERSHIP_LOST, Request
-from raftkv.group.snapshots.taker import SnapshotTaker
+from raftkv.group.snapshots.manager import Snapshots
 from raftkv.group.system.machine import MARK, SystemMachine
 from raftkv.machine.digests import sum_bytes
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.membership import are_enough
-from raftkv.raft.messages import Entry
-from raftkv.raft.node import Node
+from raftkv.raft.state import Role
 from raftkv.wire.peer import StateDigest
 
 PARTS_PER_TICK: Final = 2
@@ -192,10 +191,6 @@ class ConsistencyCheck:
         self._digests: dict[int, bytes | None] = {}
         self._awaited: set[int] = set()
 
-    def take(self, request: Request) -> None:
-        """Take in a RAFT.VERIFY. If a comparison is under way, its result is the answer."""
-        self.requests.append(request)
-
     def wants_to_begin(self, now_ms: int) -> bool:
         """Whether to put a mark into the log."""
         if self._interval_ms and self._due_ms is None:
@@ -245,69 +240,78 @@ class ConsistencyCheck:
             request.responder.on_not_done(LEADERSHIP_LOST)
 
 
-class ComparisonMarks:
-    def __init__(
-        self,
-        node: Node,
-        links: Outbound,
-        proposer: Proposer,
-        taker: SnapshotTaker,
-        state_hasher: StateHasher,
-        consistency_check: ConsistencyCheck,
-        stored_index: int,
-    ) -> None:
-        """`stored_index`: the newest entry that this member had at its start."""
-        self._node = node
-        self._links = links
-        self._proposer = proposer
-        self._taking = taker
-        self._digesting = state_hasher
-        self._verification = consistency_check
+class Comparison(Part):
+    def __init__(self, group: Group, proposer: Proposer, snapshots: Snapshots) -> None:
+        super().__init__(group)
+        node, state, settings = group.node, group.state, group.settings
+        self.hasher = StateHasher(state.system_machine, state.machine, group.report)
+        self.check = ConsistencyCheck(node.id, settings.verify_interval_ms, settings.verify_patience_ms)
         self.majority = MajorityCheck(node.id, self._is_quorum)
-        self._stored_index = stored_index
+        self._proposer = proposer
+        self._snapshots = snapshots
 
-    def lead(self, now_ms: int, date_ms: int) -> None:
+    def messages(self) -> Handlers:
+        return {StateDigest: self._on_digest}
+
+    def take(self, request: Request) -> None:
+        """Take in a RAFT.VERIFY. If a comparison is under way, its result is the answer."""
+        self.check.requests.append(request)
+        self.wake()
+
+    def on_tick(self, tick: Tick) -> None:
+        self.hasher.on_tick(is_awaited=self._snapshots.is_due)
+        self.wake()
+
+    def step(self) -> bool:
         """On the leader: begin a comparison when it is time, and end one when all have answered."""
-        node, consistency_check = self._node, self._verification
-        if consistency_check.wants_to_begin(now_ms) and not self._taking.under_way:
-            index = self._proposer.propose_system([[MARK]])
-            consistency_check.begin(node.term, index, {*node.members}, self._links.connected, now_ms)
-        consistency_check.settle(node.term, now_ms, date_ms, self._is_quorum)
+        group, node, check = self.group, self.group.node, self.check
+        if group.may_propose:
+            if check.wants_to_begin(node.now_ms) and not self._snapshots.is_taking:
+                index = self._proposer.propose_system([[MARK]])
+                check.begin(node.term, index, {*node.members}, group.links.connected, node.now_ms)
+            check.settle(node.term, node.now_ms, group.state.time.date_ms, self._is_quorum)
+        return bool(self.hasher.under_way or check.mark or check.requests)
 
-    def on_applied(self, entry: Entry) -> None:
-        """This mark was applied: compare the states at this entry. Nobody waits for a mark of an earlier term, or for
-        one that this member had at its start already."""
-        if entry.term != self._node.term or entry.index <= self._stored_index:
-            return
-        if self._taking.under_way:
-            self._tell(StateDigest(entry.term, entry.index, b""))
-        else:
-            self._tell(self._digesting.begin(entry.term, entry.index))
+    def work(self) -> bool:
+        if self.hasher.has_more:
+            self._tell(self.hasher.step())
+        return self.hasher.has_more
 
-    def step(self) -> None:
-        """Make one more part of the hash."""
-        self._tell(self._digesting.step())
+    def on_link(self, peer: int, *, is_up: bool) -> None:
+        if not is_up:
+            self.check.on_gone(peer)
 
-    def on_replacing_state(self) -> None:
-        """A snapshot is about to replace the state."""
-        self._tell(self._digesting.abandon())
+    def on_role(self, entered: Sequence[Role]) -> None:
+        if self.group.node.role is not Role.LEADER:
+            self.check.on_not_leading()
+
+    def on_applied(self, applied: Applied) -> None:
+        """Compare the states at a mark. Nobody waits for a mark of an earlier term, or for one that this member had at
+        its start already."""
+        group, term, index = self.group, applied.context.term, applied.context.index
+        is_marked, group.state.system_machine.is_marked = group.state.system_machine.is_marked, False
+        if is_marked and term == group.node.term and index > group.stored_index:
+            self.wake()
+            self._tell(StateDigest(term, index, b"") if self._snapshots.is_taking else self.hasher.begin(term, index))
 
     def _tell(self, digest: StateDigest | None) -> None:
+        """Send this member's hash to all members, if it is complete."""
+        self._snapshots.end_other_walk = self._abandon if self.hasher.under_way else None
         if digest is not None:
-            self.on_digest(self._node.id, digest)
-            for peer in self._links.connected:
-                self._links.send(peer, digest)
+            for member in (self.group.node.id, *self.group.links.connected):
+                self.group.send(member, digest)
 
-    def on_digest(self, member: int, digest: StateDigest) -> None:
-        """A member has sent its hash. This member's own hash comes here, too."""
-        is_comparable = digest.version == digest_version(self._digesting.machine)
-        self._verification.on_digest(
-            member, digest if is_comparable else StateDigest(digest.term, digest.index, b"", digest.version)
-        )
+    def _abandon(self) -> None:
+        self._tell(self.hasher.abandon())
+
+    def _on_digest(self, member: int, digest: StateDigest) -> None:
+        is_comparable = digest.version == digest_version(self.hasher.machine)
+        self.check.on_digest(member, digest if is_comparable else msgspec.structs.replace(digest, digest=b""))
         self.majority.on_digest(member, digest)
 
     def _is_quorum(self, members: set[int]) -> bool:
-        return are_enough(self._node.voter_sets, members, with_self=self._node.id in members)
+        node = self.group.node
+        return are_enough(node.voter_sets, members, with_self=node.id in members)
 
 
 IsQuorum = Callable[[set[int]], bool]

@@ -12,35 +12,35 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
-from raftkv.group.parts.callbacks import Report
-from raftkv.group.request import OwnResponder
+from raftkv.group.part import Applied, Group, Part, Tick
+from raftkv.group.request import OwnResponder, Request
+from raftkv.machine.interface import IN_DATABASE_0
 
 COMPARISON_INTERVAL_MS: Final = 60_000
 """How often to compare. A comparison takes a quarter of each member's time for some seconds, and a client may repeat
 the command again and again."""
 
 
-class ContainedExceptions(OwnResponder):
+class ContainedExceptions(Part, OwnResponder):
     """Also the `Responder` of the RAFT.VERIFY that it asks for. The result is logged where it is found."""
 
-    def __init__(self, report: Report) -> None:
-        self._report = report
+    def __init__(self, group: Group) -> None:
+        super().__init__(group)
         self._is_wanted = False
         self._not_before_ms = 0
 
-    def on_raised(self, exceptions: Sequence[tuple[str, Exception]]) -> None:
-        """These commands of an entry have raised exceptions."""
-        self._is_wanted = True
-        for name, error in exceptions:
-            self._report(f"write {name}", error)
+    def on_applied(self, applied: Applied) -> None:
+        for name, error in applied.context.exceptions:
+            self._is_wanted = True
+            self.group.report(f"write {name}", error)
 
-    def take_request(self, now_ms: int) -> bool:
-        """Whether to ask for a comparison now."""
-        if not self._is_wanted or now_ms < self._not_before_ms:
-            return False
-        self._is_wanted, self._not_before_ms = False, now_ms + COMPARISON_INTERVAL_MS
-        return True
+    def on_tick(self, tick: Tick) -> None:
+        if self._is_wanted and tick.now_ms >= self._not_before_ms:
+            self._is_wanted, self._not_before_ms = False, tick.now_ms + COMPARISON_INTERVAL_MS
+            request = Request(Kind.ADMIN, [[b"RAFT.VERIFY"]], IN_DATABASE_0, 0, self, tick.now_ms)
+            self.group.pending.admin.append(request)
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         pass
@@ -48,6 +48,6 @@ class ContainedExceptions(OwnResponder):
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         pass
 
-    def on_failed(self, error: Error) -> None:  # noqa: ARG002
+    def on_failed(self, error: Error) -> None:
         """There was no leader, or it was lost: ask again."""
         self._is_wanted, self._not_before_ms = True, 0

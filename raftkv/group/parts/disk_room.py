@@ -15,12 +15,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftkv.group.forwarding import Router
+from raftkv.group.part import Group, Part, Tick
 from raftkv.group.parts.health import HealthExchange
-from raftkv.group.outbound import Outbound
-from raftkv.group.proposer import Admission
-from raftkv.group.snapshots.manager import SnapshotManager
+from raftkv.group.snapshots.manager import Snapshots
 from raftkv.raft.membership import are_enough
-from raftkv.raft.node import Node
 from raftkv.raft.reads import silent_members
 from raftkv.raft.state import Role
 
@@ -29,14 +28,13 @@ SNAPSHOT_AGAIN_MS: Final = 10_000
 """How often a full member takes a new snapshot, so that the log before it can go."""
 
 
-class DiskRoom:
-    def __init__(
-        self, node: Node, links: Outbound, health: HealthExchange, admission: Admission, snapshots: SnapshotManager
-    ) -> None:
-        self._node = node
-        self._links = links
+class DiskRoom(Part):
+    def __init__(self, group: Group, health: HealthExchange, snapshots: Snapshots, router: Router) -> None:
+        super().__init__(group)
+        self._node = group.node
+        self._admission = group.admission
         self._health = health
-        self._admission = admission
+        self._router = router
         self._snapshots = snapshots
         self._may_hand_over_ms = 0
         self._snapshot_due_ms = 0
@@ -51,11 +49,13 @@ class DiskRoom:
         if is_enough is not self._health.has_room:
             self._health.has_room = is_enough
             self._health.tell_all()
+            self.group.ask_turn()
 
-    def on_tick(self, applied: int) -> None:
+    def on_tick(self, tick: Tick) -> None:
         node, full = self._node, self._health.without_room
+        self._router.applies_entries = self.is_enough
         if not self.is_enough:
-            self._free_log(applied)
+            self._free_log(self.group.state.applied)
         if node.role is not Role.LEADER:
             return
         if self.is_enough and not full:  # nearly always
@@ -76,7 +76,7 @@ class DiskRoom:
 
     def _hand_over(self, with_room: list[int]) -> None:
         node = self._node
-        able = [peer for peer in with_room if peer in node.voters and peer in self._links.connected]
+        able = [peer for peer in with_room if peer in node.voters and peer in self.group.links.connected]
         if able and node.leads_and_is_ready and node.transferring is None and node.now_ms >= self._may_hand_over_ms:
             self._may_hand_over_ms = node.now_ms + HAND_OVER_AGAIN_MS
             node.transfer_leadership(max(able, key=lambda peer: (node.progress[peer].match, -peer)))

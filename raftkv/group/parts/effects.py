@@ -21,13 +21,15 @@ member and in every repeat.
 from __future__ import annotations
 
 import itertools
+from collections.abc import Callable, Sequence
 
 import msgspec
 
 from raftkv.commands.replies import Reply
+from raftkv.group.part import Applied, Group, Part, Tick
 from raftkv.group.request import Request, answer, apart
-from raftkv.group.system.outbox import Outbox
 from raftkv.machine.interface import Effect
+from raftkv.raft.state import Role
 
 DONE_MAX = 1000
 """How many ids go into one entry. Ten thousand effects that end together must not make an entry of megabytes."""
@@ -51,8 +53,12 @@ class _Held(msgspec.Struct):
         answer([self.request], self.replies)
 
 
-class EffectQueue:
-    def __init__(self, outbox: Outbox) -> None:
+class Effects(Part):
+    def __init__(self, group: Group) -> None:
+        super().__init__(group)
+        self.on_done: Callable[[], None] = lambda: None
+        """Called when `done` has more."""
+
         self.has_input = False
         """Whether something is due, or leadership was lost. `EffectRunner` then has to look."""
 
@@ -61,14 +67,24 @@ class EffectQueue:
         """Counts how often leadership was won or lost. Effects that were handed out before must not be begun any more.
         """
 
-        self._outbox = outbox
+        self._outbox = group.state.system_machine.outbox
         self._due: list[Due] = []
         self._begun: set[str] = set()
         self._done: dict[str, None] = {}
         self.held: dict[str, _Held] = {}
         """Id of an effect -> a request whose replies wait for it."""
 
-    def on_leading(self, leading: bool) -> None:
+    def on_lead(self) -> None:
+        self._on_leading(True)
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        if entered and self.leading:
+            self._on_leading(False)
+
+    def step(self) -> bool:
+        return bool(self.held)
+
+    def _on_leading(self, leading: bool) -> None:
         """This member has begun to lead and may act, or has stopped leading."""
         self.leading = leading
         self.leadership += 1
@@ -81,7 +97,14 @@ class EffectQueue:
             for effect_id, effect in self._outbox.waiting.items():
                 self._hand_out(effect_id, effect)
 
-    def on_applied(self, index: int, effects: list[tuple[int, Effect]], *, is_own: bool) -> dict[int, list[str]]:
+    def on_applied(self, applied: Applied) -> None:
+        context, node = applied.context, self.group.node
+        if context.effects:
+            is_own = applied.is_own and node.role is Role.LEADER and node.term == context.term
+            self._answer(applied.requests, applied.replies, self._take(context.index, context.effects, is_own=is_own))
+            applied.requests = []
+
+    def _take(self, index: int, effects: list[tuple[int, Effect]], *, is_own: bool) -> dict[int, list[str]]:
         """The entry at `index` has these effects. `is_own`: this member has proposed the entry, and leads in its term.
         Returns position of a command -> the effects for which its reply has to wait."""
         awaited: dict[int, list[str]] = {}
@@ -107,8 +130,9 @@ class EffectQueue:
         self.has_input = False
         return due
 
-    def on_ended(self, effect_id: str, well: bool) -> bool:
-        """An effect was carried out, or has failed. Returns whether the outbox has to know."""
+    def on_ended(self, effect_id: str, well: bool) -> None:
+        """An effect from `take_due` was carried out, or has failed."""
+        self.group.ask_turn()  # a reply that has waited for the effect may go to another member
         held = self.held.pop(effect_id, None)
         if held is not None:
             held.effect_ids.discard(effect_id)
@@ -116,8 +140,7 @@ class EffectQueue:
                 held.answer()
         if well and effect_id in self._begun:
             self._done[effect_id] = None
-            return True
-        return False
+            self.on_done()
 
     def done(self) -> list[str]:
         """Durable effects that were carried out and are still in the outbox: as many as fit into one entry."""
@@ -126,7 +149,7 @@ class EffectQueue:
 
     # ---- replies
 
-    def answer(self, requests: list[Request], replies: list[Reply], awaited: dict[int, list[str]]) -> None:
+    def _answer(self, requests: list[Request], replies: list[Reply], awaited: dict[int, list[str]]) -> None:
         """Answer the requests of an entry. Hold those back that have a command at a position in `awaited`."""
         start = 0
         for request in itertools.chain.from_iterable(
@@ -137,6 +160,7 @@ class EffectQueue:
             held = _Held(request, replies[start:stop], effect_ids)
             if effect_ids:
                 self.held.update(dict.fromkeys(effect_ids, held))
+                self.wake()
             else:
                 held.answer()
             start = stop
@@ -147,10 +171,10 @@ class EffectQueue:
             held.answer()
         self.held.clear()
 
-    def release_older_than(self, since_ms: int) -> None:
-        """Send the held replies of requests that arrived before `since_ms`."""
+    def on_tick(self, tick: Tick) -> None:
+        """Send the held replies that have waited too long."""
         for effect_id, held in list(self.held.items()):
-            if held.request.since_ms < since_ms and self.held.get(effect_id) is held:
+            if held.request.since_ms < tick.timed_out_ms and self.held.get(effect_id) is held:
                 for each in held.effect_ids:
                     del self.held[each]
                 held.answer()

@@ -30,12 +30,10 @@ from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
-from raftkv.group.outbound import Outbound
+from raftkv.group.part import Group, Handlers, Part, Tick
 from raftkv.group.request import OwnResponder, Request
-from raftkv.group.state import ReplicatedState
 from raftkv.machine.eviction import Deletion, EvictionSettings
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.raft.node import Node
 from raftkv.raft.state import Role
 from raftkv.wire.peer import KeysRead, MemoryExcess
 
@@ -54,22 +52,36 @@ writes that need memory are refused."""
 TELL_INTERVAL_MS: Final = 1000
 
 
-class Eviction(OwnResponder):
+class Eviction(Part, OwnResponder):
     """It is also the `Responder` of its own commands, and needs no replies."""
 
     remote = True  # so that a deletion that was not carried out is not tried again
 
-    def __init__(self, node: Node, state: ReplicatedState, links: Outbound, settings: EvictionSettings) -> None:
-        self._node = node
-        self._state = state
-        self._links = links
-        self._evictor = state.machine.evictor
+    def __init__(self, group: Group) -> None:
+        super().__init__(group)
+        self._node = group.node
+        self._state = group.state
+        self._links = group.links
+        self._evictor = group.state.machine.evictor
+        self._has_memory_to_free = False
         self._settings: EvictionSettings | None = None
         self._room_bytes = 0
         self._told_ms = 0
-        self.follow_settings(settings)
+        self.on_settings()
 
-    def follow_settings(self, settings: EvictionSettings) -> None:
+    def messages(self) -> Handlers:
+        return {MemoryExcess: self._on_message, KeysRead: self._on_message}
+
+    def step(self) -> bool:
+        """Ticks have to come often while there are deletions to propose, or the machine has memory to free."""
+        return self.next_deletion is not None or self._has_memory_to_free
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        if Role.LEADER in entered:
+            self.forget()
+
+    def on_settings(self) -> None:
+        settings = self.group.settings.eviction
         if settings != self._settings:
             self._settings = settings
             self.forget()
@@ -131,7 +143,7 @@ class Eviction(OwnResponder):
         elif excess_bytes > 0 and leader_id is not None:
             self._links.send(leader_id, MemoryExcess(self._state.applied, excess_bytes))
 
-    def on_message(self, sender: int, message: MemoryExcess | KeysRead) -> None:
+    def _on_message(self, sender: int, message: MemoryExcess | KeysRead) -> None:
         if self._evictor is None or not self.is_on:
             return
         if isinstance(message, KeysRead):
@@ -145,10 +157,13 @@ class Eviction(OwnResponder):
             self._excess_bytes[member] = excess_bytes
             self._choose()
 
-    def on_tick(self, now_ms: int) -> None:
-        if self._evictor is None or now_ms - self._told_ms < TELL_INTERVAL_MS:
+    def on_tick(self, tick: Tick) -> None:
+        self._has_memory_to_free = self._state.machine.free_memory()
+        if self._has_memory_to_free:
+            self.wake()
+        if self._evictor is None or tick.now_ms - self._told_ms < TELL_INTERVAL_MS:
             return
-        self._told_ms = now_ms
+        self._told_ms = tick.now_ms
         with self._state.meter.contained("use of keys"):
             reads = self._evictor.take_reads()
             if reads:
@@ -178,10 +193,12 @@ class Eviction(OwnResponder):
                     wanted_bytes = min(wanted_bytes, self._evictor.data_bytes() - int(self._room_bytes * KEPT_SHARE))
                     self.next_deletion = self._evictor.choose(wanted_bytes) if wanted_bytes > 0 else None
                 self._finds_some = wanted_bytes <= 0 or self.next_deletion is not None
+            if self.next_deletion is not None:
+                self.wake()
 
     # ---- the Responder
 
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         """The deletions were carried out. Choose the next ones, if that was not enough."""
         if self._excess_bytes:
             self._choose()

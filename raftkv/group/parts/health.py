@@ -18,9 +18,7 @@ from typing import Final
 import msgspec
 
 from raftkv.group.clocks import SAMPLES, Clocks
-from raftkv.group.outbound import Outbound
-from raftkv.group.state import LogTime
-from raftkv.raft.node import Node
+from raftkv.group.part import Group, Handlers, Part, Tick
 from raftkv.wire.peer import Health
 
 INTERVAL_MS: Final = 1000
@@ -47,16 +45,17 @@ class WrongClock(msgspec.Struct, frozen=True):
     successor: int | None
 
 
-class HealthExchange:
+class HealthExchange(Part):
     """`tell` is called with a wrong clock: once, and again when this member hands over because of it."""
 
-    def __init__(self, node: Node, links: Outbound, time: LogTime, offset_ms_max: int) -> None:
-        self.clocks = Clocks(node.id)
+    def __init__(self, group: Group) -> None:
+        super().__init__(group)
+        self.clocks = Clocks(group.node.id)
         self.tell: Callable[[WrongClock], None] = lambda wrong: None  # noqa: ARG005
-        self._node = node
-        self._links = links
-        self._time = time
-        self._offset_ms_max = offset_ms_max
+        self._node = group.node
+        self._links = group.links
+        self._time = group.state.time
+        self._offset_ms_max = group.settings.clock_offset_ms_max
         self.has_room = True
         """Whether this member's disk has room for entries."""
 
@@ -77,23 +76,31 @@ class HealthExchange:
         """The best date now."""
         return self._node.now_ms + self.clocks.best_ahead_ms
 
-    def lead(self) -> None:
-        """This member leads from now on, and has applied all entries of earlier terms."""
+    def on_date(self, now_ms: int, date_ms: int) -> None:
+        """This member's clock showed the date `date_ms` (Unix time), and right after that the monotonic clock showed
+        `now_ms`. Call this before any link is up, and then with each tick."""
+        self.clocks.on_date(self._node.id, date_ms - now_ms)
+
+    def on_lead(self) -> None:
         self._time.lead(self.date_ms, self._node.now_ms + self.clocks.cautious_ahead_ms)
 
     # ---- the exchange
 
-    def on_link_up(self, peer: int) -> None:
-        self._links.send(peer, self._health())
+    def messages(self) -> Handlers:
+        return {Health: self._on_health}
 
-    def on_message(self, sender: int, health: Health) -> None:
+    def on_link(self, peer: int, *, is_up: bool) -> None:
+        if is_up:
+            self._links.send(peer, self._health())
+
+    def _on_health(self, sender: int, health: Health) -> None:
         self.clocks.on_date(sender, health.date_ms - self._node.now_ms)
         (self.without_room.discard if health.has_room else self.without_room.add)(sender)
         self.matches = health.matches or self.matches
         if health.time_ms:
             self._time.on_told(health.time_ms, by_leader=sender == self._node.leader_id)
 
-    def on_tick(self) -> None:
+    def on_tick(self, tick: Tick) -> None:
         node = self._node
         if node.leads_and_is_ready:
             self._time.correct_date(self.date_ms)

@@ -27,6 +27,7 @@ import msgspec
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.errors import InvalidMembership, LastServer, NotDone, RaftkvError, UnstableLeader, YourFault
+from raftkv.group.part import Applied, Group, Part, Tick
 from raftkv.group.request import LEADERSHIP_LOST, MATCHES, Request
 from raftkv.group.system.commands import SYNTAX
 from raftkv.raft.membership import Membership, are_enough, voter_sets_of
@@ -69,11 +70,11 @@ class _MembershipChange(msgspec.Struct, eq=False):
     moved_ms: int = 0
 
 
-class Admin:
-    def __init__(self, patience_ms: int, snapshot_offset: Callable[[int], int]) -> None:
-        """patience_ms: a command stops waiting for a new voter that has made no progress for this time.
-        snapshot_offset: tells how many bytes of a snapshot a member has got."""
-        self._patience_ms = patience_ms
+class Members(Part):
+    def __init__(self, group: Group, snapshot_offset: Callable[[int], int]) -> None:
+        """`snapshot_offset` tells how many bytes of a snapshot a member has got."""
+        super().__init__(group)
+        self._patience_ms = group.settings.joining_patience_ms
         self._snapshot_offset = snapshot_offset
         self.changes: list[_MembershipChange] = []
         """The commands that wait for their state to be reached."""
@@ -87,10 +88,15 @@ class Admin:
             request.responder.on_replies([change] * len(request.commands), 0, len(request.commands))
         else:
             self.changes.append(change)
+            self.wake()
 
-    def settle(self, node: Node) -> None:
-        """Answer the commands that are done, and propose what is missing. Called once in a turn while somebody
-        waits."""
+    def on_applied(self, applied: Applied) -> None:
+        if self.changes:
+            self.wake()
+
+    def step(self) -> bool:
+        """Answer the commands that are done, and propose what is missing."""
+        node = self.group.node
         changes, self.changes = self.changes, []
         # All answers come before any proposal. If two commands want the opposite, the first one would otherwise undo
         # again and again what the second one has reached, and fill the log for ever.
@@ -108,6 +114,7 @@ class Admin:
                 self.changes.append(change)
             else:
                 _answer(change.request, reply)
+        return bool(self.changes)
 
     def _change_membership(self, change: _MembershipChange, goal: Goal, node: Node) -> Reply | None:
         present = node.membership
@@ -165,10 +172,10 @@ class Admin:
         change.begun = True
         return None
 
-    def give_up_older_than(self, since_ms: int) -> None:
-        """Answer commands from before `since_ms` that have not begun, for instance because this leader has no quorum.
+    def on_tick(self, tick: Tick) -> None:
+        """Answer late commands that have not begun, for instance because this leader has no quorum.
         They are certainly not carried out."""
-        late = [each for each in self.changes if not each.begun and each.request.since_ms < since_ms]
+        late = [each for each in self.changes if not each.begun and each.request.since_ms < tick.timed_out_ms]
         self.changes = [each for each in self.changes if each not in late]
         for each in late:
             each.request.responder.on_not_done(LEADERSHIP_LOST)

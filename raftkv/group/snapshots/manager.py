@@ -13,63 +13,43 @@ a little behind then needs no snapshot.
 from __future__ import annotations
 
 import errno
-import itertools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from typing import Final
 
-import msgspec
-
 from raftkv.errors import Fatal, StorageCorrupt, Unsupported
+from raftkv.group.events import KeysChanged
+from raftkv.group.part import Group, Part, Tick
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.group.snapshots.receiver import SnapshotReceiver
 from raftkv.group.snapshots.sender import SnapshotSender
-from raftkv.group.snapshots.taker import MACHINE, SYSTEM_MACHINE, SnapshotTaker, all_slices
-from raftkv.group.system.machine import SystemMachine
-from raftkv.machine.interface import StateMachine
+from raftkv.group.snapshots.slices import all_slices
+from raftkv.group.snapshots.taker import SnapshotTaker
+from raftkv.group.state import Extent
+from raftkv.machine.meter import SNAPSHOT_SLICE
+from raftkv.raft.membership import decode_membership
 from raftkv.raft.messages import SnapshotChunk, SnapshotReply
-from raftkv.settings import DEFAULTS
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotReader, SnapshotStore
 
 ENTRY_BYTES: Final = 100
 """About how much room an entry takes in the log beside its data."""
 
-Extent = tuple[int, int]
-"""(last applied entry, bytes of all entries that this member has applied since its start)"""
 
+class Snapshots(Part):
+    def __init__(self, group: Group, store: SnapshotStore, cluster_id: str) -> None:
+        super().__init__(group)
+        settings = group.settings.snapshots
+        self.end_other_walk: Callable[[], None] | None = None
+        """Set while another part walks over the state. Snapshots wait for that walk, or end it if they replace the
+        state."""
 
-class SnapshotSettings(msgspec.Struct, frozen=True):
-    """`raftkv/settings.py` explains the fields under the same names."""
+        self.is_due = False
+        """Whether the log is so long that a snapshot should be taken. Each tick looks at this."""
 
-    log_entries_max: int = DEFAULTS.snapshot.log_entries_max
-    log_bytes_max: int = DEFAULTS.snapshot.log_bytes_max
-    keep: int = DEFAULTS.snapshot.keep
-    send_bytes_per_s_max: int = DEFAULTS.snapshot.send_bytes_per_s_max
-
-    send_chunk_bytes: int = 256 * 1024
-    """How much of a snapshot goes into one message. A heartbeat may have to wait until such a message is sent. Users
-    cannot change this."""
-
-
-class SnapshotManager:
-    """on_taken(): a snapshot is on disk, so the log may be cut. on_received(info): a snapshot has arrived, and may
-    be installed if it is still of use (see `on_installing`). tell(index, offset): tells the leader how much of a
-    snapshot has arrived."""
-
-    def __init__(
-        self,
-        store: SnapshotStore,
-        settings: SnapshotSettings,
-        *,
-        on_taken: Callable[[], None],
-        on_received: Callable[[SnapshotInfo], None],
-        tell: Callable[[int, int], None],
-        report: Callable[[str, Exception], None],
-    ) -> None:
         self.store = store
         self.settings = settings
         self.taker = SnapshotTaker(store, settings.keep, self._on_taken, self._on_failed)
         self.sender = SnapshotSender(store, settings.send_bytes_per_s_max, settings.send_chunk_bytes)
-        self.receiver = SnapshotReceiver(store, self._on_received, tell, report)
+        self.receiver = SnapshotReceiver(store, self._on_received, self._tell_progress, group.report)
         self.jobs = self.receiver.jobs = self.taker.jobs
         """The waiting jobs for the job thread, in order."""
 
@@ -81,9 +61,8 @@ class SnapshotManager:
         self.taken = 0
         """How many snapshots this member has taken since its start."""
 
-        self._tell_taken = on_taken
-        self._tell_received = on_received
-        self._report = report
+        self._cluster_id = cluster_id
+        self._report = group.report
         self._supported = True
         self._requested = self._serving = self._served = 0
         self._outcome: int | str = 0
@@ -99,11 +78,6 @@ class SnapshotManager:
     def is_taking(self) -> bool:
         """Whether a snapshot is being taken now."""
         return self.taker.under_way is not None
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether a snapshot is wanted, or being taken, sent or received."""
-        return bool(self.taker.under_way or self.taker.wanted or self.sender.transfers or self.receiver.reception)
 
     @property
     def last_failed(self) -> bool:
@@ -125,16 +99,37 @@ class SnapshotManager:
 
     # ---- taking
 
-    def is_due(self, now_ms: int, applied: Extent) -> bool:
-        """Whether to begin a snapshot now."""
-        settings = self.settings
+    def on_tick(self, tick: Tick) -> None:
+        self.is_due = self._may_begin()
+        if self.is_due or self.taker.wanted:
+            self.wake()
+        self._cut_log()
+
+    def step(self) -> bool:
+        taker = self.taker
+        return bool(self.is_due or taker.under_way or taker.wanted or self.sender.transfers or self.receiver.reception)
+
+    def work(self) -> bool:
+        """Make one slice of the snapshot that is being taken, or begin one that is due."""
+        state, taker = self.group.state, self.taker
+        if taker.has_more:
+            began_ns = state.meter.begin_long()
+            taker.step()
+            state.meter.note(SNAPSHOT_SLICE, began_ns)
+        elif (self.is_due or taker.wanted) and self.end_other_walk is None and state.applied and self._may_begin():
+            self.is_due = False
+            self._begin(state.meta(self.group.node.log.term(state.applied), self._cluster_id))
+        return taker.has_more
+
+    def _may_begin(self) -> bool:
+        settings, applied = self.settings, self.group.state.extent
         if not self._supported and self.taker.wanted:
             self.taker.wanted = False
             self._served = self._requested
         entries = applied[0] - self._covered[0]
         size_bytes = applied[1] - self._covered[1] + entries * ENTRY_BYTES
         full = entries >= settings.log_entries_max or size_bytes >= settings.log_bytes_max
-        return (full or self.taker.wanted) and self._supported and self.taker.may_begin(now_ms)
+        return (full or self.taker.wanted) and self._supported and self.taker.may_begin(self.group.node.now_ms)
 
     def request(self, applied: int) -> int:
         """Have a snapshot taken that contains entry `applied`. Returns a number for `outcome_of`."""
@@ -143,20 +138,23 @@ class SnapshotManager:
             self._served, self._outcome = self._requested, self.newest.meta.index
         else:
             self.taker.wanted = True
+            self.wake()
         return self._requested
 
     def replace_all(self) -> None:
         """A snapshot on disk is damaged. Have a new one taken that replaces all others."""
         self.taker.wanted = self.taker.replaces_all = True
+        self.wake()
 
     def outcome_of(self, number: int) -> int | str | None:
         """The last entry of the requested snapshot, or the reason why there is none. None: it is not finished."""
         return self._outcome if self._served >= number else None
 
-    def begin(self, meta: SnapshotMeta, applied: Extent, system_machine: SystemMachine, machine: StateMachine) -> None:
+    def _begin(self, meta: SnapshotMeta) -> None:
         """Begin a snapshot of the present state. `meta` describes the state."""
+        state = self.group.state
         try:
-            slices = all_slices(system_machine.snapshot(), machine.snapshot())
+            slices = all_slices(state.system_machine.snapshot(), state.machine.snapshot())
         except Unsupported as error:
             self._supported = self.taker.wanted = False
             self._served, self._outcome = self._requested, str(error)
@@ -170,14 +168,14 @@ class SnapshotManager:
             self.taker.fail(error)
             return
         self._serving = self._requested
-        self._covered, self._covered_before = applied, self._covered
+        self._covered, self._covered_before = state.extent, self._covered
         self.taker.begin(meta, slices)
 
     def _on_taken(self, info: SnapshotInfo) -> None:
         self.newest = info
         self._served, self._outcome = self._serving, info.meta.index
         self.taken += 1
-        self._tell_taken()
+        self._cut_log()
 
     def _on_failed(self, error: Exception) -> None:
         self._served, self._outcome = self._serving, str(error)
@@ -186,34 +184,62 @@ class SnapshotManager:
 
     # ---- between members
 
-    def on_message(self, sender: int, message: SnapshotChunk | SnapshotReply, now_ms: int) -> None:
-        """A message from the leader; or, on the leader, from a member that is getting a snapshot."""
-        if isinstance(message, SnapshotChunk):
-            self.receiver.on_chunk(message, now_ms)
-        elif self.sender.on_reply(sender, message, now_ms):
-            self._on_damaged(StorageCorrupt(f"member {sender} has found the snapshot at entry {message.index} damaged"))
+    def take_inputs(self) -> None:
+        """Handle the messages that the core has passed on: from the leader, or from members that get a snapshot."""
+        node = self.group.node
+        inputs, node.snapshot_inputs = node.snapshot_inputs, []
+        self.wake()
+        for sender, message in inputs:
+            if isinstance(message, SnapshotChunk):
+                self.receiver.on_chunk(message, node.now_ms)
+            elif self.sender.on_reply(sender, message, node.now_ms):
+                error = StorageCorrupt(f"member {sender} has found the snapshot at entry {message.index} damaged")
+                self._on_damaged(error)
+
+    def on_link(self, peer: int, *, is_up: bool) -> None:
+        (self.sender.on_link_up if is_up else self.sender.on_link_down)(peer)
+
+    def _tell_progress(self, index: int, offset: int, *, installed: bool = False) -> None:
+        node = self.group.node
+        if node.leader_id is not None and node.leader_id != node.id:
+            reply = SnapshotReply(node.term, index, offset, installed)
+            node.send_after_sync(node.leader_id, reply, needs_entries=installed)
 
     def _on_received(self, info: SnapshotInfo) -> None:
+        """The leader's snapshot has arrived, and is complete and durable. It replaces the state of this member. A
+        snapshot that is being taken of the old state is given up."""
+        group, meta = self.group, info.meta
         self.taker.prune()
-        self._tell_received(info)
-
-    def on_installing(self, info: SnapshotInfo, applied: Extent) -> None:
-        """A received snapshot is about to replace the state. A snapshot that is being taken of the old state is given
-        up."""
+        if not group.node.install_snapshot(meta.index, meta.term, decode_membership(meta.membership)):
+            return  # the log has come that far by itself
         self.newest = info
-        self._covered = self._covered_before = (info.meta.index, applied[1])
+        self._covered = self._covered_before = (meta.index, group.state.applied_bytes)
         if self.taker.under_way:
-            self._served, self._outcome = self._serving, info.meta.index
+            self._served, self._outcome = self._serving, meta.index
         self.taker.abandon()
+        if self.end_other_walk is not None:
+            self.end_other_walk()
+        group.state.restore(self.store, info)
+        group.events.append(KeysChanged([(None, 0)]))
+        for part in group.parts:
+            part.on_restored()
+        self._tell_progress(meta.index, info.size_bytes, installed=True)
 
-    def send(self, term: int, wanting: Iterable[int], now_ms: int) -> list[tuple[int, SnapshotChunk]]:
-        """The pieces to send now to members that need a snapshot. If there is none yet, or a damaged one, have one
-        taken first."""
-        wanting = list(wanting)
+    def chunks(self) -> list[tuple[int, SnapshotChunk]]:
+        """The pieces to send now to members that need entries which the log no longer has. If there is no snapshot yet,
+        or a damaged one, have one taken first."""
+        node, taker = self.group.node, self.taker
+        wanting = [peer for peer in node.wanting_snapshot if peer in self.group.links.connected]
+        if not wanting and not self.sender.transfers:
+            return []
+        self.group.awake[self] = None  # `wake` would ask for one turn after the other
         if wanting and self.newest is None:
-            self.taker.wanted = True
+            taker.wanted = True
+        elif wanting and self.newest is not None and self.newest.meta.index < node.unreadable:
+            taker.wanted = taker.wanted or taker.may_begin(node.now_ms)
+            wanting = []  # the present snapshot would not help them
         try:
-            return self.sender.send(term, wanting, now_ms) if wanting or self.sender.transfers else []
+            return self.sender.send(node.term, wanting, node.now_ms)
         except StorageCorrupt as error:
             self.sender.close()
             self._on_damaged(error)
@@ -233,34 +259,22 @@ class SnapshotManager:
         self.jobs.clear()
         return jobs
 
-    def cut_up_to(self, memory_first: int) -> int:
-        """The last entry that the log does not need any more. 0: there is none. `memory_first`: the first entry in
-        memory."""
-        if self.newest is None:
-            return 0
-        needed = self.sender.log_needed_from
-        index = min(self.newest.meta.index, memory_first - 1)
-        return index if needed is None else min(index, needed - 1)
+    def on_job_done(self, job: Job, result: object, error: Exception | None = None) -> None:
+        """A job of `Turn.jobs` was carried out, or has raised an OSError or StorageCorrupt."""
+        self.wake()
+        if error is None:
+            job.then(result)
+        else:
+            job.failed(error)
 
-
-def restore(store: SnapshotStore, info: SnapshotInfo, system_machine: SystemMachine, machine: StateMachine) -> None:
-    """Replace the state of both machines by the snapshot's. Raises StorageCorrupt; the states are then unusable."""
-    reader = store.open(info)
-    try:
-        parts = itertools.groupby(reader.slices(), key=lambda part: part[0])
-        for kind, expected, target in (
-            (SYSTEM_MACHINE, "the system machine", system_machine.restore),
-            (MACHINE, "the machine", machine.restore),
-        ):
-            found, slices = next(parts, (0, iter(())))
-            if found != kind:
-                raise StorageCorrupt(f"the snapshot at entry {info.meta.index} holds no state of {expected}")
-            target(_data(slices))
-        if next(parts, None) is not None:
-            raise StorageCorrupt(f"the snapshot at entry {info.meta.index} holds more than this version knows")
-    finally:
-        reader.close()
-
-
-def _data(parts: Iterable[tuple[int, bytes]]) -> Iterator[bytes]:
-    return (data for _, data in parts)
+    def _cut_log(self) -> None:
+        """Forget the entries that the newest snapshot contains, except those that are still in memory, and those that
+        another member is about to need."""
+        node = self.group.node
+        self.sender.follow(node.progress, node.log.memory_first, node.now_ms)
+        if self.newest is not None:
+            needed = self.sender.log_needed_from
+            index = min(self.newest.meta.index, node.log.memory_first - 1)
+            index = index if needed is None else min(index, needed - 1)
+            if index > node.log.snapshot_index:
+                node.compact(index)

@@ -13,42 +13,18 @@ content any more.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final
 
 from raftkv.errors import Fatal
 from raftkv.group.snapshots.file_jobs import FileJobs, Job, ignore
+from raftkv.group.snapshots.slices import Slices
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotStore, SnapshotWriter
-
-SYSTEM_MACHINE: Final = 1
-MACHINE: Final = 2
 
 UNWRITTEN_BYTES_MAX: Final = 4 * 1024 * 1024
 """How many bytes may wait for the disk before the next slice is made."""
 
 RETRY_MS: Final = 10_000
-
-Slices = Iterator[tuple[int, bytes]]
-
-
-def all_slices(system_machine: Iterator[bytes], machine: Iterator[bytes]) -> Slices:
-    """Both states as of now, in slices. The first slices are made at once, so that everything is of the same moment."""
-    parts = [(SYSTEM_MACHINE, system_machine, next(system_machine, None)), (MACHINE, machine, next(machine, None))]
-
-    def rest() -> Slices:
-        try:
-            for kind, slices, first in parts:
-                if first is not None:
-                    yield kind, first
-                    for data in slices:
-                        yield kind, data
-        finally:
-            for _, slices, _ in parts:
-                close = getattr(slices, "close", None)
-                if close is not None:
-                    close()
-
-    return rest()
 
 
 class _Take(FileJobs[SnapshotWriter]):

@@ -219,21 +219,21 @@ class SystemMachine(SystemState):
                 raise  # the machine has raised: see its contract
             return context.contain(argv, error)
 
-    def _set_version(self, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG002
+    def _set_version(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         version = int(argv[1])
         self.require_version(version)
         self.version = max(self.version, version)
         return OK
 
-    def _set_limits(self, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG002
+    def _set_limits(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         self.sessions.limits = SessionLimits(*map(int, argv[1:]))
         return OK
 
-    def _set_session_key(self, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG002
+    def _set_session_key(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         self.sessions.key = argv[1]
         return OK
 
-    def _change_settings(self, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG002
+    def _change_settings(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         """Returns the index of the entry. A member that has applied this entry knows the new values."""
         if argv[1:]:
             words = [word.decode(errors="replace") for word in argv[1:]]  # a snapshot could not hold anything else
@@ -245,14 +245,14 @@ class SystemMachine(SystemState):
                 self.users.set_password(context.index, self.settings[PASSWORD].encode())
         return context.index
 
-    def _change_users(self, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG002
+    def _change_users(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         return self.users.change(context.index, argv)
 
-    def _effects_done(self, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG002
+    def _effects_done(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         self.outbox.remove([effect_id.decode() for effect_id in argv[1:]])
         return OK
 
-    def _mark(self, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG002
+    def _mark(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         self.is_marked = True
         return OK
 

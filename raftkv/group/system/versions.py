@@ -43,7 +43,7 @@ class Versions:
         """Whether any command has to be refused."""
         return self._newest > self._system_machine.version
 
-    def refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:  # noqa: ARG002
+    def refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
         return self._refusal_above(self._system_machine.version, argv)
 
     def refusal_for(self, leader_id: int) -> Check | None:

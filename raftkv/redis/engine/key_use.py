@@ -9,7 +9,8 @@ need no clean-up. When the table has become too small, it is doubled by appendin
 its number at its new place. The price is that two keys may share a place. Then the less used one looks as much used as
 the other, and stays a little longer than it should. That costs less than half a point of the hit rate.
 
-CRC-32 is the same on all members. So they can tell each other which keys were read, as numbers (`group/parts/eviction.py`).
+CRC-32 is the same on all members. So they can tell each other which keys were read, as numbers
+(`group/parts/eviction.py`).
 
 The table is not a part of the state. After a restart, it only knows what has happened since.
 """

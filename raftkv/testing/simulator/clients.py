@@ -16,7 +16,7 @@ from random import Random
 from typing import ClassVar, Final
 
 from raftkv.commands.command import Kind
-from raftkv.group.proposer import DISKS_FULL
+from raftkv.group.admission import DISKS_FULL
 from raftkv.group.request import OUTCOME_UNKNOWN
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.event_recorder import EventRecorder

@@ -22,9 +22,9 @@ from typing import Protocol
 
 from raftkv.commands.command import Kind
 from raftkv.errors import LeaseInForce, ProtocolError
+from raftkv.group.events import Event
 from raftkv.group.parts.comparison import ConsistencyVerdict
 from raftkv.group.parts.effects import Due
-from raftkv.group.events import Event
 from raftkv.group.replica import Replica, Turn
 from raftkv.group.request import Responder
 from raftkv.group.snapshots.file_jobs import Job
@@ -173,8 +173,8 @@ class SimulatedMember:
             random=Random(self._random.getrandbits(64)),
             now_ms=self._ticked_ms,
         )
-        self.replica.on_date(self._ticked_ms, self.clock.wall_ms())
-        self.replica.consistency_check.tell = _require_equal_states
+        self.replica.health.on_date(self._ticked_ms, self.clock.wall_ms())
+        self.replica.comparison.check.tell = _require_equal_states
         self._measure_room(self.replica)
         self._observer.on_start(self)
         self._tick(self.life)
@@ -328,7 +328,7 @@ class SimulatedMember:
         if now_ms - self._ticked_ms >= self._scenario.tick_ms // 2:
             self.awake_ms += min(now_ms - self._ticked_ms, 2 * self._scenario.tick_ms)
             self._ticked_ms = now_ms
-            self.replica.on_date(now_ms, self.clock.wall_ms())
+            self.replica.health.on_date(now_ms, self.clock.wall_ms())
             self.replica.on_tick(now_ms)
         self._turns(self.replica)
         for event in self.replica.take_events():
@@ -387,7 +387,7 @@ class SimulatedMember:
             self._begin_job()
 
     def _job_done(self, replica: Replica, job: Job, result: object, error: Exception | None) -> None:
-        replica.on_job_done(job, result, error)
+        replica.snapshots.on_job_done(job, result, error)
 
     def _begin_effects(self, replica: Replica) -> None:
         for due in replica.effects.take_due():
@@ -403,7 +403,7 @@ class SimulatedMember:
             self._schedule.after(50_000, self._carry_out_effect, life, due)
 
     def _effect_ended(self, replica: Replica, effect_id: str, well: bool) -> None:
-        replica.on_effect_ended(effect_id, well)
+        replica.effects.on_ended(effect_id, well)
 
     def _link_up(self, replica: Replica, peer: int, link: SimulatedLink) -> None:
         if peer in self._links:
@@ -446,7 +446,7 @@ class SimulatedMember:
         self._put(self._measure_room)
 
     def _measure_room(self, replica: Replica) -> None:
-        replica.on_disk_measured(is_enough=self.has_room)
+        replica.disk_room.on_measured(is_enough=self.has_room)
 
     def request_snapshot(self) -> None:
         """Make the member take a snapshot, as BGSAVE does."""
@@ -464,10 +464,10 @@ class SimulatedMember:
         replica.submit(kind, commands, databases, size_bytes, responder, system)
 
     def _wait(self, replica: Replica, ticket: int, command: list[bytes]) -> None:
-        replica.wait(ticket, 0, command)
+        replica.waiting.begin(ticket, 0, command)
 
     def _stop_waiting(self, replica: Replica, ticket: int) -> None:
-        replica.stop_waiting(ticket)
+        replica.waiting.stop(ticket)
 
     def _synced(self, replica: Replica, sequence: int) -> None:
         self._keep_promises()  # some may have waited while this process was stopped

@@ -11,8 +11,7 @@ from random import Random
 
 import msgspec
 
-from raftkv.group.settings import GroupSettings
-from raftkv.group.snapshots.manager import SnapshotSettings
+from raftkv.group.settings import GroupSettings, SnapshotSettings
 from raftkv.group.system.sessions import SessionLimits
 from raftkv.raft.settings import RaftSettings
 from raftkv.settings import FRAME_SLACK_BYTES

@@ -1,5 +1,5 @@
 """Clients that wait until the machine can carry out their command, such as BLPOP on an empty list. This file has the
-half of the member that they are connected to; `waiting_queue.py` has the leader's half.
+half of the member that they are connected to; `queue.py` has the leader's half.
 
 The leader keeps all waiting clients of the cluster in one queue, in memory. When it puts a command into the log that
 adds an element, the same entry names the clients that may get it (`Batch.waiters`). So an element reaches its client
@@ -23,15 +23,17 @@ the client was served.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
 from typing import Final
 
 import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
-from raftkv.group.events import Event, WaitEnded, WaitLost
-from raftkv.group.greetings import Greeted, Send
+from raftkv.errors import Fatal
+from raftkv.group.events import ClientServed, WaitEnded, WaitLost
+from raftkv.group.part import Applied, Group, Handlers, Part, Tick
+from raftkv.group.parts.callbacks import internal_error
+from raftkv.group.parts.greetings import Greeted
 from raftkv.group.request import (
     NO_LEADER,
     OUTCOME_UNKNOWN,
@@ -40,9 +42,7 @@ from raftkv.group.request import (
     refusal_to_wait,
     waiting_bytes,
 )
-from raftkv.group.system.versions import Check
 from raftkv.machine.interface import Waiter
-from raftkv.raft.node import Node
 from raftkv.wire.peer import NewWaiter, WaitReport, WaitsForgotten
 
 MEMBER_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -64,16 +64,12 @@ class _Client(msgspec.Struct, eq=False, gc=False):
     is_reported: bool = False
 
 
-class WaitingClients:
-    def __init__(
-        self, node: Node, greeted: Greeted, send: Send, tell: Callable[[Event], None], version_check: Check
-    ) -> None:
-        """tell: is called with each event. version_check: finds commands that not all members know."""
-        self._node = node
+class WaitingClients(Part):
+    def __init__(self, group: Group, greeted: Greeted) -> None:
+        super().__init__(group)
+        greeted.settling.append(self._on_settled)
+        self._node = group.node
         self._greeted = greeted
-        self._send = send
-        self._tell = tell
-        self._version_check = version_check
         self._clients: dict[int, _Client] = {}
         """Ticket -> client, oldest first. It has all clients whose fate is not certain yet."""
 
@@ -85,25 +81,50 @@ class WaitingClients:
         self._stopped: list[int] = []
         """News for the leader: clients that have begun to wait, and tickets of clients that have stopped."""
 
-        self.has_news = False
-        """Whether to call `report`."""
-
-        self._leader_seen_ms = node.now_ms
+        self._leader_seen_ms = group.node.now_ms
 
     # ---- the clients
 
-    def begin(self, waiter: Waiter) -> None:
-        size_bytes = waiting_bytes(waiter.command)
-        refusal = refusal_to_wait(size_bytes, self._size_bytes, MEMBER_BYTES_MAX)
-        if refusal is not None:
-            self._tell(WaitEnded(waiter.ticket, refusal))
-            return
-        self._size_bytes += size_bytes
-        client = self._clients[waiter.ticket] = _Client(waiter, self._node.now_ms)
-        self._begun[waiter.ticket] = client
-        self.has_news = True
+    def begin(self, ticket: int, database: int, command: list[bytes]) -> None:
+        """A client of this member begins to wait until the machine can carry out `command`.
+
+        ticket: names the client in the whole cluster, and is never used again.
+        command: may be a RAFT.ONCE. The reply is then kept, and a repeated command gets the same reply.
+
+        Exactly one event tells what has become of the client: `ClientServed`, `WaitEnded` or `WaitLost`.
+        """
+        group = self.group
+        self.wake()
+        # A member that has just started does not know yet which version is in force. It looks again before it tells the
+        # leader.
+        is_current = self._node.leader_id is not None and group.state.applied >= self._node.log.commit
+        refusal = group.admission.refusal_of(command, by_version=is_current)
+        if refusal is None:
+            waiter = group.state.system_machine.waiter(ticket, database, command)
+            size_bytes = waiting_bytes(waiter.command)
+            refusal = self._fault(waiter.command) or refusal_to_wait(size_bytes, self._size_bytes, MEMBER_BYTES_MAX)
+        if refusal is None:
+            self._size_bytes += size_bytes
+            self._begun[ticket] = self._clients[ticket] = _Client(waiter, self._node.now_ms)
+        else:
+            group.events.append(WaitEnded(ticket, refusal))
+
+    def _fault(self, command: list[bytes]) -> Error | None:
+        """The leader asks the machine the same questions, and must not fail at a client's command."""
+        try:
+            self.group.state.machine.awaited_keys(command)
+            self.group.state.machine.awaited_kind(command)
+        except (Fatal, MemoryError):
+            raise
+        except Exception as error:
+            self.group.report("awaited_keys", error)
+            return internal_error(command, error)
+        return None
 
     def stop(self, ticket: int) -> None:
+        """The client does not want to wait any longer, or its connection is closed. It may still be served until one of
+        the three events has come."""
+        self.wake()
         client = self._clients.get(ticket)
         if client is None or ticket in self._leaving:
             return
@@ -112,11 +133,10 @@ class WaitingClients:
             return
         self._leaving[ticket] = self._node.now_ms
         self._stopped.append(ticket)
-        self.has_news = True
 
-    def on_served(self, tickets: Iterable[int]) -> None:
-        """An entry has served these clients, of whatever member."""
-        for ticket in tickets:
+    def on_applied(self, applied: Applied) -> None:
+        for ticket, reply in applied.context.served:  # they may be clients of any member
+            self.group.events.append(ClientServed(ticket, reply))
             self._forget(ticket)
 
     def _forget(self, ticket: int) -> bool:
@@ -131,64 +151,68 @@ class WaitingClients:
     def _end(self, tickets: list[int], refusal: Error | None = None) -> None:
         """These clients were certainly not served."""
         for ticket in filter(self._forget, tickets):
-            self._tell(WaitEnded(ticket, refusal))
+            self.group.events.append(WaitEnded(ticket, refusal))
 
     # ---- the leader
 
-    def on_settled(self) -> None:
+    def messages(self) -> Handlers:
+        return {WaitsForgotten: self._on_forgotten}
+
+    def _on_settled(self) -> None:
         """The clients that are still here were certainly not served."""
         self._end(list(self._leaving))
-        self._begun, self._stopped, self.has_news = dict(self._clients), [], True
+        self._begun, self._stopped = dict(self._clients), []
+        self.wake()
 
-    def on_forgotten(self, message: WaitsForgotten) -> None:
+    def _on_forgotten(self, _leader_id: int, message: WaitsForgotten) -> None:
         """The leader has forgotten clients that have stopped waiting."""
         greeting = self._greeted.greeting
         if (message.term, message.number) == (greeting.term, greeting.number):
             self._greeted.after(message.index, lambda: self._end(message.tickets))
 
-    def report(self) -> None:
+    def step(self) -> bool:
         """Tell the leader who has begun to wait, and who has stopped, as soon as its greeting is settled."""
         if not (self._greeted.is_settled and self._greeted.is_current):
-            return
+            return bool(self._begun or self._stopped)
         begun, stopped = self._begun.values(), self._stopped
-        self._begun, self._stopped, self.has_news = {}, [], False
+        self._begun, self._stopped = {}, []
         now_ms, greeting, leader_id = self._node.now_ms, self._greeted.greeting, self._greeted.leader_id
         part: list[NewWaiter] = []
         size_bytes = 0
         for client in begun:
-            refusal = self._version_check(Kind.WRITE, client.waiter.command)
+            refusal = self.group.admission.versions.refusal(Kind.WRITE, client.waiter.command)
             if refusal is not None:
                 self._end([client.waiter.ticket], refusal)
                 continue
             client.is_reported = True
             size_bytes += waiting_bytes(client.waiter.command)
             if part and size_bytes > REPORT_BYTES_MAX:
-                self._send(leader_id, WaitReport(greeting.term, greeting.number, part, []))
+                self.group.send(leader_id, WaitReport(greeting.term, greeting.number, part, []))
                 part, size_bytes = [], waiting_bytes(client.waiter.command)
             part.append(NewWaiter(now_ms - client.since_ms, *msgspec.structs.astuple(client.waiter)))
         if part or stopped:
-            self._send(leader_id, WaitReport(greeting.term, greeting.number, part, stopped))
+            self.group.send(leader_id, WaitReport(greeting.term, greeting.number, part, stopped))
+        return False
 
     # ---- clients whose fate is not known
 
-    def on_state_replaced(self) -> None:
-        """A snapshot has taken the place of entries. Any of them may have served a client that was reported."""
+    def on_restored(self) -> None:
+        """Any of the skipped entries may have served a client that was reported."""
         self._lose([ticket for ticket, client in self._clients.items() if client.is_reported], OUTCOME_UNKNOWN)
 
     def _lose(self, tickets: list[int], error: Error) -> None:
         for ticket in filter(self._forget, tickets):
-            self._tell(WaitLost(ticket, error))
+            self.group.events.append(WaitLost(ticket, error))
 
-    def give_up(self, stopped_before_ms: int, leaderless_since_ms: int) -> None:
-        """Give up clients that have stopped before `stopped_before_ms`. Give up all clients if no leader was known
-        since `leaderless_since_ms`."""
+    def on_tick(self, tick: Tick) -> None:
+        """Give up clients that have stopped too long ago. Give up all clients if no leader is known for too long."""
         if self._node.leader_id is not None:
             self._leader_seen_ms = self._node.now_ms
         if not self._clients:
             return
         self._lose(
-            [each for each, since_ms in self._leaving.items() if since_ms < stopped_before_ms], TIMED_OUT_UNKNOWN
+            [each for each, since_ms in self._leaving.items() if since_ms < tick.timed_out_ms], TIMED_OUT_UNKNOWN
         )
-        if self._leader_seen_ms < leaderless_since_ms or self._node.is_removed:
+        if self._leader_seen_ms < tick.leaderless_ms or self._node.is_removed:
             self._lose([ticket for ticket, each in self._clients.items() if each.is_reported], OUTCOME_UNKNOWN)
             self._end(list(self._clients), REMOVED if self._node.is_removed else NO_LEADER)

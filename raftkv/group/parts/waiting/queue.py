@@ -1,4 +1,4 @@
-"""The leader's half of `waiting_clients.py`: one queue with the waiting clients of all members.
+"""The leader's half of `clients.py`: one queue with the waiting clients of all members.
 
 An entry names the clients that may be served by it (`Batch.waiters`). They are found in two ways:
 
@@ -20,21 +20,20 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import Final
 
 import msgspec
 
 from raftkv.errors import Fatal, ProtocolError
-from raftkv.group.parts.callbacks import Report
-from raftkv.group.greetings import Send
-from raftkv.group.request import WAITER_BYTES_MAX, waiting_bytes
-from raftkv.group.state import ReplicatedState
+from raftkv.group.part import Applied, Group, Handlers, Part, Tick
+from raftkv.group.parts.greetings import Greeter
 from raftkv.group.parts.waiting.clients import MEMBER_BYTES_MAX
 from raftkv.group.parts.waiting.written_keys import KeyFinder
+from raftkv.group.request import WAITER_BYTES_MAX, waiting_bytes
 from raftkv.machine.interface import Waiter
-from raftkv.raft.node import Node
+from raftkv.raft.state import Role
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.peer import WaitReport, WaitsForgotten
 
@@ -104,16 +103,17 @@ class _Step(msgspec.Struct):
     is_all: bool = False
 
 
-class WaitingQueue:
-    def __init__(self, node: Node, state: ReplicatedState, send: Send, report: Report, entry_bytes_max: int) -> None:
-        """report: is called with exceptions of the machine. entry_bytes_max: the largest entry that members can send
-        each other."""
-        self._node = node
-        self._state = state
-        self._machine = state.machine
-        self._send = send
-        self._report = report
-        self._entry_bytes_max = entry_bytes_max
+class WaitingQueue(Part):
+    def __init__(self, group: Group, greeter: Greeter) -> None:
+        super().__init__(group)
+        greeter.forgetting.append(self._forget_member)
+        self.serve: Callable[[], None]
+        """Proposes an entry for the clients that `choose` finds. `Proposer` sets it."""
+
+        self._greeter = greeter
+        self._node = group.node
+        self._state = group.state
+        self._machine = group.state.machine
         self._room_bytes = 0
         """The room for the commands of further clients in the entry that is being made, once it names one."""
 
@@ -123,11 +123,16 @@ class WaitingQueue:
         self._is_full = False
         """Whether this entry has had no room for a client."""
 
-        self._finder = KeyFinder(state.system_machine)
+        self._finder = KeyFinder(group.state.system_machine)
         self._reported = 0
-        self.clear()
+        self.on_lead()
 
-    def clear(self) -> None:
+    def on_role(self, entered: Sequence[Role]) -> None:
+        if entered and self._node.role is not Role.LEADER:
+            self.on_lead()
+
+    def on_lead(self) -> None:
+        """Begin with an empty queue."""
         self._reporters: dict[int, _Reporter] = {}
         self.clients: dict[int, _Client] = {}
         """Ticket -> waiting client."""
@@ -135,8 +140,8 @@ class WaitingQueue:
         self._queues: dict[bytes, list[_Queue]] = {}
         """Key -> its queues, of all databases."""
 
-        self.steps: deque[_Step] = deque()
-        """What follows from entries that are not applied yet. If there is any, call `on_applied` for each entry."""
+        self._steps: deque[_Step] = deque()
+        """What follows from entries that are not applied yet."""
 
         self._to_look_at: dict[_Queue, None] = {}
         """Queues that may be able to go on now."""
@@ -150,16 +155,20 @@ class WaitingQueue:
         self._silent: dict[_Queue, None] = {}
         """Queues that could go on if their members were heard."""
 
-    def forget_member(self, member: int) -> None:
+    def _forget_member(self, member: int) -> None:
         if self._reporters.pop(member, None) is not None:
             for client in [client for client in self.clients.values() if client.member == member]:
                 self._forget(client)
 
     # ---- reports
 
-    def on_report(self, member: int, report: WaitReport) -> None:
-        """The report follows the newest greeting. Raises ProtocolError if no member of this version sends such a
-        report."""
+    def messages(self) -> Handlers:
+        return {WaitReport: self._on_report}
+
+    def _on_report(self, member: int, report: WaitReport) -> None:
+        if not self._greeter.has_greeted(member, report.term, report.number):
+            return
+        self.wake()
         reporter = self._reporters.setdefault(member, _Reporter())
         for new in report.begun:
             size_bytes = waiting_bytes(new.command)
@@ -177,7 +186,7 @@ class WaitingQueue:
                 if client is not None and client.member == member:
                     self._forget(client)
             last_index = self._node.log.last_index
-            self._send(member, WaitsForgotten(report.term, report.number, last_index, report.stopped))
+            self.group.send(member, WaitsForgotten(report.term, report.number, last_index, report.stopped))
 
     def _add(self, client: _Client) -> None:
         waiter = client.waiter
@@ -198,7 +207,7 @@ class WaitingQueue:
         last_index = self._node.log.last_index
         if last_index > self._state.applied:
             # Entries on their way do not name this client, even if they add what it waits for.
-            self.steps.append(_Step(last_index, [], client.queues))
+            self._steps.append(_Step(last_index, [], client.queues))
         else:
             self._to_look_at.update(dict.fromkeys(client.queues))
 
@@ -231,8 +240,21 @@ class WaitingQueue:
 
     # ---- entries
 
+    def step(self) -> bool:
+        if self._may_serve:
+            self.serve()
+        return bool(self._steps) or self._may_serve
+
+    def work(self) -> bool:
+        """Ask for the next turn if queues are left to look at, and no entry is under way."""
+        if self._may_serve and self.group.may_propose and self._state.applied == self._node.log.last_index:
+            writes = self.group.pending.writes
+            if writes.clients < writes.expected:
+                self.wake()
+        return False
+
     @property
-    def may_serve(self) -> bool:
+    def _may_serve(self) -> bool:
         """Whether `choose` may find clients for an entry without commands."""
         return bool(self.clients) and bool(self._to_look_at or self._others or self._is_any_changed)
 
@@ -254,7 +276,8 @@ class WaitingQueue:
         if chosen or concerned or written.is_all:
             for client in chosen:
                 client.is_carried = True
-            self.steps.append(_Step(index, list(chosen), concerned, is_all=written.is_all))
+            self._steps.append(_Step(index, list(chosen), concerned, is_all=written.is_all))
+            self.group.awake[self] = None  # to hear when the entry is applied. This needs no further turn
         self._commands = []
         return [client.waiter for client in sorted(chosen, key=_order_of)]
 
@@ -288,7 +311,9 @@ class WaitingQueue:
     def _has_room(self, client: _Client, chosen: dict[_Client, None]) -> bool:
         """Whether the entry has room for another client. A client that is alone in an entry always has room."""
         if not chosen:
-            self._room_bytes = min(ENTRY_BYTES_MAX, self._entry_bytes_max - sum(map(command_bytes, self._commands)))
+            self._room_bytes = min(
+                ENTRY_BYTES_MAX, self.group.settings.message_bytes_max - sum(map(command_bytes, self._commands))
+            )
         self._room_bytes -= command_bytes(client.waiter.command)
         self._is_full = self._room_bytes < 0 and bool(chosen or self._commands)
         return not self._is_full
@@ -332,14 +357,16 @@ class WaitingQueue:
         except (Fatal, MemoryError):
             raise
         except Exception as error:
-            self._report("can_serve", error)
+            self.group.report("can_serve", error)
             return False
 
-    def on_applied(self, index: int, served: Iterable[int]) -> None:
-        """The entry `index` is applied, and has served the clients `served`."""
-        tickets = set(served)
-        while self.steps and self.steps[0].index <= index:
-            step = self.steps.popleft()
+    def on_applied(self, applied: Applied) -> None:
+        if applied.context.removed and self.clients:
+            self._look_again(applied.context.removed)
+            self.wake()
+        while self._steps and self._steps[0].index <= applied.context.index:
+            tickets = {ticket for ticket, _ in applied.context.served}
+            step = self._steps.popleft()
             self._to_look_at.update(dict.fromkeys(step.queues))
             self._is_any_changed = self._is_any_changed or step.is_all
             for client in step.carried:
@@ -356,15 +383,16 @@ class WaitingQueue:
         self._forget(client)
         # Its command may have added an element to another key, as BLMOVE does.
         written = self._finder.find([client.waiter.command], {0: client.waiter.database}, self._queues)
-        self.look_again(key for _, key in written.keys)
+        self._look_again(key for _, key in written.keys)
 
-    def look_again(self, keys: Iterable[bytes]) -> None:
+    def _look_again(self, keys: Iterable[bytes]) -> None:
         """An applied entry has changed these keys, in whatever database. So their queues may be able to go on."""
         for key in filter(self._queues.__contains__, keys):
             self._to_look_at.update(dict.fromkeys(self._queues[key]))
 
-    def on_tick(self) -> None:
+    def on_tick(self, tick: Tick) -> None:
         """Look again at the queues whose members were silent."""
         if self._silent:
             self._to_look_at.update(self._silent)
             self._silent.clear()
+            self.wake()

@@ -24,30 +24,25 @@ If any rule is left out, the simulator finds a write or an element that is lost 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftkv.group.outbound import Outbound
-from raftkv.group.state import ReplicatedState
-from raftkv.raft.node import Node
+from raftkv.group.part import Applied, Group, Handlers, Part, Tick
 from raftkv.raft.state import Role
-from raftkv.wire.peer import Greeting, PeerMessage
+from raftkv.wire.peer import Greeting
 
 NOBODY: Final = Greeting(0, 0, 0)
 
-Send = Callable[[int, PeerMessage], None]
-"""Sends a message to a member, which may be this one."""
 
-
-class Greeter:
+class Greeter(Part):
     """The leader's end."""
 
-    def __init__(self, node: Node, links: Outbound, send: Send, forget: Callable[[int], None]) -> None:
-        """`forget`: forgets everything that a member has asked for and that is not in the log."""
-        self._node = node
-        self._links = links
-        self._send = send
-        self._forget = forget
+    def __init__(self, group: Group) -> None:
+        super().__init__(group)
+        self.forgetting: list[Callable[[int], None]] = []
+        """Each of these forgets what a member has asked for, unless it is in the log."""
+
+        self._node = group.node
         self._term = 0
         """The term in which this member has greeted the others."""
 
@@ -56,26 +51,28 @@ class Greeter:
 
         self._last = 0
 
-    def lead(self) -> None:
-        """This member leads from now on, and has applied all entries of earlier terms."""
+    def on_lead(self) -> None:
         self._term = self._node.term
         self._numbers.clear()
-        for member in (self._node.id, *sorted(self._links.connected)):
+        for member in (self._node.id, *sorted(self.group.links.connected)):
             self._greet(member)
 
-    def on_link_up(self, member: int) -> None:
-        if self._node.role is Role.LEADER and self._node.term == self._term:
-            self._greet(member)
+    def on_link(self, peer: int, *, is_up: bool) -> None:
+        if is_up and self._node.role is Role.LEADER and self._node.term == self._term:
+            self._greet(peer)
+        else:
+            self._forget(peer)
 
-    def on_link_down(self, member: int) -> None:
+    def _forget(self, member: int) -> None:
         self._numbers.pop(member, None)
-        self._forget(member)
+        for forget in self.forgetting:
+            forget(member)
 
     def _greet(self, member: int) -> None:
         self._forget(member)
         self._last += 1
         self._numbers[member] = self._last
-        self._send(member, Greeting(self._term, self._last, self._node.log.last_index, True))
+        self.group.send(member, Greeting(self._term, self._last, self._node.log.last_index, True))
 
     def has_greeted(self, member: int, term: int, number: int) -> bool:
         """Whether a request of `member` follows the newest greeting, so that it counts."""
@@ -83,17 +80,16 @@ class Greeter:
         return node.role is Role.LEADER and term == node.term == self._term and self._numbers.get(member) == number
 
 
-class Greeted:
+class Greeted(Part):
     """The member's end."""
 
-    def __init__(self, node: Node, state: ReplicatedState, settle: Callable[[], None]) -> None:
-        """`settle` is called when the fate of all requests that follow older greetings is certain."""
-        self._node = node
-        self._state = state
-        self._settle = settle
-        self.awaited: deque[tuple[int, Callable[[], None]]] = deque()
-        """See `after`. If there is any, call `on_applied` after entries were applied."""
+    def __init__(self, group: Group) -> None:
+        super().__init__(group)
+        self.settling: list[Callable[[], None]] = []
+        """Each of these is called when the fate of all requests that follow older greetings is certain."""
 
+        self._node = group.node
+        self._awaited: deque[tuple[int, Callable[[], None]]] = deque()
         self._arrived: dict[int, Greeting] = {}
         """Member -> its newest greeting. A greeting may arrive before this member knows that its sender leads."""
 
@@ -109,30 +105,45 @@ class Greeted:
         """Whether the present leader has greeted this member."""
         return self.leader_id == self._node.leader_id and self.greeting.term == self._node.term
 
-    def on_greeting(self, sender: int, greeting: Greeting) -> None:
-        self._arrived[sender] = greeting
-        self.on_leader()
+    def messages(self) -> Handlers:
+        return {Greeting: self._on_greeting}
 
-    def on_leader(self) -> None:
+    def _on_greeting(self, sender: int, greeting: Greeting) -> None:
+        self._arrived[sender] = greeting
+        self.on_role(())
+
+    def on_tick(self, tick: Tick) -> None:
+        self.on_role(())  # the term may have changed without the leader
+
+    def on_role(self, entered: Sequence[Role]) -> None:
         """Another member may lead now. Follow its greeting, if it has arrived."""
         leader_id = self._node.leader_id or 0
         greeting = self._arrived.get(leader_id)
         if greeting is None or greeting is self.greeting or greeting.term != self._node.term:
             return
         self.leader_id, self.greeting, self.is_settled = leader_id, greeting, False
-        self.awaited.clear()  # the new greeting settles all that
+        self._awaited.clear()  # the new greeting settles all that
         self.after(greeting.index, self._on_settled)
 
     def after(self, index: int, then: Callable[[], None]) -> None:
         """The leader has forgotten requests, and only entries up to `index` may still name them. Call `then` when this
         entry is applied, unless another greeting comes first."""
-        self.awaited.append((index, then))
-        self.on_applied()
+        self._awaited.append((index, then))
+        self.wake()
+        self.on_restored()
 
-    def on_applied(self) -> None:
-        while self.awaited and self._state.applied >= self.awaited[0][0]:
-            self.awaited.popleft()[1]()
+    def step(self) -> bool:
+        return bool(self._awaited)
+
+    def on_applied(self, applied: Applied) -> None:
+        if self._awaited:
+            self.on_restored()
+
+    def on_restored(self) -> None:
+        while self._awaited and self.group.state.applied >= self._awaited[0][0]:
+            self._awaited.popleft()[1]()
 
     def _on_settled(self) -> None:
         self.is_settled = True
-        self._settle()
+        for settle in self.settling:
+            settle()

@@ -1,0 +1,200 @@
+"""The leader refuses commands that must not enter the log.
+
+A committed entry cannot be refused any more, and every member has to carry it out. So everything that
+can be known to be wrong is refused before: a malformed command, a command that some members do not know yet, a write
+while memory is full. Only that command is refused; the rest of its pipeline goes on::
+
+    admit(requests)    sets `Request.refusals`, and answers requests of which nothing is left
+    join(requests)     leaves the refused commands out
+    answer(requests)   puts their errors between the replies
+
+Usually nothing has to be looked at, and this costs nothing: see `Admission.concerns`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from raftkv.commands.command import Kind
+from raftkv.commands.replies import Error, Reply, unknown_command
+from raftkv.group.request import OUT_OF_MEMORY, Request, answer
+from raftkv.group.settings import GroupSettings
+from raftkv.group.state import ReplicatedState
+from raftkv.group.system.versions import Check, Versions
+from raftkv.machine.interface import IN_DATABASE_0, ReadContext
+
+OUTBOX_FULL = Error(
+    "BUSY The outbox is full of effects that have not been carried out yet (effects.outbox_max,"
+    " effects.outbox_bytes_max); the command was not carried out, try again later"
+)
+
+DISKS_FULL = Error(
+    "MISCONF The disks of too many members are full (storage.reserve_bytes, storage.quota_bytes); the command was not"
+    " carried out. Reads go on, and so do commands that only remove data"
+)
+
+Read = Callable[[ReadContext, list[list[bytes]]], list[Reply]]
+
+
+class Admission:
+    def __init__(
+        self, state: ReplicatedState, versions: Versions, settings: GroupSettings, is_settled: Callable[[], bool]
+    ) -> None:
+        """`is_settled` tells whether everything in the log has been applied here."""
+        self.versions = versions
+        self.has_system = False
+        """Whether any request for raftkv's own state has arrived since the start. Before the first one, there is none
+        to look for."""
+
+        self.version_check: Check | None = None
+        """Set while there are commands that not all members know (`Versions.refusal`)."""
+
+        self.outbox_is_full = False
+        """Whether to refuse writes, because the effects of earlier writes have to be carried out first."""
+
+        self.memory_is_full = False
+        """Whether to refuse commands that may take more memory (Redis's flag "denyoom")."""
+
+        self.disks_are_full = False
+        """Whether to refuse commands that may add data. Commands that free room are let in."""
+        self.look_at_memory: Callable[[], None] | None = None
+        """Sets `memory_is_full`. Called before each entry while there is a limit."""
+
+        self.checks: list[Check] = []
+        """Further checks of writes by the present state. They let everything pass that they cannot judge."""
+
+        self._system_machine = state.system_machine
+        self._is_settled = is_settled
+        self._meter = state.meter
+        rows = state.machine.commands.values()
+        self._knows_growth = any("denyoom" in row.flags for row in rows)
+        """Whether the machine's rows tell which commands may add data."""
+
+        self.follow_settings(settings)
+
+    def follow_settings(self, settings: GroupSettings) -> None:
+        self._outbox_max, self._outbox_bytes_max = settings.outbox_max, settings.outbox_bytes_max
+        self.follow_system_state()
+
+    def follow_system_state(self) -> None:
+        """Look at raftkv's own replicated state: it decides which commands may enter the log. Call this when it has
+        changed."""
+        self.version_check = self.versions.refusal if self.versions.has_too_new else None
+        outbox = self._system_machine.outbox
+        self.outbox_is_full = len(outbox) >= self._outbox_max or outbox.size_bytes >= self._outbox_bytes_max
+
+    def concerns(self, requests: list[Request]) -> bool:
+        """Whether any of these writes has to be looked at."""
+        if self.look_at_memory is not None:
+            self.look_at_memory()
+        return (
+            self.version_check is not None
+            or self.outbox_is_full
+            or self.memory_is_full
+            or self.disks_are_full
+            or bool(self.checks)
+            or (self.has_system and any(request.system for request in requests))
+        )
+
+    def admit(self, requests: list[Request]) -> list[Request]:
+        """The requests of which at least one command may be carried out."""
+        return self._admit(requests, self._refusal)
+
+    def admit_for(self, leader_id: int, requests: list[Request]) -> list[Request]:
+        """The requests of which at least one command may go to the leader, which is another member."""
+        check = self.versions.refusal_for(leader_id)
+        if check is None:
+            return requests
+
+        def refusal(request: Request, argv: list[bytes]) -> Error | None:
+            parts = self._system_machine.machine.commands_in(self._system_machine.inner(argv) or argv)
+            found = (check(request.kind, part) for part in parts if request.kind is Kind.WRITE)
+            return next((error for error in found if error is not None), None)
+
+        return self._admit(requests, refusal)
+
+    def _admit(
+        self, requests: list[Request], refusal_of: Callable[[Request, list[bytes]], Error | None]
+    ) -> list[Request]:
+        admitted = []
+        for request in requests:
+            found = ((position, refusal_of(request, argv)) for position, argv in enumerate(request.commands))
+            request.refusals = {position: error for position, error in found if error is not None} or None
+            for position, error in (request.refusals or {}).items():
+                self._meter.reject(request.commands[position], error)
+            if request.refusals and len(request.refusals) == len(request.commands):
+                answer([request], [])
+            else:
+                admitted.append(request)
+        return admitted
+
+    def read_admitted(self, read: Read, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
+        """The replies to reads, some of which may be refused."""
+
+        def read_one(alone: ReadContext, command: list[list[bytes]]) -> list[Reply]:
+            refusal = self._machine_refusal(Kind.READ, command[0], by_state=False)
+            return read(alone, command) if refusal is None else [refusal]
+
+        return read_one_by_one(read_one, context, commands)
+
+    def refusal_of(self, argv: list[bytes], *, by_version: bool = True) -> Error | None:
+        """Why a command that would wait must not. The same rules hold for writes."""
+        is_system = self._system_machine.is_system(argv)
+        refusal = self._system_machine.refusal(argv) if is_system else None
+        inner = self._system_machine.inner(argv) or argv
+        return refusal or self._machine_refusal(Kind.WRITE, inner, by_version=by_version)
+
+    def _refusal(self, request: Request, argv: list[bytes]) -> Error | None:
+        if not self._system_machine.is_system(argv):
+            return self._machine_refusal(request.kind, argv)
+        # Requests are joined. A command whose request has no `system` flag must not become raftkv's own by the flag of
+        # its neighbour.
+        refusal = self._system_machine.refusal(argv) if request.system else unknown_command(argv)
+        inner = self._system_machine.inner(argv)
+        if refusal is not None or inner is None:
+            return refusal
+        # The state may have changed since the command was applied, and a repeat must get its first reply nevertheless.
+        # Whether the command is a repeat is certain only when no entry is under way.
+        return self._machine_refusal(
+            request.kind, inner, by_state=self._is_settled() and self._system_machine.is_new(argv)
+        )
+
+    def _machine_refusal(
+        self, kind: Kind, argv: list[bytes], *, by_state: bool = True, by_version: bool = True
+    ) -> Error | None:
+        """Why a command may not be carried out. A transaction is refused as a whole, for the first of its commands that
+        is refused."""
+        parts = self._system_machine.machine.commands_in(argv)
+        refusals = (self._part_refusal(kind, part, by_state=by_state, by_version=by_version) for part in parts)
+        return next((refusal for refusal in refusals if refusal is not None), None)
+
+    def _part_refusal(self, kind: Kind, argv: list[bytes], *, by_state: bool, by_version: bool) -> Error | None:
+        if by_version and self.version_check is not None:
+            refusal = self.version_check(kind, argv)
+            if refusal is not None:
+                return refusal
+        if kind is not Kind.WRITE or not by_state or self._system_machine.only_reads(argv):
+            return None
+        if self.outbox_is_full:
+            return OUTBOX_FULL
+        if self.memory_is_full and self._system_machine.may_grow(argv):
+            return OUT_OF_MEMORY
+        if self.disks_are_full and (self._system_machine.may_grow(argv) or not self._knows_growth):
+            return DISKS_FULL
+        for check in self.checks:
+            refusal = check(kind, argv)
+            if refusal is not None:
+                return refusal
+        return None
+
+
+def read_one_by_one(read: Read, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
+    """Answer each read by itself."""
+    replies: list[Reply] = []
+    for position, argv in enumerate(commands):
+        database = context.databases.get(position)
+        databases = IN_DATABASE_0 if database is None else {0: database}
+        replies += read(msgspec.structs.replace(context, databases=databases), [argv])
+    return replies

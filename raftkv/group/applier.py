@@ -1,0 +1,143 @@
+"""Applies committed entries, and gives the replies to the clients of this member that wait for them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import msgspec
+
+from raftkv.group.events import KeysChanged, Published
+from raftkv.group.forwarding import Forwarder
+from raftkv.group.part import Applied, Group, Part
+from raftkv.group.parts.timeouts import DEAF_MS_MIN
+from raftkv.group.proposer import Proposals
+from raftkv.group.put_off import Submit, continued
+from raftkv.group.request import Request, answer
+from raftkv.group.state import Share
+from raftkv.machine.interface import PUT_OFF, Batch
+from raftkv.machine.meter import COMMIT
+from raftkv.raft.messages import Entry, EntryKind
+from raftkv.storage.applying import Applying
+
+APPLY_NS_MAX: Final = 50_000_000
+"""After this time, further entries are left for the next call. A member that catches up must still take part in
+elections, and a single entry may take as long as ten thousand others."""
+
+REPLAYED_BYTES_PER_S: Final = 4 * 1024 * 1024
+"""Entries count at least this much in `ReplicatedState.applied_bytes` for each second that they take. Otherwise a log
+of short but slow commands could grow for days before a snapshot is due, and a restart would take as long."""
+
+REST: Final = 3
+"""After slow entries, a member that knows no leader applies nothing for REST times as long as they took. Otherwise
+members that start together could not finish a handshake before all entries are applied, and nobody would lead."""
+
+_decode_batch: Final = msgspec.msgpack.Decoder(Batch).decode
+
+
+def _commands_of(entry: Entry) -> Batch | None:
+    """The commands of an entry, or None if it has none. An entry that cannot be decoded comes from a faulty leader. All
+    members have it, so it must not stop them at each start."""
+    if entry.kind != EntryKind.COMMANDS:
+        return None
+    try:
+        return _decode_batch(entry.data)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
+
+
+class Applier:
+    def __init__(
+        self,
+        group: Group,
+        proposals: Proposals,
+        forwarder: Forwarder,
+        submit: Submit,
+        applying: Applying,
+        skipped: Mapping[int, int],
+    ) -> None:
+        """`applying` and `skipped`: see `Replica`."""
+        self.applying = applying
+        self._group = group
+        self._proposals = proposals
+        self._forwarder = forwarder
+        self._submit = submit
+        self._skipped = skipped
+        self._rests_until_ms = 0
+        self._hooks = [part.on_applied for part in group.parts if type(part).on_applied is not Part.on_applied]
+
+    @property
+    def rests(self) -> bool:
+        """Whether to apply nothing for a while, because members must first be able to elect a leader. See REST."""
+        node = self._group.node
+        return node.now_ms < self._rests_until_ms and node.leader_id is None
+
+    def apply_committed(self) -> None:
+        """Apply about `apply_commands_max` commands, and hardly longer than for APPLY_NS_MAX."""
+        node, state = self._group.node, self._group.state
+        budget = self._group.settings.apply_commands_max
+        began_ns, bytes_before, taken_ns = state.meter.begin_long(), state.applied_bytes, 0
+        while state.applied < node.log.commit and budget > 0 and taken_ns < APPLY_NS_MAX:
+            for entry in node.log.slice(state.applied + 1, node.log.commit, 256, 1024 * 1024):
+                budget -= self._apply_entry(entry)
+                taken_ns = state.meter.taken_ns(began_ns)
+                if budget <= 0 or taken_ns >= APPLY_NS_MAX:
+                    break
+            self.applying.end(min(state.applied, node.log.synced))
+        replayed_bytes = taken_ns * REPLAYED_BYTES_PER_S // 1_000_000_000
+        state.applied_bytes = max(state.applied_bytes, bytes_before + replayed_bytes)
+        if taken_ns >= DEAF_MS_MIN * 1_000_000:
+            self._rests_until_ms = node.now_ms + (1 + REST) * taken_ns // 1_000_000
+        node.log.trim(state.applied)
+
+    def _apply_entry(self, entry: Entry) -> int:
+        """Apply one entry. Returns what it counts in `apply_commands_max`."""
+        group = self._group
+        proposal, lost = self._proposals.on_applying(entry.index, entry.term)
+        if lost:
+            group.pending.requeue(lost)
+            group.ask_turn()
+        self.applying.begin(entry.index, entry.term)
+        is_skipped = bool(self._skipped) and self._skipped.get(entry.index) == entry.term
+        batch = _commands_of(entry) if proposal is None else proposal.batch
+        if batch is None:
+            context = group.state.apply_without_commands(entry, tells_machine=not is_skipped)
+            self._tell_parts(Applied(context, [], [], is_system=False, is_own=True))
+            return 1
+        if is_skipped:  # its time still passes
+            batch = msgspec.structs.replace(batch, commands=[], databases={}, system=False, waiters=[], origins=[])
+        requests: list[Request] = []
+        shares: Sequence[Share] = ()
+        if proposal is not None:
+            requests, shares = proposal.requests, proposal.shares
+            group.state.meter.note(COMMIT, proposal.began_ns)
+        named = self._forwarder.named_by(batch.origins) if batch.origins else ()
+        if named:
+            shares = [*shares, *((origin.start, forwarded.stop_in(origin)) for forwarded, origin in named)]
+        replies, context = group.state.apply(entry, batch, shares)
+        if requests:
+            group.pending.writes.on_answered(requests)
+        if not shares:
+            requests = []  # other members answer them, and the machine may have returned no replies
+        elif replies and replies[-1] is PUT_OFF:
+            requests = continued(requests, self._submit)
+            for forwarded, _ in named:
+                forwarded.requests = continued(forwarded.requests, self._submit)
+        if group.awake or batch.system or context.effects or context.served or context.removed or context.exceptions:
+            applied = Applied(context, replies, requests, batch.system, is_own=proposal is not None)
+            self._tell_parts(applied)
+            requests = applied.requests
+        if context.published and entry.index > group.stored_index:  # clients have heard the older ones in another life
+            group.events.append(Published(context.published))
+        if context.changed:
+            group.events.append(KeysChanged(context.changed))
+        if requests:
+            answer(requests, replies)
+        if named:
+            self._forwarder.on_applied(named, replies)
+        # Replies leave before the next entry is applied, because that one may be long.
+        return group.settings.apply_commands_max if shares else 1 + len(batch.commands)
+
+    def _tell_parts(self, applied: Applied) -> None:
+        for on_applied in self._hooks:
+            on_applied(applied)

@@ -1,0 +1,139 @@
+"""What a capability of the group looks like: a *part*, such as eviction or the clients that wait.
+
+`Replica` keeps all parts in one list, and tells them what happens, in the order of this list. Writes and reads pass
+through no part. A part costs them nothing while it sleeps::
+
+    asleep  -- wake() -->  awake: `step` in each turn, `work` after each apply, a tick every few milliseconds
+       ^------------------ `step` returns False
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from random import Random
+from typing import Any, NamedTuple
+
+import msgspec
+
+from raftkv.commands.replies import Reply
+from raftkv.group.admission import Admission
+from raftkv.group.events import Event
+from raftkv.group.outbound import Outbound
+from raftkv.group.request import PendingRequests, Request
+from raftkv.group.settings import GroupSettings
+from raftkv.group.state import ReplicatedState, Report
+from raftkv.machine.interface import Context
+from raftkv.raft.node import Node
+from raftkv.raft.state import Role
+from raftkv.wire.peer import PeerMessage
+
+Handlers = Mapping[type, Callable[[int, Any], None]]
+"""Type of a message -> the function that takes its sender and the message. It may raise ProtocolError."""
+
+
+class Group(msgspec.Struct, kw_only=True, eq=False):
+    """What all parts of one replica share.
+
+    stored_index: the last entry that was in the log when this member started.
+    ask_turn: makes sure that a turn follows soon.
+    events: the events since the last `Replica.take_events`.
+    awake: the parts that are awake, as keys.
+    """
+
+    node: Node
+    state: ReplicatedState
+    admission: Admission
+    settings: GroupSettings
+    random: Random
+    report: Report
+    stored_index: int
+    ask_turn: Callable[[], None]
+    links: Outbound = msgspec.field(default_factory=Outbound)
+    pending: PendingRequests = msgspec.field(default_factory=PendingRequests)
+    events: list[Event] = []
+    parts: list[Part] = []
+    awake: dict[Part, None] = {}
+    handlers: dict[type, Callable[[int, Any], None]] = {}
+
+    @property
+    def may_propose(self) -> bool:
+        """Whether this member leads, knows which entries are committed, and is not about to step down."""
+        node = self.node
+        return node.role is Role.LEADER and self.state.applied >= node.term_start and node.transferring is None
+
+    def send(self, member: int, message: PeerMessage) -> None:
+        """Send a message to a member, which may be this one. So the leader's clients take the same way as all."""
+        if member == self.node.id:
+            self.handlers[type(message)](member, message)
+        else:
+            self.links.send(member, message)
+
+
+class Tick(NamedTuple):
+    """timed_out_ms: requests that arrived before this time have waited too long for a majority.
+    leaderless_ms: the same for requests that wait for a leader."""
+
+    now_ms: int
+    timed_out_ms: int
+    leaderless_ms: int
+
+
+class Applied(msgspec.Struct, gc=False):
+    """An entry that has just been applied.
+
+    requests: those of its requests that are answered here. A part that answers them itself empties this list.
+    is_system: whether the entry may have changed raftkv's own state.
+    is_own: whether this member has proposed the entry.
+    """
+
+    context: Context
+    replies: list[Reply]
+    requests: list[Request]
+    is_system: bool
+    is_own: bool
+
+
+class Part:
+    """A part overrides only the methods that it needs."""
+
+    def __init__(self, group: Group) -> None:
+        self.group = group
+
+    def messages(self) -> Handlers:
+        """Return the messages of other members that this part handles."""
+        return {}
+
+    def wake(self) -> None:
+        """This part has work, or waits for something."""
+        self.group.awake[self] = None
+        self.group.ask_turn()
+
+    def step(self) -> bool:
+        """Do what has to be done in this turn, before writes and reads go. Return whether to stay awake."""
+        return False
+
+    def work(self) -> bool:
+        """Do a few milliseconds of long work, when clients have their replies. Return whether to go on at once."""
+        return False
+
+    def on_tick(self, tick: Tick) -> None:
+        """Time has passed: half a second at most, or a few milliseconds while anything is under way."""
+
+    def on_link(self, peer: int, *, is_up: bool) -> None:
+        """There is a new link to another member, or its link is gone."""
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        """This member has entered these roles since the last turn. If there are none, it has another leader."""
+
+    def on_lead(self) -> None:
+        """This member leads from now on, and has applied all entries of earlier terms."""
+
+    def on_applied(self, applied: Applied) -> None:
+        """An entry was applied. While all parts sleep, this is called only for entries that have changed raftkv's own
+        state, asked for effects, served waiting clients, removed keys by themselves or raised exceptions."""
+
+    def on_restored(self) -> None:
+        """A snapshot of the leader has replaced the state. Nobody knows what the skipped entries have done."""
+
+    def on_settings(self) -> None:
+        """`Group.settings` has changed."""

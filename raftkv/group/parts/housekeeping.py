@@ -1,0 +1,56 @@
+"""The leader proposes what raftkv's own state needs (`SystemMachine.housekeeping`): the versions of all members,
+limits, effects that are done, sessions that expire. At most one such entry is on its way. Otherwise every tick would
+add another until the first is applied."""
+
+from __future__ import annotations
+
+from raftkv.group.part import Applied, Group, Part, Tick
+from raftkv.group.parts.effects import Effects
+from raftkv.group.proposer import Proposer
+from raftkv.group.system.machine import SET_SESSION_KEY
+from raftkv.group.system.sessions import SESSION_KEY_BYTES
+
+
+class Housekeeping(Part):
+    def __init__(self, group: Group, proposer: Proposer, effects: Effects) -> None:
+        super().__init__(group)
+        self._proposer = proposer
+        self._effects = effects
+        self._index = 0
+        """The newest entry that this leader has proposed here."""
+
+        effects.on_done = self.wake
+        self.on_restored()
+
+    def on_lead(self) -> None:
+        """Forget the last entry: what an earlier leadership has proposed may be lost. The session key goes into the log
+        before any command of a client."""
+        self._index = 0
+        self.wake()
+
+    def on_tick(self, tick: Tick) -> None:
+        self.wake()
+
+    def step(self) -> bool:
+        group, state = self.group, self.group.state
+        if group.may_propose and state.applied >= self._index:
+            lowest, done = group.admission.versions.lowest, self._effects.done()
+            commands = state.system_machine.housekeeping(group.settings.sessions, lowest, state.time.now_ms, done)
+            if not state.system_machine.sessions.key:
+                commands = [[SET_SESSION_KEY, group.random.randbytes(SESSION_KEY_BYTES)], *(commands or ())]
+            if commands is not None:
+                self._index = self._proposer.propose_system(commands)
+        return False
+
+    def on_applied(self, applied: Applied) -> None:
+        if applied.is_system or applied.context.effects:
+            self.on_restored()
+
+    def on_restored(self) -> None:
+        """Follow raftkv's own state."""
+        self.group.admission.follow_system_state()
+        if self.group.state.system_machine.version > 1:  # it rises only when a leader has heard from all members
+            self.group.node.know_nobody_is_new()
+
+    def on_settings(self) -> None:
+        self.group.admission.follow_settings(self.group.settings)

@@ -1,0 +1,94 @@
+"""How long requests wait: when they are given up, and when long ones have to let short ones go first.
+
+Time does not count while this member was too busy to hear answers, or the leader too busy to give them. Otherwise
+clients would get -UNKNOWN while the answers lie in the sockets.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.group.part import Group, Part, Tick
+from raftkv.group.reads import FollowerReads, LeaderReads
+from raftkv.group.request import NO_LEADER, NO_QUORUM, Request
+from raftkv.raft.state import Role
+
+DEAF_MS_MIN: Final = 300
+"""After this time without a tick, the answers to waiting requests may still lie in the sockets."""
+
+EXCUSED_MS: Final = 1000
+"""How long such a pause is an excuse. Further pauses within this time do not excuse the silence of others: a member
+that is always busy must notice that its leader is dead, too."""
+
+BUSY_MS_MIN: Final = 50
+"""A member that has not looked at the clock for this time, although somebody waited, was busy with long commands."""
+
+SHORT_LATELY_MS: Final = 2000
+"""Long requests wait only if a short one has arrived within this time."""
+
+HELD_MS_MAX: Final = 1000
+
+
+class Timeouts(Part):
+    def __init__(self, group: Group, reads: LeaderReads, follower_reads: FollowerReads) -> None:
+        super().__init__(group)
+        now_ms = group.node.now_ms
+        self.short_ms = now_ms - SHORT_LATELY_MS
+        """When the last short request has arrived."""
+
+        self.held_until_ms = 0
+        """Until when long requests wait. 0: they do not."""
+
+        self._reads = reads
+        self._follower_reads = follower_reads
+        self._ticked_ms = self._excused_until_ms = now_ms
+        self._deaf_ms = self._leader_busy_ms = self._leader_busy_until_ms = 0
+
+    @property
+    def patience_ms(self) -> int:
+        """How long a request may be tried again and again."""
+        return self._deaf_ms + self.group.settings.no_leader_wait_ms + self.group.settings.request_timeout_ms
+
+    def waited_until(self, now_ms: int) -> int:
+        """Return the time now, minus the time that does not count. Call this once for each tick."""
+        node = self.group.node
+        pause_ms, self._ticked_ms = now_ms - self._ticked_ms, now_ms
+        is_excused = now_ms <= self._excused_until_ms
+        if pause_ms >= DEAF_MS_MIN:
+            self._deaf_ms = pause_ms
+            if not is_excused:
+                self._excused_until_ms = now_ms + EXCUSED_MS
+                node.on_deaf(now_ms)
+        elif not is_excused:
+            self._deaf_ms = 0
+        busy_ms = node.leader_busy_ms
+        if busy_ms >= DEAF_MS_MIN:
+            self._leader_busy_ms, self._leader_busy_until_ms = busy_ms, now_ms + EXCUSED_MS
+        elif now_ms > self._leader_busy_until_ms:
+            self._leader_busy_ms = 0
+        return now_ms - max(self._deaf_ms, self._leader_busy_ms)
+
+    def on_tick(self, tick: Tick) -> None:
+        """Refuse late requests that are neither in the log nor on their way to another member."""
+        for request in self._follower_reads.give_up_older_than(tick.timed_out_ms):
+            request.responder.on_not_done(NO_QUORUM)
+        # A majority may still answer while its disks hang. It deposes nobody, so the leader needs a limit, too.
+        leads = self.group.node.role is Role.LEADER
+        since_ms, error = (tick.timed_out_ms, NO_QUORUM) if leads else (tick.leaderless_ms, NO_LEADER)
+        for request in self.group.pending.give_up_older_than(since_ms) + self._reads.give_up_older_than(since_ms):
+            request.responder.on_not_done(error)
+
+    def take_older_than(self, since_ms: int) -> list[Request]:
+        """Take the requests that arrived before `since_ms`, and that have not left this member."""
+        places = (self.group.pending, self._reads, self._follower_reads)
+        return [request for place in places for request in place.give_up_older_than(since_ms)]
+
+    def hold_long(self, now_ms: int, busy_ms: int) -> None:
+        """A member that was busy leaves as much time to short requests, if there are any. A short write needs five
+        turns of several members. Otherwise each of these turns could wait for another long command."""
+        if busy_ms >= BUSY_MS_MIN and now_ms - busy_ms - self.short_ms < SHORT_LATELY_MS:
+            self.held_until_ms = now_ms + min(busy_ms, HELD_MS_MAX)
+        elif now_ms >= self.held_until_ms:
+            self.held_until_ms = 0
+        for batch in (self.group.pending.writes, self.group.pending.reads, self._follower_reads.waiting):
+            batch.holds_long = self.held_until_ms > 0

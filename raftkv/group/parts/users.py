@@ -1,0 +1,83 @@
+"""Changes of users and of shared settings: clients hear of them, and no command slips through by older rights.
+
+Each member checks the rights of its own clients. So members tell each other which change of users they have applied
+(`UsersKnown`), and the leader takes commands only from members that know the newest one. A request that has waited is
+checked again before it goes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+
+from raftkv.group.events import SettingsChanged
+from raftkv.group.part import Applied, Group, Handlers, Part
+from raftkv.group.parts.timeouts import Timeouts
+from raftkv.group.request import NO_QUORUM, RIGHTS_CHANGED, Request, apart, by_age
+from raftkv.wire.peer import UsersKnown
+
+
+class Users(Part):
+    def __init__(self, group: Group, timeouts: Timeouts) -> None:
+        super().__init__(group)
+        self.is_still_allowed: Callable[[Request], bool] = lambda _: True
+        """Whether the clients of a request that has waited may still send its commands."""
+
+        self.known: dict[int, int] = {}
+        """Member -> the entry with the last change of users that it has applied."""
+
+        self.index = group.state.system_machine.users.index
+        """The same for this member."""
+
+        self.have_changed = bool(self.index)
+        """Whether clients have not heard of the last change yet. Until then, no request may go on."""
+
+        self._timeouts = timeouts
+        self._settings: Mapping[str, str] = {}
+
+    def messages(self) -> Handlers:
+        return {UsersKnown: lambda sender, message: self.known.update({sender: message.index})}
+
+    def are_known_everywhere(self, index: int) -> bool:
+        """Whether all members with a link to this one have applied the change of users in entry `index`."""
+        return all(self.known.get(peer, 0) >= index for peer in self.group.links.connected)
+
+    def on_link(self, peer: int, *, is_up: bool) -> None:
+        if is_up:
+            self.known[peer] = 0
+            self._tell([peer])
+
+    def on_applied(self, applied: Applied) -> None:
+        state = self.group.state.system_machine
+        if applied.is_system and (state.settings is not self._settings or state.users.index != self.index):
+            self.on_restored()
+
+    def on_restored(self) -> None:
+        state = self.group.state.system_machine
+        self.have_changed = self.have_changed or state.users.index != self.index
+        self._settings, self.index = state.settings, state.users.index
+        self._tell(self.group.links.connected)
+        self.group.events.append(SettingsChanged())
+
+    def _tell(self, peers: Iterable[int]) -> None:
+        if self.index:
+            for peer in peers:
+                self.group.links.send(peer, UsersKnown(self.index))
+
+    def reconsider(self) -> None:
+        """Ask `is_still_allowed` about all waiting requests, because users have changed. A member that was behind has
+        let its clients send them by older rules."""
+        self.try_again(self._timeouts.take_older_than(self.group.node.now_ms + 1))
+
+    def try_again(self, requests: list[Request]) -> None:
+        """These requests were certainly not carried out."""
+        self.group.ask_turn()
+        late, requests = by_age(requests, self.group.node.now_ms - self._timeouts.patience_ms)
+        for request in late:
+            request.responder.on_not_done(NO_QUORUM)
+        for request in requests:
+            if request.responder.remote or self.is_still_allowed(request):
+                self.group.pending.requeue([request])
+            elif request.clients > 1:
+                self.try_again(apart(request))
+            else:
+                request.responder.on_not_done(RIGHTS_CHANGED)

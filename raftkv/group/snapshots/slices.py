@@ -1,0 +1,60 @@
+"""What a snapshot consists of: the slices of the system machine, and then those of the machine."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from raftkv.errors import StorageCorrupt
+from raftkv.group.system.machine import SystemMachine
+from raftkv.machine.interface import StateMachine
+from raftkv.storage.interface import SnapshotInfo, SnapshotStore
+
+SYSTEM_MACHINE: Final = 1
+MACHINE: Final = 2
+
+Slices = Iterator[tuple[int, bytes]]
+
+
+def all_slices(system_machine: Iterator[bytes], machine: Iterator[bytes]) -> Slices:
+    """Both states as of now, in slices. The first slices are made at once, so that everything is of the same moment."""
+    parts = [(SYSTEM_MACHINE, system_machine, next(system_machine, None)), (MACHINE, machine, next(machine, None))]
+
+    def rest() -> Slices:
+        try:
+            for kind, slices, first in parts:
+                if first is not None:
+                    yield kind, first
+                    for data in slices:
+                        yield kind, data
+        finally:
+            for _, slices, _ in parts:
+                close = getattr(slices, "close", None)
+                if close is not None:
+                    close()
+
+    return rest()
+
+
+def restore(store: SnapshotStore, info: SnapshotInfo, system_machine: SystemMachine, machine: StateMachine) -> None:
+    """Replace the state of both machines by the snapshot's. Raises StorageCorrupt; the states are then unusable."""
+    reader = store.open(info)
+    try:
+        parts = itertools.groupby(reader.slices(), key=lambda part: part[0])
+        for kind, expected, target in (
+            (SYSTEM_MACHINE, "the system machine", system_machine.restore),
+            (MACHINE, "the machine", machine.restore),
+        ):
+            found, slices = next(parts, (0, iter(())))
+            if found != kind:
+                raise StorageCorrupt(f"the snapshot at entry {info.meta.index} holds no state of {expected}")
+            target(_data(slices))
+        if next(parts, None) is not None:
+            raise StorageCorrupt(f"the snapshot at entry {info.meta.index} holds more than this version knows")
+    finally:
+        reader.close()
+
+
+def _data(parts: Iterable[tuple[int, bytes]]) -> Iterator[bytes]:
+    return (data for _, data in parts)
