@@ -58,3 +58,12 @@ def find(module: str, name: str) -> Any:
 def attribute(name: str) -> Any:
     """For a class body: the attribute `name` by its old name."""
     return property(attrgetter(name))
+
+
+def keep_attributes(old_owner: type, *new_owners: type) -> None:
+    """Give a class back the public methods and values that have moved to other classes. Subclasses may override and
+    call them."""
+    for owner in new_owners:
+        for name, value in vars(owner).items():
+            if not name.startswith("_"):
+                setattr(old_owner, name, value)

@@ -28,7 +28,7 @@ from raftkv.connections.no_reply import NoReply
 from raftkv.connections.repeated_reads import RepeatedReads
 from raftkv.group.events import ClientServed, WaitEnded, WaitLost
 from raftkv.group.request import OwnResponder
-from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.machine.interface import IN_DATABASE_0, waiting_of
 from raftkv.member import clock
 from raftkv.member.member import Member
 from raftkv.net.rate_limit import RateLimit
@@ -243,7 +243,7 @@ class BlockedClients:
     def give_back(self, argv: list[bytes], database: int, reply: Reply) -> None:
         """Put back what `argv` has taken for a client that is gone."""
         replica = self._member.replica
-        command = replica.machine.give_back(argv, reply)
+        command = waiting_of(replica.machine).give_back(argv, reply)
         if command is not None:
             databases = {0: database} if database else IN_DATABASE_0
             replica.submit(Kind.WRITE, [command], databases, sum(map(len, command)), _Return(self))

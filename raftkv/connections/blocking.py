@@ -20,6 +20,7 @@ from raftkv.connections.access import redirection
 from raftkv.connections.context import ClientState
 from raftkv.connections.internal_requests import InternalRequest
 from raftkv.connections.no_reply import NoReply
+from raftkv.machine.interface import waiting_of
 
 _NULLS: Final = frozenset({b"$-1\r\n", b"*-1\r\n", b"_\r\n"})
 
@@ -46,7 +47,7 @@ def carry_out(client: ClientState, row: Command, argv: list[bytes], timeout_ms: 
     """Carry out a command whose client wants to wait."""
     replica = client.server.replica
     only_reads = row.kind is READ
-    if only_reads or replica.machine.can_answer(argv, client.db):
+    if only_reads or waiting_of(replica.machine).can_answer(argv, client.db):
         # The client waits for what is new to this member. If the leader answered, this member could still be behind,
         # and take an older entry for one that came after the `$` of XREAD.
         first_try = _FirstTry(client, row.kind, argv, timeout_ms)

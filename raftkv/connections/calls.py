@@ -35,7 +35,7 @@ from raftkv.errors import (
     command_error,
 )
 from raftkv.group.request import NO_LEADER
-from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.machine.interface import IN_DATABASE_0, waiting_of
 from raftkv.net.event_loop import Waker
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
@@ -150,7 +150,7 @@ class Calls:
             timeout_ms = wait_ms(argv)
         except Refused as refused:
             return [CommandError(refused.reply.text)]
-        if timeout_ms is None or server.replica.machine.can_answer(argv, 0):
+        if timeout_ms is None or waiting_of(server.replica.machine).can_answer(argv, 0):
             outcome = await self._carry_out(Kind.WRITE, [argv])
             if timeout_ms is None or outcome != [None]:
                 return outcome

@@ -21,7 +21,7 @@ from typing import Final
 
 from raftkv.commands.replies import Error, NullArray, Reply
 from raftkv.group.request import refusal_to_wait, waiting_bytes
-from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.machine.interface import IN_DATABASE_0, waiting_of
 from raftkv.member.member import Member
 
 ALL_BYTES_MAX: Final = 256 * 1024 * 1024
@@ -84,7 +84,9 @@ class RepeatedReads:
             return self._answer(ticket, refusal)
         if not self._reads:
             self._report_changes(self._awaited)
-        read = _Read(ticket, database, self._member.replica.machine.later_reads(command, database), size_bytes)
+        read = _Read(
+            ticket, database, waiting_of(self._member.replica.machine).later_reads(command, database), size_bytes
+        )
         self._reads[ticket] = read
         self._size_bytes += size_bytes
         for key in read.commands:

@@ -31,6 +31,7 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error, Push, Reply
 from raftkv.connections.subscriptions import Subscriptions
+from raftkv.machine.interface import changes_of
 from raftkv.member.member import Member
 from raftkv.wire.resp_encode import encode
 
@@ -339,7 +340,7 @@ class TrackingTable:
             self._forget_all()
         if wanted is not self._reported:
             self._reported = wanted
-            self._member.replica.machine.report_changes(wanted)
+            changes_of(self._member.replica.machine).report_changes(wanted)
 
     # ---- reads
 

@@ -123,6 +123,8 @@ class Applier:
             requests = continued(requests, self._submit)
             for forwarded, _ in named:
                 forwarded.requests = continued(forwarded.requests, self._submit)
+        if named:  # before the parts, because a greeting may now settle that all other forwards are lost
+            self._forwarder.on_applied(named, replies)
         if group.awake or batch.system or context.effects or context.served or context.removed or context.exceptions:
             applied = Applied(context, replies, requests, batch.system, is_own=proposal is not None)
             self._tell_parts(applied)
@@ -133,8 +135,6 @@ class Applier:
             group.events.append(KeysChanged(context.changed))
         if requests:
             answer(requests, replies)
-        if named:
-            self._forwarder.on_applied(named, replies)
         # Replies leave before the next entry is applied, because that one may be long.
         return group.settings.apply_commands_max if shares else 1 + len(batch.commands)
 

@@ -42,7 +42,7 @@ class ClientServed(msgspec.Struct, frozen=True, gc=False):
 
 
 class KeysChanged(msgspec.Struct, frozen=True, gc=False):
-    """Keys have changed that clients of this member have cached (`StateMachine.report_changes`).
+    """Keys have changed that clients of this member have cached (`Changes.report_changes`).
 
     keys: (key, ticket of the client that has changed it), in order. The key is None if any key may have changed. The
     ticket is nearly always 0: see `Context.origin`.

@@ -198,7 +198,7 @@ class Replica:
             greeter,
             Forwards(group, greeter, self.users, self.submit),
             self._router,
-            greeted,  # after `waiting` and `_router`, which must give up what a snapshot has made unknown
+            greeted,  # after `waiting` and `_router`, which must first see what an entry or a snapshot has settled
             proposer,
             self._timeouts,  # last, because other parts hand back requests that may be late
         )

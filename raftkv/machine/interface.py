@@ -90,10 +90,10 @@ MemoryError and RecursionError in a write always stop the member: one member may
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import singledispatch
 from random import Random
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, cast
 
 import msgspec
 
@@ -101,8 +101,11 @@ from raftkv import old_names
 from raftkv.commands.command import Command
 from raftkv.commands.replies import Error, Reply, printable
 from raftkv.errors import ONE_MEMBER_ALONE, Unsupported
+from raftkv.machine.changes import Changes
 from raftkv.machine.eviction import Evictor
 from raftkv.machine.meter import Meter
+from raftkv.machine.waiting import Waiter as Waiter
+from raftkv.machine.waiting import Waiting
 
 IN_DATABASE_0: Final[Mapping[int, int]] = {}
 """All commands of a batch are for database 0."""
@@ -110,23 +113,6 @@ IN_DATABASE_0: Final[Mapping[int, int]] = {}
 PUT_OFF: Final = Error("BUSY earlier commands were too much work; this one was not carried out, try again")
 """`handle_write` may return this very object for the last commands of an entry, if the others were much work. It must
 then leave out the same commands on every member. raftkv puts them into a later entry (`group/put_off.py`)."""
-
-
-class Waiter(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A client whose command waits until it can be carried out, such as BLPOP on an empty list.
-
-    ticket: names the client in the whole cluster (`Context.serve`).
-    database: the number of the database that the client has selected.
-    command: the command that waits.
-    session, seq: the exactly-once session that has sent the command with RAFT.ONCE, and its number there. The state
-        machine need not care about them. 0: there is none.
-    """
-
-    ticket: int
-    database: int
-    command: list[bytes]
-    session: int = 0
-    seq: int = 0
 
 
 class Origin(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -275,7 +261,7 @@ class Context:
 
         self.removed: list[bytes] = []
         """Append keys here that this entry has removed although no client's command names them, such as expired ones.
-        The leader then asks whether their waiting clients can be answered (`StateMachine.can_serve`)."""
+        The leader then asks whether their waiting clients can be answered (`Waiting.can_serve`)."""
 
         self.changed: list[tuple[bytes | None, int]] = []
         """(key, origin), in the order of the calls of `note_change`."""
@@ -316,7 +302,7 @@ class Context:
 
     def note_change(self, key: bytes | None) -> None:
         """Tell the clients of this member that a key has changed. None: any key may have changed. Call this for the
-        keys that `StateMachine.report_changes` was given. The state must not depend on these keys."""
+        keys that `Changes.report_changes` was given. The state must not depend on these keys."""
         self.changed.append((key, self.origin))
 
     def publish(self, channel: bytes, message: bytes, *, to_shard: bool = False) -> None:
@@ -426,25 +412,24 @@ class StateMachine(ABC):
     """Whether the machine carries out the internal commands EXEC and WATCH (`redis/transactions.py`). Clients can then
     use MULTI."""
 
-    reports_changes: ClassVar[bool] = False
-    """Whether the machine has a `report_changes`. Clients can then use CLIENT TRACKING."""
-
-    knows_origins_since: ClassVar[int | None] = None
-    """From this version on, the machine carries out the internal command ONBEHALF. None: never. Clients cannot use
-    CLIENT TRACKING with NOLOOP before."""
-
     long_commands: ClassVar[Container[bytes]] = frozenset()
     """Names, in lower case, of commands that may take long even if they have few words."""
 
     evictor: Evictor | None = None
     """Chooses data to delete when memory is full. None: the machine never deletes data by itself."""
 
+    waiting_part: Waiting | None = None
+    """Lets clients wait for keys. None: no command waits."""
+
+    changes_part: Changes | None = None
+    """Tells clients which keys change. None: the machine does not."""
+
     def same_everywhere(self) -> str:
         """Return the name, and what else must be the same on all members. Members that return different texts refuse
         each other."""
         return self.name
 
-    def steps_of(self, argv: list[bytes], database: int) -> int:  # noqa: ARG002
+    def steps_of(self, argv: list[bytes], database: int) -> int:
         """Estimate how many microseconds a command will take in the present state. Return 0 for short commands.
 
         Only the commands in `long_commands` may take long. Members let a pipeline of long commands into the log piece
@@ -457,57 +442,7 @@ class StateMachine(ABC):
         is the command itself. raftkv checks each of them before `argv` goes into the log."""
         return [argv]
 
-    def awaited_keys(self, command: list[bytes]) -> list[bytes]:  # noqa: ARG002
-        """Return the keys that a waiting command waits for (`Waiter.command`). A change of any of them may end the
-        waiting."""
-        return []
-
-    def awaited_kind(self, command: list[bytes]) -> bytes:  # noqa: ARG002
-        """Name what a waiting command wants from its keys, such as elements of a list.
-
-        Commands with the same answer and a common key compete: the client that has waited longest is served first. If
-        this key does not have what one of them wants, it does not have it for the others either.
-        """
-        return b""
-
-    def can_serve(self, waiter: Waiter) -> bool:  # noqa: ARG002
-        """Whether the command of this waiting client could be carried out in the present state."""
-        return False
-
-    def can_answer(self, command: list[bytes], database: int, *, leads: bool = True) -> bool:  # noqa: ARG002
-        """Whether a client that has just sent this command need not wait, as far as the present state tells. The answer
-        may also be an error, for example because a key has the wrong type. A client that waits already is not told of
-        such a key, and goes on waiting. `leads` is always true: version 0.2.0 had another value for it.
-        """
-        return False
-
-    def give_back(self, command: list[bytes], reply: Reply) -> list[bytes] | None:  # noqa: ARG002
-        """Return the command that puts back what a waiting client was given, because the client was gone before the
-        reply came. None: nothing is lost."""
-        return None
-
-    def report_changes(self, keys: Container[bytes] | None) -> None:  # noqa: ARG002
-        """Call `Context.note_change` for each change of these keys from now on. None: for no key.
-
-        Clients of this member have cached the keys. So they are not a part of the state, and they stay when `restore`
-        replaces the state. The container may change at any time.
-        """
-        raise Unsupported(f"the machine {self.name!r} does not tell which keys change")
-
-    def report_events(self, flags: str, on_read: Callable[[bytes, bytes], None]) -> None:  # noqa: ARG002
-        """Publish what happens to keys from now on (`Context.publish`), as Redis's setting notify-keyspace-events says.
-        "": publish nothing. Only this member does so, for its own clients.
-
-        on_read: takes channel and message of an event that a read has caused.
-        """
-        return
-
-    def later_reads(self, command: list[bytes], database: int) -> dict[bytes, list[bytes]]:  # noqa: ARG002
-        """Return how to go on with a waiting read that has found nothing in the present state: key -> the command to
-        read with when this key has changed. Only for commands of kind READ that have `Command.wait_ms`."""
-        return {}
-
-    def use_meter(self, meter: Meter) -> None:  # noqa: ARG002
+    def use_meter(self, meter: Meter) -> None:
         """Count things with this meter from now on. The member already counts all commands, and measures them together.
         A machine may measure long commands by themselves."""
         return
@@ -522,7 +457,7 @@ class StateMachine(ABC):
         member."""
         return
 
-    def is_command(self, argv: list[bytes]) -> bool | Error:  # noqa: ARG002
+    def is_command(self, argv: list[bytes]) -> bool | Error:
         """Decide whether a write may go into the log. Only the leader asks, before it appends the command.
 
         Return True to accept the command. If you return False or an `Error`, the client gets an error at once, and
@@ -554,7 +489,7 @@ class StateMachine(ABC):
         `replies.LazyItems` over data that does not change any more.
         """
 
-    def handle_system_write(self, kind: str, content: Any, context: Context) -> None:  # noqa: ARG002
+    def handle_system_write(self, kind: str, content: Any, context: Context) -> None:
         """Take note of something that raftkv itself put into the log.
 
         The one `kind` today is "config". Its `content` is the list of member ids. It comes after each election and
@@ -562,12 +497,12 @@ class StateMachine(ABC):
         """
         return
 
-    def transition(self, role: str) -> None:  # noqa: ARG002
+    def transition(self, role: str) -> None:
         """Take note of this member's new role: "follower", "candidate" or "leader". The role differs between members,
         so it must not change the state."""
         return
 
-    def run_effect(self, effect: Effect, effect_id: str) -> Any:  # noqa: ARG002
+    def run_effect(self, effect: Effect, effect_id: str) -> Any:
         """Perform an effect that a write asked for. Only the leader does this, after the entry is committed.
 
         You may return an awaitable; raftkv awaits it under trio. An exception is logged, and a durable effect is then
@@ -583,7 +518,7 @@ class StateMachine(ABC):
         """
         raise Unsupported(f"the machine {self.name!r} has no snapshots")
 
-    def restore(self, slices: Iterator[bytes]) -> None:  # noqa: ARG002
+    def restore(self, slices: Iterator[bytes]) -> None:
         """Replace the whole state by a snapshot. The slices are the same, and in the same order, as `snapshot` made
         them."""
         raise Unsupported(f"the machine {self.name!r} has no snapshots")
@@ -595,7 +530,7 @@ class StateMachine(ABC):
         """
         return False
 
-    def terminate(self, reason: str) -> None:  # noqa: ARG002
+    def terminate(self, reason: str) -> None:
         """Clean up: the member stops. No other method is called after this."""
         return
 
@@ -624,7 +559,7 @@ class StateMachine(ABC):
         """
         yield int.from_bytes(self.state_hash(), "big")
 
-    def count_types(self, items_max: int) -> Mapping[str, int]:  # noqa: ARG002
+    def count_types(self, items_max: int) -> Mapping[str, int]:
         """Look at up to `items_max` items of the data, and return how many there are of each type. For INFO."""
         return {}
 
@@ -636,6 +571,19 @@ class StateMachine(ABC):
         """Return how many bytes the state takes beside keys and values, for MEMORY STATS and with its names, such as
         {"lua.caches": 0, "db.0": {"overhead.hashtable.main": 232}}. It must not take long."""
         return {}
+
+
+old_names.keep_attributes(StateMachine, Waiting, Changes)
+
+
+def waiting_of(machine: StateMachine) -> Waiting:
+    """Return the machine's `waiting_part`. A machine for version 0.2.0 has these methods itself."""
+    return machine.waiting_part or cast(Waiting, machine)
+
+
+def changes_of(machine: StateMachine) -> Changes:
+    """Like `waiting_of`, for `changes_part`."""
+    return machine.changes_part or cast(Changes, machine)
 
 
 @singledispatch

@@ -54,7 +54,7 @@ ON_BEHALF: Final = b"ONBEHALF"
 
 def on_behalf_command(ticket: int, argv: list[bytes]) -> list[bytes]:
     """Make the internal command that carries `argv` out on behalf of the client with this ticket (`Context.origin`).
-    Its reply is the reply to `argv`. The machine knows it from the version `StateMachine.knows_origins_since` on."""
+    Its reply is the reply to `argv`. The machine knows it from the version `Changes.knows_origins_since` on."""
     return [ON_BEHALF, b"%d" % ticket, *argv]
 
 

@@ -23,10 +23,10 @@ class RegisterMachine(StateMachine):
         self.value: bytes | None = None
         self.commands = command_table(_ROWS)
 
-    def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:  # noqa: ARG002
+    def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         return [self._answer(argv) for argv in commands]
 
-    def handle_read(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:  # noqa: ARG002
+    def handle_read(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
         return [self._answer(argv) for argv in commands]
 
     def state_hash(self) -> bytes:

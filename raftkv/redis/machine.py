@@ -24,9 +24,11 @@ from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
 from raftkv.compiled import has_compiled
 from raftkv.machine import internal_commands
+from raftkv.machine.changes import Changes
 from raftkv.machine.interface import PUT_OFF, Context, ReadContext, StateMachine, Waiter
 from raftkv.machine.internal_commands import CONFIGURE
 from raftkv.machine.meter import Meter
+from raftkv.machine.waiting import Waiting
 from raftkv.redis import lookups, transactions
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.blocking import wish_of
@@ -71,16 +73,11 @@ class RedisMachine(StateMachine):
     long_commands = frozenset(row.name.encode() for row in ROWS if row.cost is not None)
     has_transactions = True
     evictor: KeyEvictor
-    reports_changes = True
-    knows_origins_since = WAITING_SINCE
+    changes_part: KeyChanges
 
     def __init__(self, databases: int = DATABASES) -> None:
-        self._tracked: Container[bytes] | None = None
-        self._notifier: Notifier | None = None
-        self._notifying_host: ScriptHost | None = None
-        """Runs scripts while somebody listens to notifications."""
-
-        self._host = ScriptHost(_SCRIPT_COMMANDS)
+        self.waiting_part = WaitingForKeys(self)
+        self.changes_part = KeyChanges(self)
         self._meter = Meter()
         self.keyspace = Keyspace(databases)
         self.evictor = KeyEvictor(self.keyspace)
@@ -93,16 +90,15 @@ class RedisMachine(StateMachine):
         self.keyspace = keyspace
         keyspace.meter = self._meter
         self.evictor.move_to(keyspace)
-        keyspace.track(self._tracked)
-        self._notify(self._notifier)
+        self.changes_part.connect()
 
     def use_meter(self, meter: Meter) -> None:
         self._meter = self.keyspace.meter = meter
 
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         handlers = _WRITE_HANDLERS if context.wants_replies else _SILENT_HANDLERS
-        if self._notifier is not None:
-            self._notifier.entry = context
+        if self.keyspace.notifier is not None:
+            self.keyspace.notifier.entry = context
             handlers = notifying_handlers(wants_replies=context.wants_replies)
         self.keyspace.advance(context)
         budget = self.keyspace.budget
@@ -130,8 +126,8 @@ class RedisMachine(StateMachine):
             with self._meter.contained("use of keys"):
                 self.evictor.on_reads(commands, context.now_ms)
         handlers = _READ_HANDLERS
-        if self._notifier is not None and self._notifier.wants(MISSING):
-            self._notifier.entry = None
+        if self.keyspace.notifier is not None and self.keyspace.notifier.wants(MISSING):
+            self.keyspace.notifier.entry = None
             handlers = missing_key_handlers()
         replies = _run(handlers, self.keyspace, commands, context.databases)
         if not all(replies):
@@ -144,29 +140,6 @@ class RedisMachine(StateMachine):
 
     def commands_in(self, argv: list[bytes]) -> list[list[bytes]]:
         return internal_commands.commands_in(argv)
-
-    def later_reads(self, command: list[bytes], database: int) -> dict[bytes, list[bytes]]:
-        return later_reads(self.keyspace.databases[database], command)
-
-    def awaited_keys(self, command: list[bytes]) -> list[bytes]:
-        wish = wish_of(command)
-        return [] if wish is None else wish.keys
-
-    def awaited_kind(self, command: list[bytes]) -> bytes:
-        wish = wish_of(command)
-        return b"" if wish is None else wish.kind
-
-    def can_serve(self, waiter: Waiter) -> bool:
-        wish = wish_of(waiter.command)
-        return wish is not None and first_ready_key(self.keyspace, waiter.database, wish) is not None
-
-    def can_answer(self, command: list[bytes], database: int, *, leads: bool = True) -> bool:  # noqa: ARG002
-        wish = wish_of(command)
-        return wish is not None and wish.may_be_answered(self.keyspace.databases[database])
-
-    def give_back(self, command: list[bytes], reply: Reply) -> list[bytes] | None:
-        wish = wish_of(command)
-        return None if wish is None or isinstance(reply, Error) else wish.give_back(reply)
 
     def steps_of(self, argv: list[bytes], database: int) -> int:
         found = _LONG.get(argv[0]) or _LONG.get(argv[0].lower())
@@ -188,22 +161,6 @@ class RedisMachine(StateMachine):
         with self._meter.contained("use of keys"):
             self.evictor.on_tick()
         return free_some()
-
-    def report_changes(self, keys: Container[bytes] | None) -> None:
-        self._tracked = keys
-        self.keyspace.track(keys)
-
-    def report_events(self, flags: str, on_read: Callable[[bytes, bytes], None]) -> None:
-        self._notify(Notifier(flags, on_read) if flags else None)
-
-    def _notify(self, notifier: Notifier | None) -> None:
-        self._notifier = notifier
-        self.keyspace.notify(notifier)
-        if notifier is None:
-            self.keyspace.host = self._host
-        else:
-            self._notifying_host = self._notifying_host or ScriptHost(notifying_script_commands())
-            self.keyspace.host = self._notifying_host
 
     def settings(self) -> Mapping[str, int]:
         return msgspec.structs.asdict(self.keyspace.thresholds) | {
@@ -267,6 +224,67 @@ class RedisMachine(StateMachine):
             "functions.caches": scripts.libraries_bytes,
             **{f"db.{database.number}": database.overhead() for database in databases if database.values},
         }
+
+
+class WaitingForKeys(Waiting):
+    """BLPOP and its relatives. `serving.py` serves them."""
+
+    def __init__(self, machine: RedisMachine) -> None:
+        self._machine = machine
+
+    def later_reads(self, command: list[bytes], database: int) -> dict[bytes, list[bytes]]:
+        return later_reads(self._machine.keyspace.databases[database], command)
+
+    def awaited_keys(self, command: list[bytes]) -> list[bytes]:
+        wish = wish_of(command)
+        return [] if wish is None else wish.keys
+
+    def awaited_kind(self, command: list[bytes]) -> bytes:
+        wish = wish_of(command)
+        return b"" if wish is None else wish.kind
+
+    def can_serve(self, waiter: Waiter) -> bool:
+        wish = wish_of(waiter.command)
+        return wish is not None and first_ready_key(self._machine.keyspace, waiter.database, wish) is not None
+
+    def can_answer(self, command: list[bytes], database: int, *, leads: bool = True) -> bool:  # noqa: ARG002
+        wish = wish_of(command)
+        return wish is not None and wish.may_be_answered(self._machine.keyspace.databases[database])
+
+    def give_back(self, command: list[bytes], reply: Reply) -> list[bytes] | None:
+        wish = wish_of(command)
+        return None if wish is None or isinstance(reply, Error) else wish.give_back(reply)
+
+
+class KeyChanges(Changes):
+    """CLIENT TRACKING and notifications. They are no part of the state, so they outlive a keyspace."""
+
+    reports_changes = True
+    knows_origins_since = WAITING_SINCE
+
+    def __init__(self, machine: RedisMachine) -> None:
+        self._machine = machine
+        self._tracked: Container[bytes] | None = None
+        self._notifier: Notifier | None = None
+        self._hosts: dict[bool, ScriptHost] = {}
+        """Whether somebody listens to notifications -> what runs the scripts."""
+
+    def report_changes(self, keys: Container[bytes] | None) -> None:
+        self._tracked = keys
+        self._machine.keyspace.track(keys)
+
+    def report_events(self, flags: str, on_read: Callable[[bytes, bytes], None]) -> None:
+        self._notifier = Notifier(flags, on_read) if flags else None
+        self.connect()
+
+    def connect(self) -> None:
+        """Let the machine's present keyspace report what is wanted."""
+        keyspace, notifies = self._machine.keyspace, self._notifier is not None
+        keyspace.track(self._tracked)
+        keyspace.notify(self._notifier)
+        if notifies not in self._hosts:
+            self._hosts[notifies] = ScriptHost(notifying_script_commands() if notifies else _SCRIPT_COMMANDS)
+        keyspace.host = self._hosts[notifies]
 
 
 @has_compiled

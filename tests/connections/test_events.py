@@ -12,25 +12,29 @@ import pytest
 from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.replies import Reply
 from raftkv.machine.interface import Context, ReadContext, StateMachine, Waiter
+from raftkv.machine.waiting import Waiting
 from tests.support.cluster import Cluster
 
 BELL = b"bell"
 
 
+class Listening(Waiting):
+    def awaited_keys(self, command: list[bytes]) -> list[bytes]:
+        return [BELL]
+
+    def can_serve(self, waiter: Waiter) -> bool:
+        return False  # a client does not hear a bell that rang before it listened
+
+
 class Doorbell(StateMachine):
     name = "doorbell"
+    waiting_part = Listening()
     commands = command_table(
         [
             Command(name="ring", arity=2, kind=Kind.WRITE, handler=len, keys=(1, 1, 1)),
             Command(name="listen", arity=1, kind=Kind.WRITE, handler=len, wait_ms=lambda argv: 0),
         ]
     )
-
-    def awaited_keys(self, command: list[bytes]) -> list[bytes]:
-        return [BELL]
-
-    def can_serve(self, waiter: Waiter) -> bool:
-        return False  # a client does not hear a bell that rang before it listened
 
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         if commands:
@@ -45,9 +49,19 @@ class Doorbell(StateMachine):
         return b""
 
 
+class OldDoorbell(Doorbell):
+    """As version 0.2.0 wanted it: the machine has the methods itself."""
+
+    waiting_part = None
+
+    def awaited_keys(self, command: list[bytes]) -> list[bytes]:
+        return [BELL, *super().awaited_keys(command)]
+
+
+@pytest.mark.parametrize("machine", ["Doorbell", "OldDoorbell"])
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
-def test_a_machine_serves_clients_that_wait(make_cluster: Callable[..., Cluster], at: int) -> None:
-    cluster = make_cluster(voters=3, at=at, newest=True, machine_class=f"{__name__}:Doorbell")
+def test_a_machine_serves_clients_that_wait(make_cluster: Callable[..., Cluster], at: int, machine: str) -> None:
+    cluster = make_cluster(voters=3, at=at, newest=True, machine_class=f"{__name__}:{machine}")
     visitor, listener = cluster.connect(), cluster.connect()
     assert visitor.ask("RING bell") == 0
     listener.send([b"LISTEN"])

@@ -20,6 +20,7 @@ from hypothesis import strategies as st
 
 from raftkv.commands.command import Kind
 from raftkv.machine.eviction import EvictionSettings
+from raftkv.machine.interface import changes_of
 from raftkv.machine.internal_commands import WatchStamp, configure_command, exec_command, watch_command
 from raftkv.redis import snapshot
 from raftkv.redis.engine import database, watches
@@ -113,8 +114,8 @@ def apply(machine: RedisMachine, entries: list[Entry], first_index: int, *, want
 
 def listening(machine: RedisMachine) -> RedisMachine:
     """Let the machine do all that it does for clients beside their commands."""
-    machine.report_events("AKEnm", lambda _channel, _message: None)
-    machine.report_changes(set(KEYS))
+    changes_of(machine).report_events("AKEnm", lambda _channel, _message: None)
+    changes_of(machine).report_changes(set(KEYS))
     machine.evictor.follow_settings(EvictionSettings("allkeys-lru"))
     return machine
 

@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, Phase, given, seed, settings
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Push
+from raftkv.machine.interface import changes_of
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.notifications import EVENTS, normal_form
 from raftkv.redis.registry import ROWS
@@ -39,7 +40,7 @@ class Listener:
         seconds, microseconds = self._writer.call(b"TIME")
         self._now_ms = int(seconds) * 1000 + int(microseconds) // 1000
         self._machine = RedisMachine(DATABASES)
-        self._machine.report_events(FLAGS, lambda channel, text: None)
+        changes_of(self._machine).report_events(FLAGS, lambda channel, text: None)
         self._index = 0
 
     def from_raftkv(self, database: int, argv: Argv) -> list[Message]:

@@ -16,7 +16,7 @@ from contextlib import closing
 from random import Random
 from typing import Any, Protocol
 
-from raftkv.machine.interface import Context, Waiter
+from raftkv.machine.interface import Context, Waiter, waiting_of
 from raftkv.machine.internal_commands import exec_command
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.casework import START_MS
@@ -87,7 +87,7 @@ class MachineSide:
     def tell(self, client: int, step: Step, expected: Collection[int] = ()) -> Heard:
         command = step[0] if len(step) == 1 else exec_command(step, {}, [])
         row = self.machine.commands[step[0][0].lower()]
-        if len(step) == 1 and row.wait_ms is not None and not self.machine.can_answer(command, 0):
+        if len(step) == 1 and row.wait_ms is not None and not waiting_of(self.machine).can_answer(command, 0):
             self._waiting.append(Waiter(client, 0, command))
             return {}
         return self._apply(client, command)
@@ -106,7 +106,9 @@ class MachineSide:
         served = dict(context.served)
         assert len(served) == len(context.served), "a client was served twice"
         self._waiting = [waiter for waiter in self._waiting if waiter.ticket not in served]
-        assert not any(map(self.machine.can_serve, self._waiting)), "a client still waits although it could be served"
+        assert not any(map(waiting_of(self.machine).can_serve, self._waiting)), (
+            "a client still waits although it could be served"
+        )
         return {number: as_resp2(each) for number, each in (served | {client: reply}).items()}
 
     def close(self) -> None:

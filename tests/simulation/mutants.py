@@ -31,7 +31,7 @@ from raftkv.group.remote_replies import RemoteResponder
 from raftkv.group.replica import Replica, Turn
 from raftkv.group.request import Request, RequestBatch
 from raftkv.group.settings import GroupSettings, SnapshotSettings
-from raftkv.group.snapshots import manager
+from raftkv.group.snapshots import slices as slices_file
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.group.snapshots.receiver import SnapshotReceiver
 from raftkv.group.snapshots.sender import SnapshotSender, _Transfer
@@ -591,7 +591,7 @@ def restores_no_sessions(patch: pytest.MonkeyPatch) -> None:
     """A member that begins with a snapshot gets the machine's state, but no sessions."""
 
     def restore(store: SnapshotStore, info: SnapshotInfo, system_machine: SystemMachine, machine: StateMachine) -> None:
-        manager.restore(store, info, system_machine, machine)
+        slices_file.restore(store, info, system_machine, machine)
         sessions = system_machine.sessions
         sessions.restore(sessions.limits, sessions.key, sessions.opened, {})
 
@@ -743,7 +743,7 @@ def believes_its_own_commit_index(monkeypatch: pytest.MonkeyPatch) -> None:
     """A follower does not ask the leader, and uses its own commit index."""
 
     def take(self: FollowerReads, request: Request) -> None:
-        self.confirmed.append((self._applied(), [request]))
+        self.confirmed.append((self._state.applied, [request]))
 
     monkeypatch.setattr(FollowerReads, "take", take)
 

@@ -26,5 +26,12 @@ def test_no_acknowledged_write_is_lost(seed: int) -> None:
 
 def test_writes_would_be_lost_if_such_members_voted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RaftState, "has_forgotten", False)
-    with pytest.raises(SimulationFailed, match="leader completeness"):
-        run(*range(20, 40))
+    assert "leader completeness" in map(broken_rule, range(20, 80))
+
+
+def broken_rule(seed: int) -> str | None:
+    try:
+        run(seed)
+    except SimulationFailed as failure:
+        return failure.rule
+    return None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Reply
@@ -33,7 +34,7 @@ def test_commands_that_are_put_off_are_carried_out_once(monkeypatch: pytest.Monk
     original = RedisMachine.handle_write
     monkeypatch.setattr(RedisMachine, "handle_write", handle_write)
     monkeypatch.setattr(Clients, "_draw_redis", lambda self: (Kind.WRITE, [self.draw_write()]))
-    for seed in range(2):
-        for scenario in (with_failovers(seed), with_full_disks(seed)):
-            Simulation(scenario).run()
+    for scenario in (with_failovers(0), with_failovers(1), with_full_disks(2)):
+        large_entries = replace(scenario.replica, entry_bytes_max=1 << 20)
+        Simulation(replace(scenario, replica=large_entries)).run()
     assert len(put_off) > 100

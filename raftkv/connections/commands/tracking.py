@@ -11,6 +11,7 @@ from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument
 from raftkv.connections.context import ClientState
 from raftkv.connections.rows import NOT_AN_INTEGER, SYNTAX_ERROR, choice, local
 from raftkv.connections.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
+from raftkv.machine.interface import changes_of
 
 REPORTS_NO_CHANGES: Final = Error("ERR this state machine does not tell which keys change, so nobody can cache them")
 TWO_REDIRECTIONS: Final = Error("ERR A client can only redirect to a single other client")
@@ -60,7 +61,7 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
         return OK
     if argv[2].lower() != b"on":
         return SYNTAX_ERROR
-    if not client.server.replica.machine.reports_changes:
+    if not changes_of(client.server.replica.machine).reports_changes:
         return REPORTS_NO_CHANGES
     before = client.tracking
     refusal = _mode_refusal(modes, prefixes, before)
@@ -80,7 +81,7 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
 
 def _may_sign(client: ClientState) -> bool:
     """Whether all members understand the internal command ONBEHALF."""
-    since = client.server.replica.machine.knows_origins_since
+    since = changes_of(client.server.replica.machine).knows_origins_since
     return since is not None and client.server.replica.status().machine_version_in_force >= since
 
 

@@ -42,7 +42,7 @@ from raftkv.group.system.commands import SYSTEM_COMMANDS, inner_of, once_refusal
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.group.system.users import users_refusal
-from raftkv.machine.interface import PUT_OFF, Context, StateMachine, Waiter
+from raftkv.machine.interface import PUT_OFF, Context, StateMachine, Waiter, waiting_of
 from raftkv.machine.internal_commands import SETTINGS, USERS
 
 Handler = Callable[[Context, int, list[bytes]], Reply]
@@ -133,7 +133,7 @@ class SystemMachine(SystemState):
             session = self.sessions.table.get(waiter.session)
             if session is None or session.find(waiter.seq) is not NEW:
                 return True
-        return self.machine.can_serve(waiter)
+        return waiting_of(self.machine).can_serve(waiter)
 
     def _answer_repeats(self, context: Context) -> list[Waiter]:
         """Answer the waiting clients whose numbered command was carried out before, or whose session has ended. Return

@@ -69,7 +69,7 @@ class Wish(ABC):
 
     @property
     def kind(self) -> bytes:
-        """What the client competes for: see `StateMachine.awaited_kind`."""
+        """What the client competes for: see `Waiting.awaited_kind`."""
         return self.value_type.type_name.encode()
 
     def is_ready(self, db: Database, name: bytes) -> bool:

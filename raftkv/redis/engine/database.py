@@ -85,7 +85,7 @@ class Keyspace:
     is_scripting: whether a script is running that all members run.
     is_merging: whether a database has an overlay that may be merged into its dict.
     ready: (number of the database, key) for each awaited key that has got another value (`Database.awaited`), in order.
-    tracked: keys whose changes are reported (`StateMachine.report_changes`), or None. Set it with `track`. It is not a
+    tracked: keys whose changes are reported (`Changes.report_changes`), or None. Set it with `track`. It is not a
         part of the state.
     notifier: publishes what happens to keys, or None while nobody listens. Set it with `notify`. It is not a part of
         the state.

@@ -42,7 +42,7 @@ from raftkv.group.request import (
     refusal_to_wait,
     waiting_bytes,
 )
-from raftkv.machine.interface import Waiter
+from raftkv.machine.interface import Waiter, waiting_of
 from raftkv.wire.peer import NewWaiter, WaitReport, WaitsForgotten
 
 MEMBER_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -112,8 +112,8 @@ class WaitingClients(Part):
     def _fault(self, command: list[bytes]) -> Error | None:
         """The leader asks the machine the same questions, and must not fail at a client's command."""
         try:
-            self.group.state.machine.awaited_keys(command)
-            self.group.state.machine.awaited_kind(command)
+            waiting_of(self.group.state.machine).awaited_keys(command)
+            waiting_of(self.group.state.machine).awaited_kind(command)
         except (Fatal, MemoryError):
             raise
         except Exception as error:

@@ -5,7 +5,7 @@ An entry names the clients that may be served by it (`Batch.waiters`). They are 
 before    A command writes a key that clients wait for. The entry of this command names as many of them as it may add
           elements. This is the usual way, and takes one commit.
 after     Perhaps a queue can go on now: a client has just begun to wait, or an entry that concerns this queue was
-          applied. The leader then asks the machine whether the first client can be served (`StateMachine.can_serve`).
+          applied. The leader then asks the machine whether the first client can be served (`Waiting.can_serve`).
           If so, the next entry names some clients of this queue. This way finds everything that cannot be seen in the
           words of a command, such as the keys that a script writes, and keys that expire or are evicted.
 
@@ -32,7 +32,7 @@ from raftkv.group.parts.greetings import Greeter
 from raftkv.group.parts.waiting.clients import MEMBER_BYTES_MAX
 from raftkv.group.parts.waiting.written_keys import KeyFinder
 from raftkv.group.request import WAITER_BYTES_MAX, waiting_bytes
-from raftkv.machine.interface import Waiter
+from raftkv.machine.interface import Waiter, waiting_of
 from raftkv.raft.state import Role
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.peer import WaitReport, WaitsForgotten
@@ -74,7 +74,7 @@ _order_of: Final = attrgetter("order")
 
 
 class _Queue(msgspec.Struct, eq=False):
-    """Clients that want the same from the same key (`StateMachine.awaited_kind`). `clients`: oldest first."""
+    """Clients that want the same from the same key (`Waiting.awaited_kind`). `clients`: oldest first."""
 
     database: int
     key: bytes
@@ -191,8 +191,8 @@ class WaitingQueue(Part):
     def _add(self, client: _Client) -> None:
         waiter = client.waiter
         try:
-            keys = self._machine.awaited_keys(waiter.command)
-            kind = self._machine.awaited_kind(waiter.command)
+            keys = waiting_of(self._machine).awaited_keys(waiter.command)
+            kind = waiting_of(self._machine).awaited_kind(waiter.command)
         except (Fatal, MemoryError):
             raise
         except Exception as error:

@@ -1,0 +1,33 @@
+"""What a machine may offer so that clients hear of changed keys (`StateMachine.changes_part`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from typing import ClassVar
+
+from raftkv.errors import Unsupported
+
+
+class Changes:
+    reports_changes: ClassVar[bool] = False
+    """Whether `report_changes` works. Clients can then use CLIENT TRACKING."""
+
+    knows_origins_since: ClassVar[int | None] = None
+    """From this version on, the machine carries out the internal command ONBEHALF. None: never. Clients cannot use
+    CLIENT TRACKING with NOLOOP before."""
+
+    def report_changes(self, keys: Container[bytes] | None) -> None:
+        """Call `Context.note_change` for each change of these keys from now on. None: for no key.
+
+        Clients of this member have cached the keys. So they are not a part of the state, and they stay when `restore`
+        replaces the state. The container may change at any time.
+        """
+        raise Unsupported("the machine does not tell which keys change")
+
+    def report_events(self, flags: str, on_read: Callable[[bytes, bytes], None]) -> None:
+        """Publish what happens to keys from now on (`Context.publish`), as Redis's setting notify-keyspace-events says.
+        "": publish nothing. Only this member does so, for its own clients.
+
+        on_read: takes channel and message of an event that a read has caused.
+        """
+        return
