@@ -86,6 +86,8 @@ class Applier:
             self.applying.end(min(state.applied, node.log.synced))
         replayed_bytes = taken_ns * REPLAYED_BYTES_PER_S // 1_000_000_000
         state.applied_bytes = max(state.applied_bytes, bytes_before + replayed_bytes)
+        if taken_ns > state.meter.longest_ns:  # the meter counts only entries with clients of this member
+            state.meter.longest_ns = taken_ns
         if taken_ns >= DEAF_MS_MIN * 1_000_000:
             self._rests_until_ms = node.now_ms + (1 + REST) * taken_ns // 1_000_000
         node.log.trim(state.applied)

@@ -207,10 +207,6 @@ class FollowerReads:
         waiting = self.waiting
         return self.asked is None and not self.confirmed and waiting.clients >= waiting.expected
 
-    def on_quiet(self) -> None:
-        """Nothing has arrived for a moment. The waiting reads should go now."""
-        self.waiting.expected = 1
-
     def take(self, request: Request) -> None:
         self.waiting.add(request)
 

@@ -56,7 +56,7 @@ from raftkv.group.parts.greetings import Greeted, Greeter
 from raftkv.group.parts.health import HealthExchange
 from raftkv.group.parts.housekeeping import Housekeeping
 from raftkv.group.parts.members import Members
-from raftkv.group.parts.timeouts import BUSY_MS_MIN, Timeouts
+from raftkv.group.parts.timeouts import BUSY_NS_MIN, Timeouts
 from raftkv.group.parts.users import Users
 from raftkv.group.parts.waiting.clients import WaitingClients
 from raftkv.group.parts.waiting.queue import WaitingQueue
@@ -401,11 +401,10 @@ class Replica:
 
     def on_clock(self, now_ms: int) -> None:
         """Inputs from here on arrive at `now_ms`. Nothing else happens yet."""
-        passed_ms = now_ms - self.node.now_ms
-        if not passed_ms:
+        if now_ms == self.node.now_ms:
             return
-        if passed_ms >= BUSY_MS_MIN or self._timeouts.held_until_ms:
-            self._timeouts.hold_long(now_ms, busy_ms=0 if self.next_tick_ms else passed_ms)
+        if self.meter.longest_ns >= BUSY_NS_MIN or self._timeouts.held_until_ms:
+            self._timeouts.hold_long(now_ms)
         self.node.on_clock(now_ms)
         self.state.time.on_clock(now_ms)
 
@@ -415,7 +414,7 @@ class Replica:
         if self.node.role is Role.LEADER:
             begins = self.node.on_quiet() or (bool(self.group.pending) and self._can_begin)
         else:
-            self.follower_reads.on_quiet()
+            self.follower_reads.waiting.on_quiet()
             begins = self.follower_reads.wants_turn
         self.needs_turn = self.needs_turn or begins
 

@@ -294,7 +294,8 @@ class PendingRequests:
 
     def on_quiet(self) -> None:
         """Nothing has arrived for a moment. The waiting requests should go now."""
-        self.writes.expected = self.reads.expected = 1
+        self.writes.on_quiet()
+        self.reads.on_quiet()
 
     def requeue(self, requests: list[Request]) -> None:
         """Try these requests again: they were certainly not carried out. Requests of other members go back to them."""
@@ -335,7 +336,7 @@ class RequestBatch:
         """How many clients will probably wait soon. Never 0."""
 
         self.holds_long = False
-        """Whether long requests have to wait, because the member rests (`Replica.on_clock`)."""
+        """Whether long requests have to wait, because the member rests (`Timeouts.hold_long`)."""
 
         self._is_overtaken = False
         """Whether others have overtaken the oldest request."""
@@ -350,6 +351,11 @@ class RequestBatch:
     def add_all(self, requests: Iterable[Request]) -> None:
         for request in requests:
             self.add(request)
+
+    def on_quiet(self) -> None:
+        """Expect no further clients. If all requests have to wait anyway, expect one more."""
+        is_held = self.holds_long and all(request.size_bytes > LONG_BYTES for request in self._requests)
+        self.expected = self.clients + 1 if is_held else 1
 
     def take_all(self) -> list[Request]:
         requests = list(self._requests)

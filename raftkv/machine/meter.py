@@ -187,6 +187,7 @@ class Meter:
     on_slow: called with each command that has taken `slow_ns_min` or longer, and with its duration.
     events: the durations of EVENTS. on_long_event: called with each that has taken `long_event_ns_min` or longer.
     on_raised: called with the exceptions that `contained` has caught, and with the name of the work.
+    longest_ns: the longest time that commands have taken together, since somebody set this to 0.
     errors: first word of an error reply -> how often it was sent.
     expired_keys, evicted_keys: how many keys were removed because their time was over, or to make room.
     keys_found, keys_missing: how often a read has looked up a key that was there, or was not there. Reads of a single
@@ -202,7 +203,7 @@ class Meter:
         self._inside: tuple[list[list[bytes]], list[Reply]] = [], []
         """The commands of transactions that are still to be counted, and their replies."""
 
-        self._inside_ns = 0
+        self._inside_ns = self.longest_ns = 0
         self.events = {name: Durations() for name in EVENTS}
         self.on_long_event: Callable[[str, int], None] = lambda _event, _duration_ns: None
         self.long_event_ns_min = NEVER_NS
@@ -248,6 +249,8 @@ class Meter:
         """The commands are carried out, and these are the replies. `among`: how many commands there were in all, if
         others are not counted here. Hot: once for each log entry and read round."""
         duration_ns = self._clock_ns() - mark[1]
+        if duration_ns > self.longest_ns:
+            self.longest_ns = duration_ns
         if among:
             duration_ns = duration_ns * len(commands) // among
         long, self._long = self._long, mark[0]

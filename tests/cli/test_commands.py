@@ -33,7 +33,7 @@ def served(monkeypatch: pytest.MonkeyPatch) -> list[Settings]:
     """What `raftkv serve` would have run."""
     runs: list[Settings] = []
 
-    def run(settings: Settings, load: Callable[[], Settings]) -> int:
+    def run(settings: Settings, load: Callable[[], Settings], file: str) -> int:
         assert load() == settings
         runs.append(settings)
         return 0
@@ -168,7 +168,7 @@ def test_an_unknown_flag_is_exit_code_2_with_a_suggestion() -> None:
 def test_a_member_that_must_stop_is_exit_code_3(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], served: list[Settings]
 ) -> None:
-    def run(settings: Settings, load: object) -> int:
+    def run(settings: Settings, load: object, file: str) -> int:
         raise StorageCorrupt("wal-1 offset 7: [what] happened")
 
     monkeypatch.setattr(sys.modules["raftkv.server.app"], "run", run)

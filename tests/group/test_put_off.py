@@ -101,6 +101,7 @@ def test_a_member_that_was_busy_leaves_time_to_short_requests(lone: Alone, kind:
     long = Catch()
     lone.replica.submit(kind, [[b"GET", b"n"]], IN_DATABASE_0, LONG_BYTES + 1, long)
     lone.now_ms += 90
+    lone.replica.meter.longest_ns = 90_000_000
     lone.replica.on_clock(lone.now_ms)
     assert lone.write(*INCR) == 1
     assert (long.replies is None) == has_others

@@ -20,8 +20,8 @@ EXCUSED_MS: Final = 1000
 """How long such a pause is an excuse. Further pauses within this time do not excuse the silence of others: a member
 that is always busy must notice that its leader is dead, too."""
 
-BUSY_MS_MIN: Final = 50
-"""A member that has not looked at the clock for this time, although somebody waited, was busy with long commands."""
+BUSY_NS_MIN: Final = 50_000_000
+"""Commands that take this long together have kept the member busy."""
 
 SHORT_LATELY_MS: Final = 2000
 """Long requests wait only if a short one has arrived within this time."""
@@ -83,10 +83,13 @@ class Timeouts(Part):
         places = (self.group.pending, self._reads, self._follower_reads)
         return [request for place in places for request in place.give_up_older_than(since_ms)]
 
-    def hold_long(self, now_ms: int, busy_ms: int) -> None:
+    def hold_long(self, now_ms: int) -> None:
         """A member that was busy leaves as much time to short requests, if there are any. A short write needs five
         turns of several members. Otherwise each of these turns could wait for another long command."""
-        if busy_ms >= BUSY_MS_MIN and now_ms - busy_ms - self.short_ms < SHORT_LATELY_MS:
+        meter = self.group.state.meter
+        busy_ns, meter.longest_ns = meter.longest_ns, 0
+        busy_ms = busy_ns // 1_000_000
+        if busy_ns >= BUSY_NS_MIN and now_ms - busy_ms - self.short_ms < SHORT_LATELY_MS:
             self.held_until_ms = now_ms + min(busy_ms, HELD_MS_MAX)
         elif now_ms >= self.held_until_ms:
             self.held_until_ms = 0
