@@ -16,6 +16,8 @@ import shutil
 import statistics
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
@@ -25,12 +27,16 @@ from rich.progress import track
 from rich.table import Table
 
 from benchmarks.loadgen import Generator, Workload, build
-from benchmarks.loads import KEYSPACE, LOADS, Load
+from benchmarks.loads import CLIENTS, KEYSPACE, LOADS, Load
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.peers.raftkv import Raftkv
 from benchmarks.processes import stop_all
 
-COMPARED = ("set", "get", "set-p16", "get-p16")
+COMPARED = ("set", "get", "set-p16", "get-p16", "eval", "blpop")
+
+QUEUE = Load("blpop", "rpush", 10, 1, "RPUSH, 10 clients, to 50 clients in BLPOP")
+"""Far more clients pop than push, so that a client waits for each element. An RPUSH and its BLPOP count as one."""
+ALL_LOADS = [*LOADS, Load("eval", "eval", CLIENTS, 1, "EVAL of one GET and one SET, 50 clients"), QUEUE]
 
 
 def main(
@@ -42,7 +48,7 @@ def main(
     only: Annotated[str, typer.Option(help="Names of loads, comma separated.")] = ",".join(COMPARED),
 ) -> None:
     """Compare processor time and speed with those of another version."""
-    loads = [load for load in LOADS if load.name in only.split(",")]
+    loads = [load for load in ALL_LOADS if load.name in only.split(",")]
     scratch = Path(tempfile.mkdtemp(prefix="raftkv-compare-"))
     clusters: list[Raftkv] = []
     try:
@@ -89,10 +95,12 @@ def _measure(
 ) -> Figures:
     process = cluster.processes[leader]
     all_s, leader_s = cluster.cpu_seconds(), process.cpu_seconds()
-    result = generator.run(
-        port, workload, clients=load.clients, pipeline=load.pipeline, seconds=seconds, keyspace=KEYSPACE
-    )
-    count = result.total_ops
+    run = partial(generator.run, port, pipeline=load.pipeline, seconds=seconds, keyspace=KEYSPACE)
+    with ThreadPoolExecutor() as threads:
+        pops = threads.submit(run, Workload("BLPOP queue 0"), clients=CLIENTS) if load is QUEUE else None
+        count = run(workload, clients=load.clients).total_ops
+        if pops is not None:
+            count = pops.result().total_ops
     all_us, leader_us = (cluster.cpu_seconds() - all_s) / count * 1e6, (process.cpu_seconds() - leader_s) / count * 1e6
     return Figures(all_us, leader_us, count / seconds)
 

@@ -21,6 +21,8 @@ import tempfile
 import threading
 import time
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from types import FrameType
 from typing import Annotated, Any
@@ -30,13 +32,14 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
+from benchmarks.loads import SCRIPT
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.peers.raftkv import Raftkv
 from benchmarks.processes import ServerProcess, stop_all
+from benchmarks.resp import ask
 
 
-def _encode(command: str) -> bytes:
-    words = command.split()
+def _encode(*words: str) -> bytes:
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word.encode()) for word in words)
 
 
@@ -45,10 +48,13 @@ SLOWER = 20
 """The clock of a member goes slower by this factor while its calls are counted."""
 
 TICKS = ("_tick", "on_tick", "tick", "beat")
+PUSH = _encode("RPUSH", "queue", "v")
 KINDS = {
-    "SET": _encode("SET k v"),
-    "GET": _encode("GET k"),
-    "MULTI, SET, EXEC": _encode("MULTI") + _encode("SET k v") + _encode("EXEC"),
+    "SET": _encode("SET", "k", "v"),
+    "GET": _encode("GET", "k"),
+    "MULTI, SET, EXEC": _encode("MULTI") + _encode("SET", "k", "v") + _encode("EXEC"),
+    "EVAL of a GET and a SET": _encode("EVAL", SCRIPT, "1", "k", "v"),
+    "RPUSH that serves a BLPOP": PUSH,
 }
 
 
@@ -65,8 +71,9 @@ class CountedRaftkv(Raftkv):
 
     def count(self, member: int, request: bytes) -> tuple[float, int]:
         """Return the calls and files of one request."""
-        pid = self.processes[member].pid
-        with socket.create_connection(("127.0.0.1", self.ports[member])) as client:
+        pid, port = self.processes[member].pid, self.ports[member]
+        waiting = _waiting_clients(port, 2 * REQUESTS if request is PUSH else 0)
+        with waiting, socket.create_connection(("127.0.0.1", port)) as client:
             _ask(client, request, REQUESTS)
             os.kill(pid, signal.SIGUSR1)
             _ask(client, request, REQUESTS)
@@ -100,6 +107,19 @@ def main(checkout: Annotated[Path, typer.Argument(help="The version to look at."
         stop_all(cluster.processes)
         shutil.rmtree(scratch, ignore_errors=True)
     Console(width=None if sys.stdout.isatty() else 120).print(table)
+
+
+@contextmanager
+def _waiting_clients(port: int, count: int) -> Iterator[None]:
+    """Let `count` clients wait in BLPOP, so that each RPUSH serves one."""
+    with ExitStack() as clients:
+        for _ in range(count):
+            client = clients.enter_context(socket.create_connection(("127.0.0.1", port)))
+            client.sendall(_encode("BLPOP", "queue", "0"))
+        while b"blocked_clients:%d\r" % count not in (ask(port, "INFO", "clients") or b""):
+            time.sleep(0.01)
+        ask(port, "SET", "k", "v")  # When this is answered, the BLPOPs before it are applied.
+        yield
 
 
 def _ask(client: socket.socket, request: bytes, times: int) -> None:

@@ -16,6 +16,9 @@ WORKLOADS = {
     "dirtyget": Workload("DIRTYGET __key__"),
     "setbit": Workload("SETBIT long __bit__ 1"),
     "script": Workload(CALL_SCRIPT),
+    # The generator cuts a request at spaces. Lua also takes tabs.
+    "eval": Workload("EVAL " + SCRIPT.replace(" ", "\t") + " 1 __key__ xxx"),
+    "rpush": Workload("RPUSH queue xxx"),
 }
 
 
