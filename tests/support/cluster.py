@@ -162,7 +162,7 @@ class Cluster:
         """Return a new replica that has applied the whole log of this member."""
         replica = self._make_replica(number, self.server.settings, MemoryLogStore())
         for entry in self.stores[number].read(1, self.replicas[number].applied, bytes_max=1 << 40):
-            replica._apply_entry(entry)
+            replica.applier._apply_entry(entry)
         return replica
 
     def connect(self, resp3: bool = False, at: int | None = None) -> Client:
