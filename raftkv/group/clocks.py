@@ -1,8 +1,9 @@
 """The clocks of the members, and which date is the best one.
 
-Members tell each other their dates (`health.py`). Each member notes how far the date of another one is ahead of its own
-*monotonic* clock. So setting the date of this member changes nothing of what it knows about the others. The travelling
-time of a message makes the difference too small, never too large. So the largest of the last few values counts.
+Members tell each other their dates (`parts/health.py`). Each member notes how far the date of another one is ahead of
+its own *monotonic* clock. So setting the date of this member changes nothing of what it knows about the others. The
+travelling time of a message makes the difference too small, never too large. So the largest of the last few values
+counts.
 
 With three clocks or more, the median shows which one is wrong. With two, nobody can tell.
 """

@@ -59,9 +59,9 @@ class Published(msgspec.Struct, frozen=True, gc=False):
 
 
 class WaitEnded(msgspec.Struct, frozen=True, gc=False):
-    """A client no longer waits (`Replica.wait`). It was certainly not served, and never will be.
+    """A client no longer waits (`WaitingClients.begin`). It was certainly not served, and never will be.
 
-    refusal: None if the client has stopped waiting itself (`Replica.stop_waiting`). Otherwise the error for the client:
+    refusal: None if the client has stopped waiting itself (`WaitingClients.stop`). Otherwise the error for the client:
         why it cannot wait here.
     """
 

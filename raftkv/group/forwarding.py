@@ -21,7 +21,7 @@ replies for its clients when it applies this one, whoever leads by then::
       │ <── 8 ─────┤ applies the entry                │ applies the entry
 
 If the leader dies, the next one greets this member. Writes that no entry names by then were certainly not carried out,
-and are sent again (`greetings.py`). So the clients of a member that lives notice nothing but a pause.
+and are sent again (`parts/greetings.py`). So the clients of a member that lives notice nothing but a pause.
 
 **Replies of the leader.** The leader answers questions for the read index, and commands of operators. It also answers
 other commands if this member is behind, or its disk is full; and writes if the machine has effects, because a reply may

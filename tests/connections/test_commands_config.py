@@ -216,7 +216,7 @@ def test_dirty_reads_and_routing_take_effect(make_cluster: Callable[..., Cluster
 
 def test_a_new_number_of_proposals_takes_effect(client: Client, cluster: Cluster) -> None:
     assert client.ask("config set raft-proposals-inflight-max 3") == OK
-    assert cluster.server.replica._proposer.settings.proposals_inflight_max == 3
+    assert cluster.server.replica.group.settings.proposals_inflight_max == 3
 
 
 def test_new_request_timeouts_take_effect(make_cluster: Callable[..., Cluster]) -> None:

@@ -11,7 +11,7 @@ import pytest
 from raftkv.cli.status import show_tables
 from raftkv.commands.replies import OK, Error, Simple, Verbatim
 from raftkv.connections.commands.info import human
-from raftkv.group import admin
+from raftkv.group.parts import members as members_part
 from raftkv.member import clock
 from raftkv.member.memory import resident_bytes
 from raftkv.raft.messages import Append
@@ -255,7 +255,7 @@ def test_wait_on_a_follower_does_not_trust_its_own_commit_index(three: Cluster) 
 
 
 def test_wait_with_a_leader_of_0_2_0_counts_the_majority(three: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(admin, "MATCHES", b"unknown there")
+    monkeypatch.setattr(members_part, "MATCHES", b"unknown there")
     client, seen = three.connect(at=2), three.noted(1, Forward)
     client.send([b"WAIT", b"2", b"3000"])
     three.advance(3000)

@@ -27,11 +27,11 @@ class Scene:
         self.leading = True
         self.wakes = 0
         machine = SimpleNamespace(run_effect=run)
-        desk = SimpleNamespace(take_due=self._take, leading=True, leadership=1)
-        self.desk = desk
-        replica: Any = SimpleNamespace(
-            machine=machine, effects=desk, on_effect_ended=lambda *ended: self.ended.append(ended)
+        desk = SimpleNamespace(
+            take_due=self._take, leading=True, leadership=1, on_ended=lambda *ended: self.ended.append(ended)
         )
+        self.desk = desk
+        replica: Any = SimpleNamespace(machine=machine, effects=desk)
         self.effects = EffectRunner(replica, Settings(**settings), EffectStats(), Random(1), self._wake, library_log(1))
 
     def _wake(self) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.cli.migration import export_file
 from raftkv.errors import StorageCorrupt, YourFault
-from raftkv.group.snapshots.taker import MACHINE, SYSTEM_MACHINE
+from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE
 from raftkv.migration import exporting
 from raftkv.migration.exporting import export
 from raftkv.storage.interface import SnapshotMeta

@@ -11,7 +11,7 @@ into parts::
                       state machine
 
 Clients may send the commands in `commands.py`. All others are internal, and unknown commands for a client. The leader
-writes them by itself (`proposer.Housekeeping`), except RAFT.SETTINGS and RAFT.USERS, which come from CONFIG SET and
+writes them by itself (`parts/housekeeping.py`), except RAFT.SETTINGS and RAFT.USERS, which come from CONFIG SET and
 ACL.
 
     RAFT.VERSION n         the state machines of all members are at least of version n
@@ -20,8 +20,8 @@ ACL.
                            of a cluster that has begun anew (`SystemState.history`)
     RAFT.SETTINGS k v ...  new values of settings that all members share
     RAFT.USERS ...         new rules for users (`users.py`)
-    RAFT.MARK              the members compare their states as of this entry (`consistency_check.py`)
-    RAFT.EFFECTS id ...    these durable effects were carried out, and leave the outbox (`effects.py`)
+    RAFT.MARK              the members compare their states as of this entry (`parts/comparison.py`)
+    RAFT.EFFECTS id ...    these durable effects were carried out, and leave the outbox (`parts/effects.py`)
     (an empty batch)       time has passed: expired sessions go
 
 Rules for handlers: the result depends on the log alone, and time is the time of the entry. Every argv gets a reply.

@@ -14,7 +14,7 @@ connection answers the client::
       │ applies it, and answers the client   │
 
 The queue is lost with its leader, and entries of a lost leader may still be committed. So reports follow the rules of
-`greetings.py`. Otherwise an element could be lost, or a client served twice.
+`parts/greetings.py`. Otherwise an element could be lost, or a client served twice.
 
 There is one more rule. When a client stops waiting, an entry on its way may still serve it. So the leader forgets the
 client, and answers with the index of its newest entry. Once the member has applied this entry, it is certain whether
