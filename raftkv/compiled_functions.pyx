@@ -517,23 +517,6 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
 
 # ---- bits (redis/commands/bitmaps.py)
 
-def count_ones(block):
-    cdef Py_ssize_t at, size, ones = 0
-    cdef unsigned long long word
-    if type(block) is not bytes:
-        return python["count_ones"](block)
-    cdef const char *text = PyBytes_AsString(block)
-    size = PyBytes_Size(block)
-    for at in range(0, size, 8):
-        word = 0
-        memcpy(&word, text + at, min(8, size - at))
-        word -= word >> 1 & 0x5555555555555555ULL  # how many ones are in each two bits, then in four, then in eight
-        word = (word & 0x3333333333333333ULL) + (word >> 2 & 0x3333333333333333ULL)
-        word = word + (word >> 4) & 0x0F0F0F0F0F0F0F0FULL
-        ones += word * 0x0101010101010101ULL >> 56
-    return ones
-
-
 def combined(operation, list blocks not None):
     cdef Py_ssize_t at, size, most = 0
     cdef bytes block

@@ -5,11 +5,13 @@ from __future__ import annotations
 import contextlib
 import copy
 import os
+import re
 import socket
 import subprocess
 import sys
 from collections.abc import Callable
 from math import inf
+from pathlib import Path
 from types import MethodType
 from typing import Any
 
@@ -33,33 +35,9 @@ from raftkv.redis.types import rope
 from raftkv.testing.simulator.simulation import run as simulate
 from tests.redis_machine.casework import START_MS, context
 
-NAMES = {
-    *("_parse_window", "whole_commands", "encode_together", "lowest_kind", "get", "set_", "setbit", "_run"),
-    *(
-        "count_ones",
-        "combined",
-        "common_places",
-        "_find_run",
-        "murmur64a",
-        "registers_of",
-        "encode_shares",
-        "receive_each",
-        "send_each",
-        "pack",
-        "unpack",
-        "crc64",
-        "decompress",
-        "decode",
-        "places_within",
-        "common_name",
-        "evalsha",
-        "carry_out",
-        "move_elements",
-        "xadd",
-        "_sizes_that_fit",
-        "_packed_entries",
-    ),
-}
+DECISION = Path(__file__).parents[1] / "docs" / "decisions" / "0031-compiled-functions.md"
+NAMES = set(re.findall(r"`(\w+)`", "".join(re.findall(r"(?m)^\| (.*?) \|", DECISION.read_text()))))
+"""The first column of the table that says who needs each twin. A new twin needs a line there."""
 
 
 def test_the_compiled_functions_are_in_use() -> None:
@@ -324,7 +302,6 @@ BLOCKS = st.one_of(st.binary(max_size=40), st.sampled_from([bytes(1024), b"\xff"
 @given(st.sampled_from([b"AND", b"OR", b"XOR", b"NOT"]), st.lists(BLOCKS, min_size=1, max_size=4))
 def test_bits(operation: bytes, blocks: list[bytes]) -> None:
     check("combined", operation, blocks[:1] if operation == b"NOT" else blocks)
-    check("count_ones", blocks[0])
 
 
 TEXTS = st.text("abc", max_size=66).map(str.encode)

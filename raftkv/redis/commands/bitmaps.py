@@ -160,7 +160,6 @@ def bitcount(db: Database, argv: list[bytes]) -> Reply:
     return counted
 
 
-@has_compiled
 def count_ones(block: bytes) -> int:
     return int.from_bytes(block, "big").bit_count()
 
