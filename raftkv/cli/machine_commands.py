@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any
 
 import typer
@@ -17,6 +17,7 @@ from rich.table import Table
 from rich.text import Text
 
 from raftkv.commands.command import Command, Kind
+from raftkv.commands.documentation import usage
 from raftkv.connections.command_table import LOCAL_COMMANDS
 from raftkv.errors import YourFault
 from raftkv.group.system.commands import SYSTEM_COMMANDS
@@ -70,29 +71,3 @@ def _show(console: Console, row: Command) -> None:
         console.print("\n" + "\n".join(f"  {line}" for line in details.splitlines()), markup=False)
     facts = [KINDS[row.kind], f"since {row.since}", f"version {row.version} of the machine" if row.version > 1 else ""]
     console.print(Text("  " + ", ".join(filter(None, facts)), "dim"))
-
-
-def usage(row: Command) -> str:
-    """The command and its arguments in the notation of manuals: ``SET key value [NX | XX]``."""
-    return " ".join([row.name.upper().replace("|", " "), *(_argument(argument) for argument in row.arguments)])
-
-
-def _argument(argument: Mapping[str, Any]) -> str:
-    inner = argument.get("arguments", ())
-    token = argument.get("token", "")
-    name = argument["name"]
-    match argument["type"]:
-        case "pure-token":
-            text = token
-        case "oneof":
-            text = " | ".join(_argument({**each, "flags": []}) for each in inner)
-        case "block":
-            text = " ".join(_argument(each) for each in inner)
-        case _:
-            text = name
-    if token and argument["type"] != "pure-token":
-        text = f"{token} {text}"
-    flags = argument.get("flags", ())
-    if "multiple" in flags:
-        text = f"{text} [{text} ...]" if "optional" not in flags else f"{text} ..."
-    return f"[{text}]" if "optional" in flags else text

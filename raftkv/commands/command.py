@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
 import msgspec
 
@@ -148,7 +148,10 @@ def fits(arity: int, length: int) -> bool:
     return length == arity or length >= -arity > 0
 
 
-def command_table(rows: Iterable[Command]) -> dict[bytes, Command]:
+_Row = TypeVar("_Row", bound=Command)
+
+
+def command_table(rows: Iterable[_Row]) -> dict[bytes, _Row]:
     """Return the name of each command -> its row. Each name is there in lower and in upper case, so that most look-ups
     need no conversion."""
     return {spelling: row for row in rows for spelling in (row.name.encode(), row.name.upper().encode())}

@@ -1,56 +1,160 @@
-"""Functions that build rows of the command table.
+"""How the built-in commands get their rows.
 
-The row of a command stands at the end of the file with its handler. This module computes the columns that follow from
-other columns: the kind from the flags, the ACL categories from flags and group, and the old (first, last, step) key
-positions from the key specs. Arguments and key specs have the format of COMMAND DOCS and COMMAND INFO.
+Each file with handlers has one `Rows`, named `command`. It holds what the commands of the file share, and is the
+decorator of their handlers::
+
+    command = Rows("set", acl="set")
+
+    @command("sadd", -3, "write denyoom fast", keys="RW insert")
+    def sadd(db, argv): ...
+
+Only what decides behaviour stands there. The kind, most ACL categories and the positions of the keys follow from it.
+The documentation is data (`documentation.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+import importlib
+import pkgutil
+from collections.abc import Callable, Iterable, Mapping
+from types import ModuleType
+from typing import Any, Final, TypeVar
 
+from raftkv.commands import documentation
 from raftkv.commands.command import Command, Kind
-from raftkv.commands.replies import Reply, Simple
+from raftkv.commands.replies import Error, Reply, Simple
 
 REDIS_VERSION: Final = "7.0.15"
 """The version of Redis that raftkv behaves like. Client libraries choose their features by it."""
 
-Argument = Mapping[str, Any]
-KeySpec = Mapping[str, Any]
+_Handler = TypeVar("_Handler", bound=Callable[..., Any])
 
 
-def row(
-    name: str,
-    arity: int,
-    handler: Callable[..., Reply],
-    flags: str,
-    *,
-    acl: str,
-    kind: Kind | None = None,
-    keys: tuple[KeySpec, ...] = (),
-    **documentation: Any,
-) -> Command:
-    """Return a row.
+class Row(Command, frozen=True, kw_only=True, eq=False):
+    """The row of a built-in command. Its fields of documentation come from the data files, unless they are given."""
 
-    flags: Redis's flags in Redis's order, separated by spaces.
-    acl: the ACL categories that do not follow from the flags.
-    """
-    words = tuple(flags.split())
-    if kind is None:
-        kind = Kind.WRITE if "write" in words else Kind.READ
-    categories = _categories(words, set(acl.split()))
-    return Command(
-        name=name,
-        arity=arity,
-        kind=kind,
-        handler=handler,
-        flags=words,
-        keys=_positions(keys),
-        key_specs=keys,
-        categories=categories,
-        **documentation,
+    in_redis: bool = True
+    """False for a data command that Redis does not have. Comparisons with redis-server leave it out."""
+
+    event: str = ""
+    """The keyspace notification of a write, if that is not the name of the command. A letter and a colon before it give
+    another class than that of the group: "z:zadd" (`redis/notifications.py`)."""
+
+    replaces: bool = False
+    """Whether a write gives its key a new value or deadline, or removes it. A removed key then has no event but del."""
+
+    script_steps: int = 0
+    """How many steps of work each call from a script takes, however little it has to do. For most commands, the steps
+    of the script are enough."""
+
+    script_walk: int = 0
+    """For how many elements of a long list, or bytes of a string, a call from a script takes one more step. This is
+    little, so outside of scripts nobody counts it. But a script can call a command a hundred thousand times."""
+
+
+def _from_data(field: str) -> property:
+    given, default = (
+        getattr(Command, field).__get__,
+        getattr(Command(name="", arity=0, kind=Kind.READ, handler=id), field),
     )
+    return property(
+        lambda row: documentation.facts(row.name).get(field, default) if given(row) == default else given(row)
+    )
+
+
+for _field in "summary since complexity arguments history tips doc_flags deprecated_since replaced_by".split():  # noqa: SIM905
+    setattr(Row, _field, _from_data(_field))
+
+
+class Rows:
+    """The rows of one file. `group` is Redis's group of commands. It and `shared` are the defaults of all rows."""
+
+    def __init__(self, group: str, **shared: Any) -> None:
+        self.rows: list[Row] = []
+        self._shared = {"group": group, **shared}
+
+    def __call__(self, name: str, arity: int, flags: str = "", **more: Any) -> Callable[[_Handler], _Handler]:
+        """Return the decorator that adds a row. A subcommand has a name such as "client|kill".
+
+        flags: Redis's flags in Redis's order, separated by spaces.
+        more: `acl` has the ACL categories that do not follow from the flags, `keys` says which words are keys (see
+            `key_spec`; semicolons separate several), and all others are fields of `Row`.
+        """
+
+        def add(handler: _Handler) -> _Handler:
+            self.rows.append(self._row(name, arity, handler, flags, **self._shared | more))
+            return handler
+
+        return add
+
+    def container(
+        self,
+        name: str,
+        *others: Rows,
+        arity: int = -2,
+        flags: str = "",
+        help_lines: tuple[str, ...] = (),
+        help_acl: str = "",
+        otherwise: Callable[..., Reply] | None = None,
+        guard: Callable[[Any], Error | None] | None = None,
+        **more: Any,
+    ) -> None:
+        """Add the row of a command with subcommands: those above in this file, those in `others`, and HELP.
+
+        help_lines: the text of HELP. Without it, the text is made from the documentation. The machine's commands must
+            give it, because a script or a session can store it: it must never change.
+        otherwise: answers the name without a subcommand, if `arity` allows that.
+        guard: if this returns an error, it is the answer to every well-formed command.
+        """
+
+        def show_help(subject: Any, argv: list[bytes]) -> Reply:  # noqa: ARG001
+            return help_reply(name, help_lines or documentation.help_lines(name))
+
+        def dispatch(subject: Any, argv: list[bytes]) -> Any:
+            if len(argv) == 1 and otherwise is not None:
+                return otherwise(subject, argv)
+            meant = made.chosen(argv)
+            if isinstance(meant, Error):
+                return meant
+            self._on_chosen(subject, meant)
+            return (guard and guard(subject)) or meant.handler(subject, argv)
+
+        fields = self._shared | {"acl": ""} | more
+        inner = [row for each in (self, *others) for row in each.rows if row.name.startswith(f"{name}|")]
+        inner.append(self._row(f"{name}|help", 2, show_help, "loading stale", acl=help_acl, group=fields["group"]))
+        made = self._row(name, arity, dispatch, flags, subcommands=tuple(inner), **fields)
+        self.rows.append(made)
+
+    def _on_chosen(self, subject: Any, subcommand: Command) -> None:
+        """A container is about to call the handler of this subcommand with `subject`."""
+
+    def _kind(self, flags: list[str]) -> Kind:
+        return Kind.WRITE if "write" in flags else Kind.READ
+
+    def _row(
+        self, name: str, arity: int, handler: Callable[..., Any], flags: str, acl: str = "", keys: str = "", **more: Any
+    ) -> Row:
+        words = flags.split()
+        specs = tuple(key_spec(each) for each in keys.split("; ") if each)
+        fixed = [spec for spec in specs if (spec["begin_search"]["type"], spec["find_keys"]["type"]) == _FIXED]
+        if len(fixed) < len(specs):
+            words.append("movablekeys")
+        more = {"kind": self._kind(words), "keys": _positions(fixed), "categories": _categories(words, acl), **more}
+        return Row(name=name, arity=arity, handler=handler, flags=tuple(words), key_specs=specs, **more)
+
+
+def rows_in(package: ModuleType) -> tuple[Row, ...]:
+    """Return the commands of all files of a package. Subcommands are inside their containers."""
+    names = sorted(each.name for each in pkgutil.iter_modules(package.__path__))
+    found = (getattr(importlib.import_module(f"{package.__name__}.{name}"), "command", None) for name in names)
+    return tuple(row for each in found if isinstance(each, Rows) for row in each.rows if "|" not in row.name)
+
+
+def help_reply(name: str, lines: Iterable[str]) -> Reply:
+    """Return the reply of a HELP subcommand: `lines` between the first and the last line, which are the same for all
+    commands."""
+    first = f"{name.upper()} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
+    return [Simple(line) for line in (first, *lines, "HELP", "    Lists the subcommands.")]
 
 
 _CATEGORY_ORDER: Final = (
@@ -60,106 +164,64 @@ _CATEGORY_ORDER: Final = (
 """The order in which Redis lists them."""
 
 
-def _categories(flags: tuple[str, ...], more: set[str]) -> tuple[str, ...]:
-    told = {"fast" if "fast" in flags else "slow"}
-    told |= {word for word, flag in (("write", "write"), ("read", "readonly")) if flag in flags}
-    if "scripting" in more:  # Redis does not count EVAL_RO as @read
-        told.discard("read")
-    return tuple(f"@{name}" for name in _CATEGORY_ORDER if name in told | more)
+def _categories(flags: list[str], acl: str) -> tuple[str, ...]:
+    told = {*acl.split(), *flags}  # write, admin, fast, blocking and pubsub are both flags and categories
+    if "fast" not in told:
+        told.add("slow")
+    if "admin" in flags:
+        told.add("dangerous")
+    if "readonly" in flags and "scripting" not in told:  # Redis does not count EVAL_RO as @read
+        told.add("read")
+    return tuple(f"@{name}" for name in _CATEGORY_ORDER if name in told)
 
 
-def _positions(specs: tuple[KeySpec, ...]) -> tuple[int, int, int]:
-    """Return (first, last, step) for the specs that this old format can express. Commands with other specs have the
-    flag "movablekeys"."""
-    types = [(each["begin_search"]["type"], each["find_keys"]["type"]) for each in specs]
-    specs = tuple(each for each, type_ in zip(specs, types, strict=True) if type_ == ("index", "range"))
-    if not specs:
+_FIXED: Final = ("index", "range")
+"""The types of a key spec whose keys are always at the same positions."""
+
+
+def _positions(fixed: list[Mapping[str, Any]]) -> tuple[int, int, int]:
+    """Return the keys in Redis's old format: (first, last, step)."""
+    if not fixed:
         return (0, 0, 0)
-    first = specs[0]["begin_search"]["spec"]["index"]
-    begin, find = specs[-1]["begin_search"]["spec"]["index"], specs[-1]["find_keys"]["spec"]
+    first = fixed[0]["begin_search"]["spec"]["index"]
+    begin, find = fixed[-1]["begin_search"]["spec"]["index"], fixed[-1]["find_keys"]["spec"]
     last = find["lastkey"]
     return (first, last if last < 0 else begin + last, find["keystep"])
 
 
-# Key specs
+def key_spec(text: str) -> Mapping[str, Any]:
+    """Return a key spec in the format of COMMAND INFO. `text` has Redis's flags, and where the keys are. A note may
+    follow after a colon.
 
+    "RW insert": at position 1.
+    "RW insert at 2", "RO at 2 to -1", "OW at 1 to -1 by 2": at these positions. Negative ones count from the end.
+    "RO counted at 2": this position has the number of keys, and the keys follow it.
+    "OW after STORE from 6": after this optional word, which is searched from position 6 on.
+    "RO half after STREAMS from 1": in the first half of all words after this word.
+    "RO unknown": the keys cannot be found in the arguments, for example because the command has a pattern.
+    """
 
-def key_spec(flags: str, index: int = 1, last: int = 0, step: int = 1, notes: str = "") -> KeySpec:
-    """Keys from position `index` on. `last` counts from there, or from the end if it is negative."""
-    spec: dict[str, Any] = {
-        "flags": flags.split(),
-        "begin_search": {"type": "index", "spec": {"index": index}},
-        "find_keys": {"type": "range", "spec": {"lastkey": last, "keystep": step, "limit": 0}},
-    }
-    return {"notes": notes, **spec} if notes else spec
+    def part(type_: str, **spec: int | str) -> dict[str, Any]:
+        return {"type": type_, "spec": spec}
 
-
-def counted_keys(flags: str, index: int = 1) -> KeySpec:
-    """Position `index` has the number of keys, and the keys follow it."""
-    return {
-        "flags": flags.split(),
-        "begin_search": {"type": "index", "spec": {"index": index}},
-        "find_keys": {"type": "keynum", "spec": {"keynumidx": 0, "firstkey": 1, "keystep": 1}},
-    }
-
-
-def keyword_key(flags: str, keyword: str, start: int) -> KeySpec:
-    """One key after an optional keyword. The search for the keyword begins at position `start`."""
-    return {
-        "flags": flags.split(),
-        "begin_search": {"type": "keyword", "spec": {"keyword": keyword, "startfrom": start}},
-        "find_keys": {"type": "range", "spec": {"lastkey": 0, "keystep": 1, "limit": 0}},
-    }
-
-
-def keyword_keys(flags: str, keyword: str, start: int) -> KeySpec:
-    """Keys after a keyword, in the first half of all words that follow it."""
-    find: dict[str, Any] = {"type": "range", "spec": {"lastkey": -1, "keystep": 1, "limit": 2}}
-    return {**keyword_key(flags, keyword, start), "find_keys": find}
-
-
-def unknown_keys(flags: str) -> KeySpec:
-    """Keys that cannot be found in the arguments, for example because the command has a pattern."""
-    nothing = {"type": "unknown", "spec": {}}
-    return {"flags": flags.split(), "begin_search": nothing, "find_keys": nothing}
-
-
-# Arguments
-
-
-def argument(name: str, type_: str, **more: Any) -> Argument:
-    """Describe an argument. `more`: token, since, flags, arguments, key_spec_index, with their meaning in COMMAND
-    DOCS."""
-    order = ("key_spec_index", "token", "since", "flags", "arguments")
-    return {"name": name, "type": type_} | {field: more[field] for field in order if field in more}
-
-
-def key(name: str = "key", spec: int = 0, **more: Any) -> Argument:
-    return argument(name, "key", key_spec_index=spec, **more)
-
-
-def flag(token: str, **more: Any) -> Argument:
-    """Describe an argument that is a fixed word."""
-    return argument(token.lower(), "pure-token", token=token, **more)
-
-
-def one_of(name: str, *choices: Argument, **more: Any) -> Argument:
-    return argument(name, "oneof", flags=OPTIONAL, arguments=list(choices), **more)
-
-
-OPTIONAL: Final = ["optional"]
-MULTIPLE: Final = ["multiple"]
-KEY: Final = (key(),)
-KEYS: Final = (key(flags=MULTIPLE),)
-PAIRS: Final = (argument("key_value", "block", flags=MULTIPLE, arguments=[key(), argument("value", "string")]),)
-ALL_SHARDS: Final = "request_policy:all_shards"
-MULTI_SHARD: Final = "request_policy:multi_shard"
-SUM: Final = "response_policy:agg_sum"
-ALL_SUCCEED: Final = "response_policy:all_succeeded"
-
-
-def help_reply(name: str, lines: tuple[str, ...]) -> Reply:
-    """Return the reply of a HELP subcommand: `lines` between the first and the last line, which are the same for all
-    commands."""
-    first = f"{name.upper()} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
-    return [Simple(line) for line in (first, *lines, "HELP", "    Lists the subcommands.")]
+    text, _, notes = text.partition(": ")
+    begin, find = part("index", index=1), part("range", lastkey=0, keystep=1, limit=0)
+    match text.split():
+        case [*flags, "unknown"]:
+            begin = find = part("unknown")
+        case [*flags, "counted", "at", index]:
+            begin, find = part("index", index=int(index)), part("keynum", keynumidx=0, firstkey=1, keystep=1)
+        case [*flags, "half", "after", word, "from", start]:
+            begin = part("keyword", keyword=word, startfrom=int(start))
+            find = part("range", lastkey=-1, keystep=1, limit=2)
+        case [*flags, "after", word, "from", start]:
+            begin = part("keyword", keyword=word, startfrom=int(start))
+        case words if "at" in words:
+            flags, place = words[: words.index("at")], words[words.index("at") :]
+            numbers = dict(zip(place[::2], map(int, place[1::2]), strict=True))
+            first, last = numbers["at"], numbers.get("to", numbers["at"])
+            begin = part("index", index=first)
+            find = part("range", lastkey=last if last < 0 else last - first, keystep=numbers.get("by", 1), limit=0)
+        case words:
+            flags = words
+    return ({"notes": notes} if notes else {}) | {"flags": flags, "begin_search": begin, "find_keys": find}

@@ -1,7 +1,7 @@
 """The table of all commands that clients may send.
 
 The connection's own commands are answered by the member that the client is connected to, and are never replicated. Each
-group has a file in `commands/` or `cluster_commands/`, with its rows at the end. A new file is added here.
+group has a file in `commands/` or `cluster_commands/`, which is found by itself.
 """
 
 from __future__ import annotations
@@ -12,49 +12,12 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Command, command_table
-from raftkv.connections.cluster_commands import cluster, members, raft, replication, sentinel, setup
-from raftkv.connections.commands import (
-    acl,
-    basic,
-    client,
-    command,
-    config,
-    info,
-    latency,
-    login,
-    memory,
-    monitor,
-    publish,
-    snapshots,
-    subscribe,
-    sync,
-    transactions,
-)
+from raftkv.commands.rows import rows_in
+from raftkv.connections import cluster_commands, commands
+from raftkv.connections.cluster_commands import setup
 from raftkv.group.replica import Replica
 
-ROWS: Final[tuple[Command, ...]] = (
-    *basic.ROWS,
-    *login.ROWS,
-    *acl.ROWS,
-    *client.ROWS,
-    *cluster.ROWS,
-    *command.ROWS,
-    *config.ROWS,
-    *info.ROWS,
-    *latency.ROWS,
-    *memory.ROWS,
-    *replication.ROWS,
-    *raft.ROWS,
-    *members.ROWS,
-    *setup.ROWS,
-    *snapshots.ROWS,
-    *sync.ROWS,
-    *sentinel.ROWS,
-    *subscribe.ROWS,
-    *publish.ROWS,
-    *monitor.ROWS,
-    *transactions.ROWS,
-)
+ROWS: Final[tuple[Command, ...]] = (*rows_in(commands), *rows_in(cluster_commands))
 
 LOCAL_COMMANDS: Final[dict[bytes, Command]] = command_table(ROWS)
 
@@ -65,10 +28,10 @@ def commands_of(replica: Replica, *, has_cluster: bool) -> Mapping[bytes, Comman
     own = LOCAL_COMMANDS
     if not replica.machine.has_transactions:
         own = {name: row for name, row in own.items() if row.group != "transactions"}
-    commands = {**replica.commands, **own}
+    table = {**replica.commands, **own}
     for name in own.keys() & replica.commands.keys():
-        commands[name] = _joined(own[name], replica.commands[name])  # MEMORY
-    return commands if has_cluster else setup.without_cluster(commands)
+        table[name] = _joined(own[name], replica.commands[name])  # MEMORY
+    return table if has_cluster else setup.without_cluster(table)
 
 
 def is_free(name: bytes, row: Command) -> bool:

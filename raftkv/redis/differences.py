@@ -17,9 +17,6 @@ class KeyDifference(NamedTuple):
     reason: str
 
 
-ONLY_HERE: Final = frozenset({"dirtyget"})
-"""Commands that Redis does not have. Tests that compare with a redis-server leave them out."""
-
 _OPERATED: Final = "members and their log are operated by RAFT.NODE, RAFT.TRANSFER_LEADER and `raftkv member`"
 _BY_RAFT: Final = "the members replicate their data by themselves; `raftkv import` follows a Redis"
 LEFT_OUT: Final = {

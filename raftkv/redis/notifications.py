@@ -9,9 +9,9 @@ Each member makes these messages when it applies an entry, and only while it has
 not a part of the state. While nobody listens, nothing here runs, because the machine uses other handlers then.
 
 While somebody listens, each writing command has a handler from `notifying`. The databases note which keys the command
-changes (`engine/notifier.py`). Afterwards the table `EVENTS` tells what these changes are called. So the commands
-themselves know nothing of notifications. Only streams have events that do not follow from changes, and tell them with
-`Database.tell`.
+changes (`engine/notifier.py`). Afterwards `EVENTS` tells what these changes are called: like the command, unless its
+row has an `event`. So the handlers know nothing of notifications. Only streams have events that do not follow from
+changes, and tell them with `Database.tell`.
 
 Redis has a letter for each class of events. The setting is made of these letters.
 """
@@ -21,11 +21,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from raftkv.commands.command import Command
+from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
+from raftkv.commands.rows import Row
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.notifier import CLASSES, IN_ALL, Notifier
+from raftkv.redis.registry import ROWS
 
 Handler = Callable[[Database, list[bytes]], Reply]
 
@@ -232,30 +234,8 @@ def _only_new(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:  # n
         yield from _new(change)
 
 
-def _table(letter: str, events: Callable[[str, str], Events], text: str) -> dict[str, Events]:
-    """Read `text`: names of commands. The event has the same name, or the one after the colon."""
-    pairs = (word.partition(":") for word in text.split())
-    return {name: events(letter, event or name) for name, _, event in pairs}
-
-
-EVENTS: Final[dict[str, Events]] = {
-    **_table("$", _changes, "getset:set setnx:set append setrange incrbyfloat setbit bitfield:setbit"),
-    **_table("$", _changes, "incr:incrby decr:incrby incrby decrby:incrby pfadd pfmerge:pfadd"),
-    **_table("h", _changes, "hset hsetnx:hset hmset:hset hdel hincrby hincrbyfloat"),
-    **_table("l", _changes, "lpush rpush lpushx:lpush rpushx:rpush lpop rpop blpop:lpop brpop:rpop"),
-    **_table("l", _changes, "lset ltrim linsert lrem"),
-    **_table("s", _changes, "sadd srem spop"),
-    **_table("z", _changes, "zincrby:zincr zrem zremrangebyrank zremrangebyscore zremrangebylex"),
-    **_table("z", _changes, "geoadd:zadd zpopmin zpopmax bzpopmin:zpopmin bzpopmax:zpopmax"),
-    **_table("t", _changes, "xadd xtrim xdel"),
+_SPECIAL: Final[dict[str, Events]] = {
     **dict.fromkeys(("xsetid", "xgroup", "xreadgroup", "xack", "xclaim", "xautoclaim"), _only_new),
-    **_table("$", _replaces, "bitop:set"),
-    **_table("s", _replaces, "sinterstore sunionstore sdiffstore"),
-    **_table("z", _replaces, "zrangestore zunionstore zinterstore zdiffstore geosearchstore"),
-    **_table("z", _replaces, "georadius:georadiusstore georadiusbymember:georadiusstore"),
-    **_table("l", _replaces, "sort:sortstore"),
-    **_table("g", _replaces, "getdel:del del unlink:del persist"),
-    **_table("g", _replaces, "expire pexpire:expire expireat:expire pexpireat:expire"),
     "copy": _replaces("g", "copy_to", always_new=True),
     "restore": _replaces("g", "restore", always_new=True),
     "set": _set,
@@ -272,4 +252,26 @@ EVENTS: Final[dict[str, Events]] = {
     "renamenx": _rename,
     "move": _move,
 }
-"""Name of a writing command -> its events. Scripts, FLUSHALL and SWAPDB have none of their own."""
+"""Commands whose events depend on their arguments, or are more than one for each key."""
+
+_LETTERS: Final = dict.fromkeys(("string", "bitmap", "hyperloglog"), "$") | {
+    "hash": "h",
+    "list": "l",
+    "set": "s",
+    "sorted-set": "z",
+    "geo": "z",
+    "stream": "t",
+    "generic": "g",
+}
+"""Group of commands -> the class of its events. Scripts, FLUSHALL and SWAPDB have no events of their own."""
+
+
+def _events_of(row: Row) -> Events:
+    letter, _, event = row.event.rpartition(":")
+    return (_replaces if row.replaces else _changes)(letter or _LETTERS[row.group], event or row.name)
+
+
+EVENTS: Final = {
+    row.name: _events_of(row) for row in ROWS if row.kind is Kind.WRITE and row.group in _LETTERS
+} | _SPECIAL
+"""Name of a writing command -> its events."""

@@ -1,7 +1,7 @@
 """The table of all commands of the Redis machine.
 
-Each file in raftkv/redis/commands/ has the handlers of some commands and, at its end, their rows. To add a command, add
-its handler and its row there. To add a file, add its rows to `ROWS` below. CONTRIBUTING.md has the whole recipe.
+Each file in raftkv/redis/commands/ has the handlers of some commands, each with its row as a decorator. All files are
+found by themselves. CONTRIBUTING.md has the recipe for a new command.
 """
 
 from __future__ import annotations
@@ -9,60 +9,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from raftkv.commands.command import Command, command_table
-from raftkv.redis.commands import (
-    bitmaps,
-    blocking,
-    dumping,
-    expiry,
-    functions,
-    geo,
-    geo_search,
-    hashes,
-    hyperloglog,
-    keys,
-    lcs,
-    lists,
-    objects,
-    scan,
-    scripting,
-    set_algebra,
-    sets,
-    sort,
-    stream_groups,
-    streams,
-    strings,
-    zset_algebra,
-    zset_ranges,
-    zsets,
-)
+from raftkv.commands.command import command_table
+from raftkv.commands.rows import Row, rows_in
+from raftkv.redis import commands
 
-ROWS: Final[tuple[Command, ...]] = (
-    *strings.ROWS,
-    *lcs.ROWS,
-    *hashes.ROWS,
-    *sets.ROWS,
-    *set_algebra.ROWS,
-    *lists.ROWS,
-    *zsets.ROWS,
-    *zset_ranges.ROWS,
-    *zset_algebra.ROWS,
-    *blocking.ROWS,
-    *bitmaps.ROWS,
-    *sort.ROWS,
-    *hyperloglog.ROWS,
-    *geo.ROWS,
-    *geo_search.ROWS,
-    *streams.ROWS,
-    *stream_groups.ROWS,
-    *keys.ROWS,
-    *objects.ROWS,
-    *scan.ROWS,
-    *expiry.ROWS,
-    *dumping.ROWS,
-    *scripting.ROWS,
-    *functions.ROWS,
-)
+ROWS: Final = rows_in(commands)
 
-COMMANDS: Final[Mapping[bytes, Command]] = command_table(ROWS)
+ONLY_HERE: Final = frozenset(row.name for row in ROWS if not row.in_redis)
+"""Commands that Redis does not have. Tests that compare with a redis-server leave them out."""
+
+COMMANDS: Final[Mapping[bytes, Row]] = command_table(ROWS)
 """Name, in lower and in upper case -> row."""

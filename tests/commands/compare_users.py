@@ -21,8 +21,7 @@ from raftkv.commands.replies import Error, Simple
 from raftkv.commands.rights import Rights
 from raftkv.commands.users import CATEGORIES, BadRule, Unclosed, User, user_of
 from raftkv.connections.command_table import LOCAL_COMMANDS
-from raftkv.redis.differences import ONLY_HERE
-from raftkv.redis.registry import COMMANDS
+from raftkv.redis.registry import COMMANDS, ONLY_HERE
 from tests.support.redis_server import RespConnection, start_redis_server
 
 TABLE: Final = {**COMMANDS, **LOCAL_COMMANDS}

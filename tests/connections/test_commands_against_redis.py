@@ -240,7 +240,7 @@ info cluster
 info modules
 """
 CONTAINERS = ("client", "command", "config")
-REFUSED = frozenset(b"cluster|%b" % name.encode() for name in cluster.REFUSED)
+REFUSED = frozenset(row.name.encode() for row in cluster.command.rows if row.handler is cluster.refused)
 """Subcommands that raftkv always refuses. Only their names and arities are compared."""
 
 NEWER = frozenset({b"client|no-touch", b"client|setinfo"})

@@ -57,9 +57,7 @@ def test_each_half_of_memory_answers(client: Client) -> None:
     first, doctor, second = client.ask("exec")
     assert first == second == usage
     assert b"Nothing is wrong" in doctor
-    assert {Simple("DOCTOR"), Simple("STATS"), Simple("USAGE <key> [SAMPLES <count>]")} <= set(
-        client.ask("memory help")
-    )
+    assert {Simple("DOCTOR"), Simple("STATS"), Simple("USAGE key [SAMPLES count]")} <= set(client.ask("memory help"))
     assert client.ask("memory foo") == Error("ERR unknown subcommand 'foo'. Try MEMORY HELP.")
     assert client.ask("command getkeys memory usage a") == [b"a"]
 

@@ -112,7 +112,9 @@ def test_command_info(sentinel_port: int, make_cluster: Callable[..., Cluster]) 
 
 
 def test_commands_that_control_sentinel_are_refused(client: Client) -> None:
-    for name, arity in sentinel.REFUSED.items():
+    rows = [row for row in sentinel.command.rows if row.handler is sentinel.refused]
+    assert rows
+    for name, arity in ((row.name.partition("|")[2], row.arity) for row in rows):
         words = [b"SENTINEL", name.encode(), *[b"a"] * (abs(arity) - 2)]
         assert client.call(*words).text.startswith(f"ERR SENTINEL {name.upper()} is not possible here")
 

@@ -17,8 +17,9 @@ from typing import Any, Final, NamedTuple, Self
 from hypothesis import strategies as st
 
 from raftkv.commands.replies import OK, Simple
-from raftkv.redis.differences import ONLY_HERE, OVERDUE_COUNTED
+from raftkv.redis.differences import OVERDUE_COUNTED
 from raftkv.redis.machine import RedisMachine
+from raftkv.redis.registry import ONLY_HERE
 from tests.redis_machine.differential import same_reply
 from tests.redis_machine.words import DATABASES, KEYS, Argv
 from tests.support.cluster import Client, Cluster

@@ -6,8 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftkv.redis.differences import ONLY_HERE
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import ONLY_HERE, ROWS
 from tests.redis_machine import (
     test_bitmaps,
     test_dumping,

@@ -9,8 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftkv.redis.differences import ONLY_HERE
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import ONLY_HERE, ROWS
 from tests.redis_machine.changed_cases import differences
 from tests.redis_machine.differential import FAMILIES, LINES
 from tests.redis_machine.long_differential import play_random

@@ -108,7 +108,7 @@ def redis_port() -> Iterator[int]:
 def test_every_writing_command_has_its_events() -> None:
     without = {"eval", "evalsha", "fcall", "script", "function", "flushdb", "flushall", "swapdb"}
     writing = {row.name for row in ROWS if row.kind is Kind.WRITE}
-    assert writing - without == set(EVENTS), "add the command to EVENTS in raftkv/redis/notifications.py"
+    assert writing - without == set(EVENTS), "add the group of the command to _LETTERS in raftkv/redis/notifications.py"
 
 
 @pytest.mark.redis

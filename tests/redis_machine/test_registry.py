@@ -9,8 +9,8 @@ import pytest
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Simple
-from raftkv.redis.differences import ONLY_HERE, OWN_WORDS
-from raftkv.redis.registry import COMMANDS, ROWS
+from raftkv.redis.differences import OWN_WORDS
+from raftkv.redis.registry import COMMANDS, ONLY_HERE, ROWS
 from tests.support.redis_server import RespConnection, start_redis_server
 
 SHARED = [each for row in ROWS if row.name not in ONLY_HERE for each in (row, *row.subcommands)]
@@ -40,7 +40,7 @@ def plain(value: Any) -> Any:
 @pytest.mark.parametrize("row", SHARED, ids=lambda row: row.name)
 def test_info_equals_redis(row: Command, connection: RespConnection) -> None:
     [info] = connection.call(b"COMMAND", b"INFO", row.name.encode())
-    assert info is not None, "Redis does not have this command: add it to ONLY_HERE in raftkv/redis/differences.py"
+    assert info is not None, "Redis does not have this command: give its row `in_redis=False`"
     name, arity, flags, first, last, step, categories, tips, key_specs, _ = plain(info)
     assert (row.name, row.arity, list(row.flags)) == (name, arity, flags)
     assert row.keys == (first, last, step)

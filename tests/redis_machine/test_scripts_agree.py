@@ -354,7 +354,7 @@ def test_slow_commands_count_as_more_work(client: Client) -> None:
         client.call(b"DEL", b"a")
         client.eval(text)
     assert [client.machine.steps_of([b"EVALSHA", sha(text), b"0"], 0) >= 300 for text in (quick, slow)] == [False, True]
-    assert {*calls.WORK, *calls.WALKS, *calls.DRAWS} <= {row.name for row in ROWS}
+    assert {row.name for row in ROWS} >= calls.DRAWS
 
 
 # Scripts in reads, transactions and databases

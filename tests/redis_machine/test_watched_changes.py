@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftkv.commands.replies import NullArray
-from raftkv.redis.differences import ONLY_HERE
+from raftkv.redis.registry import ONLY_HERE
 from tests.redis_machine.casework import words
 from tests.redis_machine.test_transactions import Client
 from tests.support.redis_server import RespConnection, start_redis_server

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftkv.connections.command_table import LOCAL_COMMANDS
-from raftkv.redis.differences import DIFFERENCES, LEFT_OUT, ONLY_HERE
-from raftkv.redis.registry import ROWS
+from raftkv.redis.differences import DIFFERENCES, LEFT_OUT
+from raftkv.redis.registry import ONLY_HERE, ROWS
 
 LIST = Path(__file__).with_name("redis_commands.txt")
 DOCUMENT = Path(__file__).parents[2] / "docs" / "redis-compatibility.md"

@@ -14,17 +14,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.replies import OK, Error, Reply, Verbatim, printable
-from raftkv.commands.rows import argument
 from raftkv.connections.cluster_commands.cluster_keys import count_keys_in_slot, get_keys_in_slot
 from raftkv.connections.cluster_view import host_and_port, is_cluster, node_id, peers, when_led
 from raftkv.connections.context import ClientState, Server
 from raftkv.connections.no_reply import NoReply
-from raftkv.connections.rows import Handler, container, local
+from raftkv.connections.rows import LocalRows
+
+command: Final = LocalRows("cluster")
+
 
 NO_CLUSTER: Final = Error("ERR This instance has cluster support disabled")
 NOT_A_MASTER: Final = Error("ERR The specified node is not a master")
@@ -62,6 +63,7 @@ def nodes(server: Server, leader_id: int | None) -> list[ClusterNode]:
     return sorted(found, key=lambda node: not node.leads)
 
 
+@command("cluster|slots", 2, "stale")
 def slots(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     def answer(leader_id: int) -> Reply:
         known = [node for node in nodes(client.server, leader_id) if node.is_connected]
@@ -71,6 +73,7 @@ def slots(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: A
     return when_led(client, answer)
 
 
+@command("cluster|shards", 2, "stale")
 def shards(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     def answer(leader_id: int) -> Reply:
         known = [_shard_node(node) for node in nodes(client.server, leader_id)]
@@ -91,10 +94,13 @@ def _shard_node(node: ClusterNode) -> Reply:
     }
 
 
+@command("cluster|nodes", 2, "stale")
 def nodes_text(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return Verbatim("".join(f"{line}\n" for line in _node_lines(client.server)).encode())
 
 
+@command("cluster|replicas", 3, "admin stale")
+@command("cluster|slaves", 3, "admin stale")
 def replicas(client: ClientState, argv: list[bytes]) -> Reply:
     """The other members, if `argv` names the leader."""
     server = client.server
@@ -125,6 +131,7 @@ def _node_lines(server: Server) -> Iterator[str]:
         yield f"{line} {'connected' if node.is_connected else 'disconnected'}{f' 0-{SLOTS - 1}' if node.leads else ''}"
 
 
+@command("cluster|info", 2, "stale")
 def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """Messages between members are not counted, so these fields are left out. An epoch is a term."""
     server = client.server
@@ -144,29 +151,50 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return Verbatim("".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode())
 
 
+@command("cluster|myid", 2, "stale")
 def my_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return node_id(client.server, client.server.settings.node.id)
 
 
+@command("cluster|keyslot", 3, "stale")
 def key_slot(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return hash_slot(argv[2])
 
 
+@command("cluster|addslots", -3, "admin stale no_async_loading")
+@command("cluster|addslotsrange", -4, "admin stale no_async_loading")
+@command("cluster|bumpepoch", 2, "admin stale no_async_loading")
+@command("cluster|count-failure-reports", 3, "admin stale no_async_loading")
+@command("cluster|delslots", -3, "admin stale no_async_loading")
+@command("cluster|delslotsrange", -4, "admin stale no_async_loading")
+@command("cluster|failover", -2, "admin stale no_async_loading")
+@command("cluster|flushslots", 2, "admin stale no_async_loading")
+@command("cluster|forget", 3, "admin stale no_async_loading")
+@command("cluster|links", 2, "stale")
+@command("cluster|meet", -4, "admin stale no_async_loading")
+@command("cluster|replicate", 3, "admin stale no_async_loading")
+@command("cluster|reset", -2, "admin stale no_async_loading")
+@command("cluster|saveconfig", 2, "admin stale no_async_loading")
+@command("cluster|set-config-epoch", 3, "admin stale no_async_loading")
+@command("cluster|setslot", -4, "admin stale no_async_loading")
 def refused(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     word = printable(argv[1]).upper()
     return Error(f"ERR CLUSTER {word} is not possible here: all slots go with the leader, and Raft says who that is")
 
 
+@command("readonly", 1, "loading stale fast", acl="connection")
 def readonly(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.readonly = is_cluster(client.server)
     return no_cluster(client) or OK
 
 
+@command("readwrite", 1, "loading stale fast", acl="connection")
 def readwrite(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.readonly = False
     return no_cluster(client) or OK
 
 
+@command("asking", 1, "fast", acl="connection")
 def asking(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """Accepted without effect. Slots never move one by one, so no client is ever told to ask."""
     return no_cluster(client) or OK
@@ -176,143 +204,6 @@ def no_cluster(client: ClientState) -> Error | None:
     return None if is_cluster(client.server) else NO_CLUSTER
 
 
-HELP: Final = (
-    "COUNTKEYSINSLOT <slot>",
-    "    Tells how many keys of database 0 are in a slot, as this member has them.",
-    "GETKEYSINSLOT <slot> <count>",
-    "    Tells keys of database 0 in a slot, as this member has them.",
-    "INFO",
-    "    Tells whether there is a leader, and how many members.",
-    "KEYSLOT <key>",
-    "    Tells the slot of a key.",
-    "MYID",
-    "    Tells this member's node id.",
-    "NODES",
-    "    Tells the members, one a line:",
-    "    <id> <host:port@peer-port> <flags> <leader> 0 0 <term> <link> <slots>",
-    "REPLICAS <node-id>",
-    "    Tells the members that follow the leader of that id.",
-    "SHARDS",
-    "    Tells the leader, which has all slots, and the others.",
-    "SLOTS",
-    "    The same in another form.",
-)
-_TOLD: Final = {"flags": "stale", "acl": "slow", "group": "cluster"}
-_RULED: Final = {"flags": "admin stale no_async_loading", "acl": "admin slow dangerous", "group": "cluster"}
-_LISTED: Final = {"flags": "admin stale", "acl": "admin slow dangerous", "group": "cluster"}
-_VARIES: Final = ("nondeterministic_output",)
-_SLOT: Final = argument("slot", "integer")
-_NODE: Final = argument("node-id", "string")
-REFUSED: Final = {
-    "addslots": -3,
-    "addslotsrange": -4,
-    "bumpepoch": 2,
-    "count-failure-reports": 3,
-    "delslots": -3,
-    "delslotsrange": -4,
-    "failover": -2,
-    "flushslots": 2,
-    "forget": 3,
-    "links": 2,
-    "meet": -4,
-    "replicate": 3,
-    "reset": -2,
-    "saveconfig": 2,
-    "set-config-epoch": 3,
-    "setslot": -4,
-}
-"""Redis's subcommands for moving slots and managing nodes -> arity. They are refused."""
-
-
-def _sub(name: str, arity: int, handler: Handler, *, since: str = "3.0.0", **more: Any) -> Command:
-    more = {"complexity": "O(N) where N is the number of members", **more}
-    return local(f"cluster|{name}", arity, handler, since=since, **more)
-
-
-_SUBCOMMANDS: tuple[Command, ...] = (
-    _sub(
-        "countkeysinslot",
-        3,
-        count_keys_in_slot,
-        summary="Tells how many keys are in a slot",
-        arguments=(_SLOT,),
-        **_TOLD | {"complexity": "O(N) where N is the number of keys, spread over time"},
-    ),
-    _sub(
-        "getkeysinslot",
-        4,
-        get_keys_in_slot,
-        summary="Tells keys in a slot",
-        tips=_VARIES,
-        arguments=(_SLOT, argument("count", "integer")),
-        **_TOLD | {"complexity": "O(N) where N is the number of keys, spread over time"},
-    ),
-    _sub("info", 2, info, summary="Tells whether there is a leader", tips=_VARIES, **_TOLD),
-    _sub("keyslot", 3, key_slot, summary="Tells a key's slot", arguments=(argument("key", "string"),), **_TOLD),
-    _sub("myid", 2, my_id, summary="Tells this member's node id", **_TOLD),
-    _sub("nodes", 2, nodes_text, summary="Tells the members", tips=_VARIES, **_TOLD),
-    _sub(
-        "replicas",
-        3,
-        replicas,
-        since="5.0.0",
-        summary="Tells the members that follow",
-        tips=_VARIES,
-        arguments=(_NODE,),
-        **_LISTED,
-    ),
-    _sub("shards", 2, shards, since="7.0.0", summary="Tells who has the slots", tips=_VARIES, **_TOLD),
-    _sub(
-        "slaves",
-        3,
-        replicas,
-        summary="Tells the members that follow",
-        tips=_VARIES,
-        arguments=(_NODE,),
-        deprecated_since="5.0.0",
-        replaced_by="`CLUSTER REPLICAS`",
-        doc_flags=("deprecated",),
-        **_LISTED,
-    ),
-    _sub(
-        "slots",
-        2,
-        slots,
-        summary="Tells who has the slots",
-        tips=_VARIES,
-        deprecated_since="7.0.0",
-        replaced_by="`CLUSTER SHARDS`",
-        history=(("4.0.0", "Node ids"), ("7.0.0", "More about addresses")),
-        doc_flags=("deprecated",),
-        **_TOLD,
-    ),
-    *(
-        _sub(name, arity, refused, summary="Refused here", **(_TOLD if name == "links" else _RULED))
-        for name, arity in REFUSED.items()
-    ),
-)
-_CONNECTION: Final = {"acl": "fast connection", "group": "cluster", "since": "3.0.0", "complexity": "O(1)"}
-ROWS: tuple[Command, ...] = (
-    container(
-        "cluster",
-        -2,
-        HELP,
-        _SUBCOMMANDS,
-        guard=no_cluster,
-        acl="slow",
-        group="cluster",
-        since="3.0.0",
-        summary="The members as a Redis Cluster",
-        complexity="Depends on the subcommand",
-    ),
-    local(
-        "readonly",
-        1,
-        readonly,
-        "loading stale fast",
-        summary="Has this connection's reads served by a member that does not lead",
-        **_CONNECTION,
-    ),
-    local("readwrite", 1, readwrite, "loading stale fast", summary="Ends READONLY", **_CONNECTION),
-    local("asking", 1, asking, "fast", summary="Changes nothing: slots never move", **_CONNECTION),
-)
+command("cluster|countkeysinslot", 3, "stale")(count_keys_in_slot)
+command("cluster|getkeysinslot", 4, "stale")(get_keys_in_slot)
+command.container("cluster", guard=no_cluster)

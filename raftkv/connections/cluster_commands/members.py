@@ -7,18 +7,20 @@ they are committed. They name the state that is wanted, so repeating them is har
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
-from raftkv.commands.command import Command, Kind
+from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Encoded, Error, Reply
-from raftkv.commands.rows import OPTIONAL, argument
 from raftkv.connections.access import moved
 from raftkv.connections.cluster_view import peers
 from raftkv.connections.context import ClientState
 from raftkv.connections.no_reply import NO_REPLY, NoReply
-from raftkv.connections.rows import RAFT, container, local
+from raftkv.connections.rows import LocalRows
 from raftkv.errors import LeaseInForce
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.membership import Membership
+
+command: Final = LocalRows("server", in_transaction="refused")
 
 
 class _Asked:
@@ -49,6 +51,11 @@ class _Asked:
         self.reply = error
 
 
+@command("raft.node|add", -4, "admin noscript")
+@command("raft.node|remove", 3, "admin noscript")
+@command("raft.node|promote", 3, "admin noscript")
+@command("raft.node|demote", 3, "admin noscript")
+@command("raft.transfer_leader", -1, "admin noscript")
 def ask_leader(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     """Have the leader carry out a command of kind ADMIN."""
     asked = _Asked(client, argv)
@@ -56,6 +63,7 @@ def ask_leader(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return client.park(lambda: asked.reply)
 
 
+@command("raft.node|list", 2, "loading stale", acl="admin dangerous")
 def node_list(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """One map for each member, this one included. `raftkv member list` shows them."""
     server = client.server
@@ -93,6 +101,7 @@ def _role_of(membership: Membership, member_id: int) -> str:
     return "learner" if member_id in membership.learners else "none"
 
 
+@command("raft.trigger_election", 1, "admin noscript fast")
 def trigger_election(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     try:
         client.server.replica.trigger_election()
@@ -101,108 +110,4 @@ def trigger_election(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: 
     return OK
 
 
-_ID = argument("id", "integer")
-
-ROWS: tuple[Command, ...] = (
-    container(
-        "raft.node",
-        -2,
-        (
-            "ADD <id> <host:port> [LEARNER]",
-            "    Add a member: a voter once it has caught up, or a learner.",
-            "REMOVE <id>",
-            "    Take a member out for ever.",
-            "PROMOTE <id>",
-            "    Make a learner a voter, once it has caught up.",
-            "DEMOTE <id>",
-            "    Make a voter a learner.",
-            "LIST",
-            "    Tell the members, their roles and addresses.",
-        ),
-        (
-            local(
-                "raft.node|add",
-                -4,
-                ask_leader,
-                "admin noscript",
-                acl="admin slow dangerous",
-                summary="Adds a member, as a voter once it has caught up, or as a learner",
-                arguments=(
-                    _ID,
-                    argument("address", "string"),
-                    argument("learner", "pure-token", token="LEARNER", flags=OPTIONAL),
-                ),
-                complexity="O(N) where N is the size of the state that the member is sent",
-                **RAFT,
-            ),
-            local(
-                "raft.node|remove",
-                3,
-                ask_leader,
-                "admin noscript",
-                acl="admin slow dangerous",
-                summary="Takes a member out of the cluster for ever",
-                arguments=(_ID,),
-                complexity="O(1)",
-                **RAFT,
-            ),
-            local(
-                "raft.node|promote",
-                3,
-                ask_leader,
-                "admin noscript",
-                acl="admin slow dangerous",
-                summary="Makes a learner a voter, once it has caught up",
-                arguments=(_ID,),
-                complexity="O(1)",
-                **RAFT,
-            ),
-            local(
-                "raft.node|demote",
-                3,
-                ask_leader,
-                "admin noscript",
-                acl="admin slow dangerous",
-                summary="Makes a voter a learner",
-                arguments=(_ID,),
-                complexity="O(1)",
-                **RAFT,
-            ),
-            local(
-                "raft.node|list",
-                2,
-                node_list,
-                "loading stale",
-                acl="admin slow dangerous",
-                summary="Tells the members, their roles and addresses",
-                complexity="O(N) where N is the number of members",
-                **RAFT,
-            ),
-        ),
-        acl="slow",
-        summary="A container for commands that change the members",
-        complexity="Depends on the subcommand",
-        **RAFT,
-    ),
-    local(
-        "raft.transfer_leader",
-        -1,
-        ask_leader,
-        "admin noscript",
-        acl="admin slow dangerous",
-        summary="Hands leadership over to a member, by default to the one that has the most of the log",
-        arguments=(argument("id", "integer", flags=OPTIONAL),),
-        complexity="O(1)",
-        **RAFT,
-    ),
-    local(
-        "raft.trigger_election",
-        1,
-        trigger_election,
-        "admin noscript fast",
-        acl="admin fast dangerous",
-        summary="Has this member stand for election, whoever leads",
-        complexity="O(1)",
-        **RAFT,
-    ),
-)
+command.container("raft.node")

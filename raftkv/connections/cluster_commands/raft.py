@@ -3,19 +3,24 @@ how old this member's state may be."""
 
 from __future__ import annotations
 
-from raftkv.commands.command import Command
+from typing import Final
+
 from raftkv.commands.replies import Reply
 from raftkv.connections.cluster_commands.members import ask_leader
 from raftkv.connections.cluster_view import PeerView, leader_address, peers
 from raftkv.connections.context import ClientState, Server
 from raftkv.connections.no_reply import NO_REPLY, NoReply
-from raftkv.connections.rows import RAFT, local
+from raftkv.connections.rows import LocalRows
+
+command: Final = LocalRows("server", in_transaction="refused")
 
 
+@command("raft.status", 1, "loading stale fast")
 def raft_status(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return status_of(client.server)
 
 
+@command("raft.history", 1, "loading stale", acl="dangerous")
 def history(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """One array for each interval of two seconds, oldest first. `statistics.Moment` explains the numbers."""
     return [list(moment) for moment in client.server.history.moments]
@@ -79,6 +84,7 @@ def _peer_status(peer: PeerView, last_index: int, machine_version: int | None, c
     }
 
 
+@command("raft.staleness", 1, "loading stale fast")
 def staleness(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     """Ask the leader, and answer how old this member's data may be. If the leader does not answer in time, the reply is
     the last known value."""
@@ -95,48 +101,4 @@ def staleness(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noq
     return client.park(poll)
 
 
-ROWS: tuple[Command, ...] = (
-    local(
-        "raft.verify",
-        1,
-        ask_leader,
-        "admin noscript",
-        acl="admin slow dangerous",
-        summary="Compares the states of all members, at one place in the log, while they serve",
-        tips=("nondeterministic_output",),
-        complexity="O(N) where N is the number of keys",
-        **RAFT,
-    ),
-    local(
-        "raft.history",
-        1,
-        history,
-        "loading stale",
-        acl="slow dangerous",
-        summary="Tells commands per second, times of writes and reads, and memory of the last ten minutes",
-        complexity="O(1)",
-        **RAFT,
-    ),
-    local(
-        "raft.status",
-        1,
-        raft_status,
-        "loading stale fast",
-        acl="fast",
-        summary="Tells this member's role, term, leader and log positions, and its peers with their lag",
-        tips=("nondeterministic_output",),
-        complexity="O(N) where N is the number of members",
-        **RAFT,
-    ),
-    local(
-        "raft.staleness",
-        1,
-        staleness,
-        "loading stale fast",
-        acl="fast",
-        summary="Tells how old this member's data may be, in milliseconds; null if that is not known",
-        tips=("nondeterministic_output",),
-        complexity="O(1)",
-        **RAFT,
-    ),
-)
+command("raft.verify", 1, "admin noscript")(ask_leader)

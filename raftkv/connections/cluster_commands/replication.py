@@ -10,21 +10,24 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.commands.command import Command, Kind
+from raftkv.commands.command import Kind
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.rows import argument
 from raftkv.connections.cluster_view import host_and_port, leader_address, leads, peers
 from raftkv.connections.context import ClientState
 from raftkv.connections.no_reply import NO_REPLY, NoReply
-from raftkv.connections.rows import NOT_AN_INTEGER, local
+from raftkv.connections.rows import NOT_AN_INTEGER, LocalRows
 from raftkv.group.request import MATCHES, OwnResponder
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.wire.resp_encode import encode
 
+command: Final = LocalRows("server")
+
+
 ASK_AGAIN_MS_MAX: Final = 500
 
 
+@command("role", 1, "noscript loading stale fast", acl="admin dangerous")
 def role(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     server = client.server
     if leads(server):
@@ -39,6 +42,7 @@ def role(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return [b"slave", host, port, b"connected" if address else b"connect", server.replica.applied]
 
 
+@command("wait", 3, "noscript", group="generic", acl="connection")
 def wait(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     wanted, timeout_ms = parse_integer(argv[1]), parse_integer(argv[2])
     if wanted is None:
@@ -112,30 +116,3 @@ class Copies(OwnResponder):
         """The pauses grow, because many clients may wait for a member that is down."""
         now_ms = self._server.now_ms()
         self._ask_ms = now_ms + min((now_ms - self._began_ms) // 4 + 1, ASK_AGAIN_MS_MAX)
-
-
-ROWS: tuple[Command, ...] = (
-    local(
-        "role",
-        1,
-        role,
-        "noscript loading stale fast",
-        acl="admin fast dangerous",
-        group="server",
-        since="2.8.12",
-        summary="Tells whether this member leads, and the log positions",
-        complexity="O(N) where N is the number of members",
-    ),
-    local(
-        "wait",
-        3,
-        wait,
-        "noscript",
-        acl="slow connection",
-        since="3.0.0",
-        summary="Waits until so many other members have all acknowledged writes on disk",
-        tips=("request_policy:all_shards", "response_policy:agg_min"),
-        arguments=(argument("numreplicas", "integer"), argument("timeout", "integer")),
-        complexity="O(N) where N is the number of members",
-    ),
-)

@@ -10,20 +10,22 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, NullArray, Reply, Simple, printable
-from raftkv.commands.rows import argument
 from raftkv.connections.cluster_view import PeerView, host_and_port, node_id, peers, when_led
 from raftkv.connections.context import ClientState, Server
 from raftkv.connections.no_reply import NoReply
-from raftkv.connections.rows import NOT_AN_INTEGER, Handler, container, local
+from raftkv.connections.rows import NOT_AN_INTEGER, LocalRows
 from raftkv.settings import join_address
+
+command: Final = LocalRows("sentinel")
+
 
 NO_SUCH_MASTER: Final = Error("ERR No such master with that name")
 Fields = dict[str, object]
 
 
+@command("sentinel|get-master-addr-by-name", 3, "admin")
 def get_master_address(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if not _is_name(client, argv[2]):
         return NullArray()
@@ -35,10 +37,12 @@ def get_master_address(client: ClientState, argv: list[bytes]) -> Reply | NoRepl
     return when_led(client, answer, otherwise=NullArray())
 
 
+@command("sentinel|masters", 2, "admin")
 def masters(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     return when_led(client, lambda leader_id: [_texts(_master(client.server, leader_id))], otherwise=[])
 
 
+@command("sentinel|master", 3, "admin")
 def master(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if not _is_name(client, argv[2]):
         return NO_SUCH_MASTER
@@ -62,6 +66,8 @@ def _master(server: Server, leader_id: int) -> Fields:
     }
 
 
+@command("sentinel|replicas", 3, "admin")
+@command("sentinel|slaves", 3, "admin")
 def replicas(client: ClientState, argv: list[bytes]) -> Reply:
     if not _is_name(client, argv[2]):
         return NO_SUCH_MASTER
@@ -97,6 +103,7 @@ def _as_replica(server: Server, member: int, host: str, port: int, silence_ms: i
     }
 
 
+@command("sentinel|sentinels", 3, "admin")
 def sentinels(client: ClientState, argv: list[bytes]) -> Reply:
     if not _is_name(client, argv[2]):
         return NO_SUCH_MASTER
@@ -155,6 +162,7 @@ def _is_name(client: ClientState, name: bytes) -> bool:
     return name == client.server.settings.cluster.sentinel_name.encode()
 
 
+@command("sentinel|ckquorum", 3, "admin")
 def check_quorum(client: ClientState, argv: list[bytes]) -> Reply:
     if not _is_name(client, argv[2]):
         return NO_SUCH_MASTER
@@ -167,10 +175,12 @@ def check_quorum(client: ClientState, argv: list[bytes]) -> Reply:
     )
 
 
+@command("sentinel|myid", 2, "admin")
 def my_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return node_id(client.server, client.server.settings.node.id)
 
 
+@command("sentinel|is-master-down-by-addr", 6, "admin")
 def is_master_down(client: ClientState, argv: list[bytes]) -> Reply:
     """Whether the last known leader has this address and cannot be reached. No election depends on this answer."""
     port = parse_integer(argv[3])
@@ -181,88 +191,20 @@ def is_master_down(client: ClientState, argv: list[bytes]) -> Reply:
     return [int(is_last_known and server.reachable_leader() is None), "*", 0]
 
 
+@command("sentinel|config", -3, "admin")
+@command("sentinel|debug", -2, "admin")
+@command("sentinel|failover", 3, "admin")
+@command("sentinel|flushconfig", 2, "admin")
+@command("sentinel|info-cache", -3, "admin")
+@command("sentinel|monitor", 6, "admin")
+@command("sentinel|pending-scripts", 2, "admin")
+@command("sentinel|remove", 3, "admin")
+@command("sentinel|reset", 3, "admin")
+@command("sentinel|set", -5, "admin")
+@command("sentinel|simulate-failure", -3, "admin")
 def refused(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     word = printable(argv[1]).upper()
     return Error(f"ERR SENTINEL {word} is not possible here: Raft watches the members, and elects the leader")
 
 
-HELP: Final = (
-    "CKQUORUM <master-name>",
-    "    Tells whether this member reaches as many as make a quorum.",
-    "GET-MASTER-ADDR-BY-NAME <master-name>",
-    "    Tells the leader's host and port.",
-    "IS-MASTER-DOWN-BY-ADDR <host> <port> <epoch> <runid>",
-    "    Tells whether the leader had that address and cannot be reached.",
-    "MASTER <master-name>",
-    "    Tells about the leader.",
-    "MASTERS",
-    "    The same in a list: there is one.",
-    "MYID",
-    "    Tells this member's id.",
-    "REPLICAS <master-name>",
-    "    Tells about the members that do not lead.",
-    "SENTINELS <master-name>",
-    "    Tells about the other members, each of which can be asked like this one.",
-)
-REFUSED: Final = {
-    "config": -3,
-    "debug": -2,
-    "failover": 3,
-    "flushconfig": 2,
-    "info-cache": -3,
-    "monitor": 6,
-    "pending-scripts": 2,
-    "remove": 3,
-    "reset": 3,
-    "set": -5,
-    "simulate-failure": -3,
-}
-"""Sentinel's subcommands for things that Raft does here -> arity. They are refused."""
-
-_MASTER_NAME: Final = (argument("master-name", "string"),)
-
-
-def _sub(
-    name: str, arity: int, handler: Handler, summary: str, since: str = "2.8.4", complexity: str = "O(1)"
-) -> Command:
-    return local(
-        f"sentinel|{name}",
-        arity,
-        handler,
-        "admin",
-        acl="admin slow dangerous",
-        group="sentinel",
-        since=since,
-        summary=summary,
-        complexity=complexity,
-        arguments=_MASTER_NAME if arity == 3 else (),
-    )
-
-
-_PER_MEMBER: Final = "O(N) where N is the number of members"
-_SUBCOMMANDS: tuple[Command, ...] = (
-    _sub("ckquorum", 3, check_quorum, "Tells whether a quorum is reached"),
-    _sub("get-master-addr-by-name", 3, get_master_address, "Tells the leader's address"),
-    _sub("is-master-down-by-addr", 6, is_master_down, "Tells whether that leader is lost"),
-    _sub("master", 3, master, "Tells about the leader"),
-    _sub("masters", 2, masters, "Tells about the leader"),
-    _sub("myid", 2, my_id, "Tells this member's id", "6.2.0"),
-    _sub("replicas", 3, replicas, "Tells about the members that do not lead", "5.0.0", _PER_MEMBER),
-    _sub("sentinels", 3, sentinels, "Tells about the other members", "2.8.4", _PER_MEMBER),
-    _sub("slaves", 3, replicas, "Tells about the members that do not lead", "2.8.0", _PER_MEMBER),
-    *(_sub(name, arity, refused, "Refused here") for name, arity in REFUSED.items()),
-)
-ROWS: tuple[Command, ...] = (
-    container(
-        "sentinel",
-        -2,
-        HELP,
-        _SUBCOMMANDS,
-        flags="admin",
-        acl="admin slow dangerous",
-        group="sentinel",
-        since="2.8.4",
-        summary="The members as Redis Sentinel would tell about them",
-        complexity="Depends on the subcommand",
-    ),
-)
+command.container("sentinel", flags="admin")

@@ -18,18 +18,21 @@ import msgspec
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Error, Reply, printable
-from raftkv.commands.rows import MULTIPLE, argument
 from raftkv.connections.context import ClientState
 from raftkv.connections.no_reply import NO_REPLY, NoReply
-from raftkv.connections.rows import RAFT, container, local
+from raftkv.connections.rows import LocalRows
 from raftkv.member.cluster_setup import SetupRequest
 from raftkv.settings import split_address
 
+command: Final = LocalRows("server", in_transaction="refused")
 
+
+@command("raft.cluster|init", 2, "admin noscript loading stale")
 def init(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     return _when_answered(client, client.server.cluster_setup.on_init())
 
 
+@command("raft.cluster|join", -3, "admin noscript loading stale")
 def join(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     addresses = [word.decode(errors="replace") for word in argv[2:]]
     for word, address in zip(argv[2:], addresses, strict=True):
@@ -43,46 +46,6 @@ def join(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 def _when_answered(client: ClientState, request: SetupRequest) -> Reply | NoReply:
     return client.park(lambda: NO_REPLY if request.reply is None else request.reply)
 
-
-ROWS: tuple[Command, ...] = (
-    container(
-        "raft.cluster",
-        -2,
-        (
-            "INIT",
-            "    Begins a new cluster with this member, and tells the cluster's id.",
-            "JOIN <host:port> [<host:port> ...]",
-            "    Has this member join a cluster. Each address is where clients reach one of its members.",
-        ),
-        (
-            local(
-                "raft.cluster|init",
-                2,
-                init,
-                "admin noscript loading stale",
-                acl="admin slow dangerous",
-                summary="Begins a new cluster with this member, which belongs to none yet",
-                complexity="O(1)",
-                **RAFT,
-            ),
-            local(
-                "raft.cluster|join",
-                -3,
-                join,
-                "admin noscript loading stale",
-                acl="admin slow dangerous",
-                summary="Has this member, which belongs to no cluster yet, join one",
-                arguments=(argument("address", "string", flags=MULTIPLE),),
-                complexity="O(N) where N is the size of the state that this member is sent",
-                **RAFT,
-            ),
-        ),
-        acl="slow",
-        summary="A container for commands that tell a member its cluster",
-        complexity="Depends on the subcommand",
-        **RAFT,
-    ),
-)
 
 NO_CLUSTER: Final = Error(
     "CLUSTERDOWN This member belongs to no cluster yet. Begin one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER"
@@ -112,3 +75,6 @@ def _limited(row: Command) -> Command:
 def needs_no_data(row: Command) -> bool:
     """Whether a command needs no data. PING does not, unlike in Redis: it only asks whether the process is there."""
     return row.kind is Kind.LOCAL and ("loading" in row.flags or row.name == "ping")
+
+
+command.container("raft.cluster")

@@ -7,13 +7,12 @@ that it is connected to, use the new rules. So a new user can log in everywhere 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
-from raftkv.commands.command import Command, Kind
+from raftkv.commands.command import Kind
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import OK, Error, Reply, SetReply, printable, wrong_arity
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument
 from raftkv.commands.users import (
     CATEGORIES,
     DEFAULT_USER,
@@ -30,11 +29,14 @@ from raftkv.connections.commands.unused_names import value_of
 from raftkv.connections.context import MUST_NOT_WAIT, ClientState
 from raftkv.connections.internal_requests import InternalRequest
 from raftkv.connections.no_reply import NO_REPLY, NoReply
-from raftkv.connections.rows import NOT_AN_INTEGER, container, local
+from raftkv.connections.rows import NOT_AN_INTEGER, LocalRows
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import CHANGED_MEANWHILE, users_command
 from raftkv.member import clock, passwords, users_file
 from raftkv.wire.resp_encode import encode
+
+command: Final = LocalRows("server")
+
 
 GENPASS_BITS_MAX: Final = 4096
 LOG_SHOWN: Final = 10
@@ -176,6 +178,7 @@ class ChangingUsers(InternalRequest):
         return [b"acl"]
 
 
+@command("acl|setuser", -3, "admin noscript loading stale")
 def set_user(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     name, rules = argv[2], argv[3:]
     if has_spaces(name):
@@ -207,6 +210,7 @@ def _fits(password: bytes, hash_: bytes) -> bool:
     return passwords.fits(password, hash_.decode())
 
 
+@command("acl|deluser", -3, "admin noscript loading stale")
 def delete_users(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     names = dict.fromkeys(argv[2:], b"")
     if DEFAULT_USER in names:
@@ -218,6 +222,7 @@ def delete_users(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return ChangingUsers(client, argv, compute).begin()
 
 
+@command("acl|load", 2, "admin noscript loading stale")
 def load(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     path = client.server.settings.client.users_file
     if not path:
@@ -237,6 +242,7 @@ def load(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return _with_file(client, read, go_on)
 
 
+@command("acl|save", 2, "admin noscript loading stale")
 def save(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     path = client.server.settings.client.users_file
     if not path:
@@ -264,6 +270,7 @@ def _with_file(client: ClientState, work: Callable[[], T], go_on: Callable[[T], 
 # ---- questions
 
 
+@command("acl|getuser", 3, "admin noscript loading stale")
 def get_user(client: ClientState, argv: list[bytes]) -> Reply:
     account = client.server.accounts.get(argv[2])
     if account is None:
@@ -285,18 +292,22 @@ def _described(selector: Selector) -> dict[bytes, Reply]:
     }
 
 
+@command("acl|list", 2, "admin noscript loading stale")
 def list_(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return [b"user %b %b" % user for user in client.server.accounts.texts.items()]
 
 
+@command("acl|users", 2, "admin noscript loading stale")
 def names(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return list(client.server.accounts.texts)
 
 
+@command("acl|whoami", 2, "noscript loading stale")
 def who_am_i(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return client.account.name
 
 
+@command("acl|cat", -2, "noscript loading stale")
 def categories(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
         return _too_many_words(argv)
@@ -313,6 +324,7 @@ def _too_many_words(argv: list[bytes]) -> Error:
     return Error(f"ERR unknown subcommand or wrong number of arguments for '{printable(argv[1])}'. Try ACL HELP.")
 
 
+@command("acl|genpass", -2, "noscript loading stale")
 def generate_password(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     if len(argv) > 3:
         return _too_many_words(argv)
@@ -328,6 +340,7 @@ def generate_password(client: ClientState, argv: list[bytes]) -> Reply:  # noqa:
     return clock.new_salt(digits // 2 + 1).hex().encode()[:digits]
 
 
+@command("acl|dryrun", -4, "admin noscript loading stale")
 def dry_run(client: ClientState, argv: list[bytes]) -> Reply:
     server, command = client.server, argv[3:]
     account = server.accounts.get(argv[2])
@@ -344,6 +357,7 @@ def dry_run(client: ClientState, argv: list[bytes]) -> Reply:
     return OK if denial is None or denial.reason == "option" else denial.explanation.encode()
 
 
+@command("acl|log", -2, "admin noscript loading stale")
 def log(client: ClientState, argv: list[bytes]) -> Reply:
     accounts = client.server.accounts
     if len(argv) > 3:
@@ -370,138 +384,4 @@ def _shown(entry: AclLogEntry, now_ms: int) -> Reply:
     }
 
 
-# ---- rows
-
-
-HELP: Final = (
-    "CAT [<category>]",
-    "    Lists all categories, or the commands of one.",
-    "DELUSER <username> [<username> ...]",
-    "    Deletes users, and closes their connections.",
-    "DRYRUN <username> <command> [<arg> ...]",
-    "    Tells whether the user may send this command, without carrying it out.",
-    "GETUSER <username>",
-    "    Describes a user.",
-    "GENPASS [<bits>]",
-    "    Makes a password that nobody can guess, of 256 bits or of as many as you say.",
-    "LIST",
-    "    Lists the rules of all users, as in an ACL file.",
-    "LOAD",
-    "    Replaces all users of the cluster by those in this member's file (client.users_file).",
-    "LOG [<count> | RESET]",
-    "    Shows what this member has refused to users.",
-    "SAVE",
-    "    Writes all users into this member's file.",
-    "SETUSER <username> <attribute> [<attribute> ...]",
-    "    Makes a user, or changes its rules, for the whole cluster.",
-    "USERS",
-    "    Lists the names of all users.",
-    "WHOAMI",
-    "    Tells the user of this connection.",
-)
-_ADMIN: Final[dict[str, Any]] = {
-    "flags": "admin noscript loading stale",
-    "acl": "admin slow dangerous",
-    "group": "server",
-    "since": "6.0.0",
-}
-_PLAIN: Final = _ADMIN | {"flags": "noscript loading stale", "acl": "slow"}
-_PER_USER: Final = "O(N) where N is the number of users"
-_USER: Final = argument("username", "string")
-_SUBCOMMANDS: tuple[Command, ...] = (
-    local(
-        "acl|cat",
-        -2,
-        categories,
-        summary="Lists the categories of commands, or the commands of one",
-        complexity="O(1)",
-        arguments=(argument("categoryname", "string", flags=OPTIONAL),),
-        **_PLAIN,
-    ),
-    local(
-        "acl|deluser",
-        -3,
-        delete_users,
-        summary="Deletes users, and closes their connections",
-        complexity=_PER_USER,
-        arguments=(argument("username", "string", flags=MULTIPLE),),
-        **_ADMIN,
-    ),
-    local(
-        "acl|dryrun",
-        -4,
-        dry_run,
-        summary="Tells whether a user may send a command",
-        complexity="O(1)",
-        arguments=(
-            _USER,
-            argument("command", "string"),
-            argument("arg", "string", flags=[*OPTIONAL, *MULTIPLE]),
-        ),
-        **_ADMIN | {"since": "7.0.0"},
-    ),
-    local(
-        "acl|genpass",
-        -2,
-        generate_password,
-        summary="Makes a password",
-        complexity="O(1)",
-        arguments=(argument("bits", "integer", flags=OPTIONAL),),
-        **_PLAIN,
-    ),
-    local(
-        "acl|getuser",
-        3,
-        get_user,
-        summary="Describes a user",
-        complexity="O(N) where N is the number of rules",
-        history=(("6.2.0", "Patterns of channels"), ("7.0.0", "Selectors; patterns as rules")),
-        arguments=(_USER,),
-        **_ADMIN,
-    ),
-    local("acl|list", 2, list_, summary="Lists the rules of all users", complexity=_PER_USER, **_ADMIN),
-    local("acl|load", 2, load, summary="Replaces all users by those in a file", complexity=_PER_USER, **_ADMIN),
-    local(
-        "acl|log",
-        -2,
-        log,
-        summary="Shows what was refused to users",
-        complexity="O(N) where N is the number of entries shown",
-        arguments=(
-            {
-                "name": "operation",
-                "type": "oneof",
-                "flags": OPTIONAL,
-                "arguments": [argument("count", "integer"), argument("reset", "pure-token", token="RESET")],
-            },
-        ),
-        **_ADMIN,
-    ),
-    local("acl|save", 2, save, summary="Writes all users into a file", complexity=_PER_USER, **_ADMIN),
-    local(
-        "acl|setuser",
-        -3,
-        set_user,
-        summary="Makes a user, or changes its rules",
-        complexity="O(N) where N is the number of rules",
-        history=(("6.2.0", "Patterns of channels"), ("7.0.0", "Selectors; separate rights to read and write keys")),
-        arguments=(_USER, argument("rule", "string", flags=[*OPTIONAL, *MULTIPLE])),
-        **_ADMIN,
-    ),
-    local("acl|users", 2, names, summary="Lists the names of all users", complexity=_PER_USER, **_ADMIN),
-    local("acl|whoami", 2, who_am_i, summary="Tells the user of this connection", complexity="O(1)", **_PLAIN),
-)
-ROWS: tuple[Command, ...] = (
-    container(
-        "acl",
-        -2,
-        HELP,
-        _SUBCOMMANDS,
-        help_since="6.0.0",
-        acl="slow",
-        group="server",
-        since="6.0.0",
-        summary="The users of the cluster",
-        complexity="Depends on the subcommand",
-    ),
-)
+command.container("acl")

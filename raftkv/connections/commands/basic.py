@@ -4,19 +4,22 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, Simple, Verbatim, printable, wrong_arity
-from raftkv.commands.rows import OPTIONAL, REDIS_VERSION, argument, help_reply
+from raftkv.commands.rows import REDIS_VERSION, help_reply
 from raftkv.connections.context import ClientState
-from raftkv.connections.rows import NOT_AN_INTEGER, local
+from raftkv.connections.rows import NOT_AN_INTEGER, LocalRows
 from raftkv.member import clock
+
+command: Final = LocalRows("connection", acl="connection")
+
 
 PONG: Final = Simple("PONG")
 DATABASE_OUT_OF_RANGE: Final = Error("ERR DB index is out of range")
 _NO_INT: Final = Error("ERR value is out of range, value must between -2147483648 and 2147483647")
 
 
+@command("ping", -1, "fast", while_subscribed=True, is_quick=True)
 def ping(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) > 2:
         return wrong_arity("ping")
@@ -25,15 +28,25 @@ def ping(client: ClientState, argv: list[bytes]) -> Reply:
     return argv[1] if len(argv) == 2 else PONG
 
 
+@command("echo", 2, "loading stale fast", is_quick=True)
 def echo(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return argv[1]
 
 
+@command(
+    "quit",
+    -1,
+    "noscript loading stale fast no_auth allow_busy",
+    in_transaction="at once",
+    before_login=True,
+    while_subscribed=True,
+)
 def quit_(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.close_when_sent = True
     return OK
 
 
+@command("select", 2, "loading stale fast", is_quick=True)
 def select(client: ClientState, argv: list[bytes]) -> Reply:
     number = parse_integer(argv[1])
     if number is None:
@@ -52,12 +65,11 @@ def databases(client: ClientState) -> int:
     return settings.redis.databases if settings.machine.class_ == "redis" else 1
 
 
+@command("time", 1, "loading stale fast", group="server", acl="", is_quick=True)
 def time(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     seconds, microseconds = divmod(client.server.date_us(), 1_000_000)
     return [b"%d" % seconds, b"%d" % microseconds]
 
-
-_CONNECTION = {"acl": "fast connection", "group": "connection", "complexity": "O(1)"}
 
 DEBUG_REFUSED: Final = Error(
     'ERR DEBUG command not allowed. If the enable-debug-command option is set to "local", you can run it from a local'
@@ -65,6 +77,7 @@ DEBUG_REFUSED: Final = Error(
 )
 
 
+@command("lolwut", -1, "readonly fast", group="server", acl="", is_quick=True)
 def lolwut(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) > 2 and argv[1].lower() == b"version" and parse_integer(argv[2]) is None:
         return NOT_AN_INTEGER
@@ -90,6 +103,7 @@ _DEBUG_HELP: Final = (
 )
 
 
+@command("debug", -2, "admin noscript loading stale", group="server", acl="")
 def debug(client: ClientState, argv: list[bytes]) -> Reply:
     if not client.server.settings.redis.enable_debug_command:
         return DEBUG_REFUSED
@@ -112,86 +126,3 @@ def _seconds(text: bytes) -> float:
     except ValueError:
         return 0.0
     return seconds if 0 < seconds < float("inf") else 0.0
-
-
-ROWS: tuple[Command, ...] = (
-    local(
-        "ping",
-        -1,
-        ping,
-        "fast",
-        while_subscribed=True,
-        is_quick=True,
-        summary="Answers PONG, or the given text",
-        tips=("request_policy:all_shards", "response_policy:all_succeeded"),
-        arguments=(argument("message", "string", flags=OPTIONAL),),
-        **_CONNECTION,
-    ),
-    local(
-        "echo",
-        2,
-        echo,
-        "loading stale fast",
-        is_quick=True,
-        summary="Answers the given text",
-        arguments=(argument("message", "string"),),
-        **_CONNECTION,
-    ),
-    local(
-        "quit",
-        -1,
-        quit_,
-        "noscript loading stale fast no_auth allow_busy",
-        before_login=True,
-        while_subscribed=True,
-        in_transaction="at once",
-        summary="Closes the connection after a last reply",
-        **_CONNECTION,
-    ),
-    local(
-        "select",
-        2,
-        select,
-        "loading stale fast",
-        is_quick=True,
-        summary="Chooses the database that the connection's further commands work on",
-        arguments=(argument("index", "integer"),),
-        **_CONNECTION,
-    ),
-    local(
-        "time",
-        1,
-        time,
-        "loading stale fast",
-        acl="fast",
-        group="server",
-        since="2.6.0",
-        is_quick=True,
-        summary="Tells this member's clock: Unix seconds, and microseconds within the second",
-        tips=("nondeterministic_output",),
-        complexity="O(1)",
-    ),
-    local(
-        "lolwut",
-        -1,
-        lolwut,
-        "readonly fast",
-        acl="read fast",
-        group="server",
-        since="5.0.0",
-        is_quick=True,
-        summary="Draws the members",
-        arguments=(argument("version", "integer", token="VERSION", flags=OPTIONAL),),
-    ),
-    local(
-        "debug",
-        -2,
-        debug,
-        "admin noscript loading stale",
-        acl="admin slow dangerous",
-        group="server",
-        summary="Tools for tests; refused unless redis.enable_debug_command is set",
-        doc_flags=("syscmd",),
-        complexity="Depends on the subcommand",
-    ),
-)

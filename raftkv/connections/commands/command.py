@@ -15,9 +15,11 @@ from raftkv.commands.glob import glob_matcher
 from raftkv.commands.keys import keys_of
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply, SetReply, Simple
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument
 from raftkv.connections.context import ClientState, Server
-from raftkv.connections.rows import SYNTAX_ERROR, container, local
+from raftkv.connections.rows import SYNTAX_ERROR, LocalRows
+
+command: Final = LocalRows("server", acl="connection")
+
 
 NO_SUCH_COMMAND: Final = Error("ERR Invalid command specified")
 NO_KEYS: Final = Error("ERR The command has no key arguments")
@@ -50,10 +52,12 @@ def everything(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return [command_info(row) for row in client.server.rows]
 
 
+@command("command|count", 2, "loading stale", is_quick=True)
 def count(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return len(client.server.rows)
 
 
+@command("command|info", -2, "loading stale", is_quick=True)
 def info(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) == 2:
         return everything(client, argv)
@@ -61,6 +65,7 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:
     return [None if row is None else command_info(row) for row in rows]
 
 
+@command("command|docs", -2, "loading stale")
 def docs(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) == 2:
         rows = list(client.server.rows)
@@ -70,6 +75,7 @@ def docs(client: ClientState, argv: list[bytes]) -> Reply:
     return {row.name.encode(): command_docs(row) for row in rows}
 
 
+@command("command|list", -2, "loading stale")
 def list_(client: ClientState, argv: list[bytes]) -> Reply:
     fits: Callable[[Command], bool] | None = None
     if len(argv) == 5 and argv[2].lower() == b"filterby":
@@ -106,11 +112,13 @@ def _with_subcommands(rows: Iterable[Command]) -> Iterator[Command]:
         yield from row.subcommands
 
 
+@command("command|getkeys", -4, "loading stale", takes_many_words=True)
 def get_keys(client: ClientState, argv: list[bytes]) -> Reply:
     found = _find_keys(client, argv[2:])
     return found if isinstance(found, Error) else [key for key, _ in found]
 
 
+@command("command|getkeysandflags", -4, "loading stale", takes_many_words=True)
 def get_keys_and_flags(client: ClientState, argv: list[bytes]) -> Reply:
     found = _find_keys(client, argv[2:])
     if isinstance(found, Error):
@@ -129,116 +137,6 @@ def _find_keys(client: ClientState, argv: list[bytes]) -> list[tuple[bytes, list
         return WRONG_COUNT
     keys = keys_of(row, argv)
     return UNCLEAR_KEYS if keys is None else keys
-
-
-HELP: Final = (
-    "(no subcommand)",
-    "    Tells all commands: arity, flags, key positions, categories.",
-    "COUNT",
-    "    Tells how many commands there are.",
-    "DOCS [<name> ...]",
-    "    Documents these commands, or all.",
-    "GETKEYS <command> <argument> ...",
-    "    Tells which of the arguments are keys.",
-    "GETKEYSANDFLAGS <command> <argument> ...",
-    "    Also tells what is done with each key.",
-    "INFO [<name> ...]",
-    "    Tells these commands as the bare COMMAND does.",
-    "LIST [FILTERBY (MODULE <name>|ACLCAT <category>|PATTERN <pattern>)]",
-    "    Tells the names of all commands, or of some.",
-)
-_FILTER_ARGUMENT = {
-    "name": "filterby",
-    "type": "oneof",
-    "token": "FILTERBY",
-    "flags": OPTIONAL,
-    "arguments": [
-        argument("module-name", "string", token="MODULE"),
-        argument("category", "string", token="ACLCAT"),
-        argument("pattern", "pattern", token="PATTERN"),
-    ],
-}
-_NAMES = (argument("command-name", "string", flags=[*OPTIONAL, *MULTIPLE]),)
-_UNORDERED = ("nondeterministic_output_order",)
-_PLAIN = {"flags": "loading stale", "acl": "slow connection", "group": "server"}
-_PER_COMMAND: dict[str, Any] = {**_PLAIN, "complexity": "O(N) where N is the number of commands asked for"}
-_PER_ARGUMENT = {**_PLAIN, "complexity": "O(N) where N is the number of arguments"}
-_SUBCOMMANDS: tuple[Command, ...] = (
-    local(
-        "command|count",
-        2,
-        count,
-        since="2.8.13",
-        is_quick=True,
-        summary="Counts the commands",
-        complexity="O(1)",
-        **_PLAIN,
-    ),
-    local(
-        "command|docs",
-        -2,
-        docs,
-        since="7.0.0",
-        summary="Documents commands",
-        tips=_UNORDERED,
-        arguments=_NAMES,
-        **_PER_COMMAND,
-    ),
-    local(
-        "command|getkeys",
-        -4,
-        get_keys,
-        since="2.8.13",
-        takes_many_words=True,
-        summary="Finds the keys of a command",
-        **_PER_ARGUMENT,
-    ),
-    local(
-        "command|getkeysandflags",
-        -4,
-        get_keys_and_flags,
-        since="7.0.0",
-        takes_many_words=True,
-        summary="Finds the keys of a command and what is done with them",
-        **_PER_ARGUMENT,
-    ),
-    local(
-        "command|info",
-        -2,
-        info,
-        since="2.8.13",
-        is_quick=True,
-        summary="Tells arity, flags, key positions and categories of commands",
-        history=(("7.0.0", "Without a name: all commands"),),
-        tips=_UNORDERED,
-        arguments=_NAMES,
-        **_PER_COMMAND,
-    ),
-    local(
-        "command|list",
-        -2,
-        list_,
-        since="7.0.0",
-        summary="Tells the names of commands",
-        tips=_UNORDERED,
-        arguments=(_FILTER_ARGUMENT,),
-        **_PER_COMMAND,
-    ),
-)
-ROWS: tuple[Command, ...] = (
-    container(
-        "command",
-        -1,
-        HELP,
-        _SUBCOMMANDS,
-        otherwise=everything,
-        help_acl="slow connection",
-        since="2.8.13",
-        summary="The command table",
-        tips=_UNORDERED,
-        **_PER_COMMAND,
-    ),
-)
 
 
 @cache
@@ -292,3 +190,8 @@ def described(value: Any) -> Reply:
     if isinstance(value, list | tuple):
         return [described(each) for each in value]
     return value.encode() if isinstance(value, str) else int(value)
+
+
+command.container(
+    "command", arity=-1, flags="loading stale", help_acl="connection", otherwise=everything, acl="connection"
+)

@@ -16,16 +16,15 @@ from itertools import chain
 from typing import Final
 
 from raftkv import config
-from raftkv.commands.command import Command, Kind
+from raftkv.commands.command import Kind
 from raftkv.commands.glob import glob_matcher, has_wildcard
 from raftkv.commands.replies import OK, Encoded, Error, Reply, printable
-from raftkv.commands.rows import MULTIPLE, argument
 from raftkv.connections.commands.config_names import APPENDFSYNC, BUFFER_LIMITS, NAMES, Name
 from raftkv.connections.commands.config_values import BadValue, buffer_limits
 from raftkv.connections.context import MUST_NOT_WAIT, ClientState, Server
 from raftkv.connections.internal_requests import InternalRequest
 from raftkv.connections.no_reply import NO_REPLY, NoReply
-from raftkv.connections.rows import SYNTAX_ERROR, container, local
+from raftkv.connections.rows import SYNTAX_ERROR, LocalRows
 from raftkv.errors import ConfigError
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import configure_command, settings_command
@@ -34,9 +33,13 @@ from raftkv.member.shared_settings import PASSWORD
 from raftkv.settings import BY_NAME
 from raftkv.wire.resp_encode import encode
 
+command: Final = LocalRows("server")
+
+
 NO_FILE: Final = Error("ERR The server is running without a config file")
 
 
+@command("config|get", -3, "admin noscript loading stale", is_quick=True)
 def get(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) == 3 and (known := _find(client.server, argv[2])) is not None:
         return {argv[2]: _present(client.server, known)}
@@ -77,6 +80,7 @@ def _matching(server: Server, pattern: bytes) -> list[tuple[bytes, Name]]:
     return [(pattern, known)] if known is not None else []
 
 
+@command("config|set", -4, "admin noscript loading stale")
 def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if len(argv) % 2:
         return SYNTAX_ERROR
@@ -214,6 +218,7 @@ def _text(word: bytes) -> str:
     return word.decode("utf-8", "surrogateescape")
 
 
+@command("config|resetstat", 2, "admin noscript loading stale")
 def reset_statistics(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.server.stats.reset()
     client.server.meter.reset()
@@ -221,73 +226,10 @@ def reset_statistics(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: 
     return OK
 
 
+@command("config|rewrite", 2, "admin noscript loading stale")
 def rewrite(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """Refused: a file is one of several sources, and another source may overrule it."""
     return NO_FILE
 
 
-HELP: Final = (
-    "GET <pattern> [<pattern> ...]",
-    "    Tells the settings whose names fit.",
-    "SET <name> <value> [<name> <value> ...]",
-    "    Changes settings. `raftkv settings` tells which ones change for all members.",
-    "RESETSTAT",
-    "    Sets INFO's counters to zero.",
-    "REWRITE",
-    "    Not possible here.",
-)
-_PLAIN = {"flags": "admin noscript loading stale", "acl": "admin slow dangerous", "group": "server"}
-_PER_NAME = {**_PLAIN, "complexity": "O(N) where N is the number of settings"}
-_PAIR = argument(
-    "parameter_value",
-    "block",
-    flags=MULTIPLE,
-    arguments=[argument("parameter", "string"), argument("value", "string")],
-)
-_SUBCOMMANDS: tuple[Command, ...] = (
-    local(
-        "config|get",
-        -3,
-        get,
-        since="2.0.0",
-        is_quick=True,
-        summary="Tells settings",
-        history=(("7.0.0", "Several patterns"),),
-        arguments=(argument("parameter", "block", flags=MULTIPLE, arguments=[argument("parameter", "string")]),),
-        **_PER_NAME,
-    ),
-    local(
-        "config|resetstat",
-        2,
-        reset_statistics,
-        since="2.0.0",
-        summary="Sets INFO's counters to zero",
-        complexity="O(1)",
-        **_PLAIN,
-    ),
-    local("config|rewrite", 2, rewrite, since="2.8.0", summary="Refused here", complexity="O(1)", **_PLAIN),
-    local(
-        "config|set",
-        -4,
-        set_,
-        since="2.0.0",
-        summary="Changes settings of this member, or of all",
-        history=(("7.0.0", "Several settings at once"),),
-        tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
-        arguments=(_PAIR,),
-        **_PER_NAME,
-    ),
-)
-ROWS: tuple[Command, ...] = (
-    container(
-        "config",
-        -2,
-        HELP,
-        _SUBCOMMANDS,
-        acl="slow",
-        group="server",
-        since="2.0.0",
-        summary="This member's settings",
-        complexity="Depends on the subcommand",
-    ),
-)
+command.container("config")

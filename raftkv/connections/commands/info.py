@@ -15,24 +15,27 @@ from functools import cache
 from typing import Final
 
 from raftkv import compiled
-from raftkv.commands.command import Command
 from raftkv.commands.replies import Reply, Verbatim
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, REDIS_VERSION, argument
+from raftkv.commands.rows import REDIS_VERSION
 from raftkv.connections.cluster_view import forty_digits, host_and_port, is_cluster, leader_address, leads, mode, peers
 from raftkv.connections.commands.snapshots import last_save
 from raftkv.connections.commands.unused_names import PERCENTILES, value_of
 from raftkv.connections.context import ClientState, Server
 from raftkv.connections.limits import clients_max
-from raftkv.connections.rows import container, local
+from raftkv.connections.rows import LocalRows
 from raftkv.connections.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.group.status import GroupStatus
 from raftkv.member.memory import PROGRAM, available_bytes, resident_bytes
+
+command: Final = LocalRows("server")
+
 
 NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types"})
 EVERYTHING: Final = frozenset({"all", "everything"})
 TYPES_KEYS_MAX: Final = 2000
 
 
+@command("info", -1, "loading stale", acl="dangerous", quick_with=frozenset({b"server", b"SERVER"}))
 def info(client: ClientState, argv: list[bytes]) -> Reply:
     wanted = {word.decode("utf-8", "replace").lower() for word in argv[1:]}
     if wanted & EVERYTHING:
@@ -47,6 +50,7 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:
     return Verbatim("\r\n".join(texts).encode("utf-8", "surrogateescape"))
 
 
+@command("module|list", 2, "admin noscript")
 def list_modules(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return []
 
@@ -61,47 +65,6 @@ def databases_of(server: Server) -> dict[str, dict[str, str]]:
     keyspace = fields_of(server, "keyspace")
     return {name: dict(pair.split("=") for pair in str(value).split(",")) for name, value in keyspace.items()}
 
-
-ROWS: tuple[Command, ...] = (
-    local(
-        "info",
-        -1,
-        info,
-        "loading stale",
-        acl="slow dangerous",
-        group="server",
-        quick_with=frozenset({b"server", b"SERVER"}),
-        summary="Tells about this member: version, clients, memory, replication, keys",
-        history=(("7.0.0", "Several sections"),),
-        tips=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),
-        arguments=(argument("section", "string", flags=[*OPTIONAL, *MULTIPLE]),),
-        complexity="O(1)",
-    ),
-    container(
-        "module",
-        -2,
-        ("LIST", "    Always empty. State machines in Python take the place of modules."),
-        (
-            local(
-                "module|list",
-                2,
-                list_modules,
-                "admin noscript",
-                acl="admin slow dangerous",
-                since="4.0.0",
-                group="server",
-                summary="Always empty",
-                tips=("nondeterministic_output_order",),
-                complexity="O(1)",
-            ),
-        ),
-        acl="slow",
-        group="server",
-        since="4.0.0",
-        summary="There are no modules, but some tools ask for them",
-        complexity="O(1)",
-    ),
-)
 
 Fields = Mapping[str, object]
 
@@ -450,3 +413,6 @@ SECTIONS: Final[Mapping[str, Callable[[Server], Fields]]] = {
     "keyspace": _keyspace,
     "types": _types,
 }
+
+
+command.container("module")

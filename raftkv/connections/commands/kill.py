@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, printable
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument
 from raftkv.connections.context import ClientState
-from raftkv.connections.rows import SYNTAX_ERROR, local
+from raftkv.connections.rows import SYNTAX_ERROR, LocalRows
+
+command: Final = LocalRows("connection", acl="connection")
+
 
 CLIENT_TYPES: Final = frozenset({b"normal", b"master", b"slave", b"replica", b"pubsub"})
 
@@ -26,6 +27,7 @@ def unknown_type(name: bytes) -> Error | None:
     return None if name.lower() in CLIENT_TYPES else Error(f"ERR Unknown client type '{printable(name)}'")
 
 
+@command("client|kill", -3, "admin noscript loading stale")
 def kill(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) == 3:
         address = argv[2].decode("utf-8", "surrogateescape")
@@ -80,51 +82,3 @@ def _close(client: ClientState, victims: list[ClientState]) -> None:
             client.close_when_sent = True  # it still gets the answer to its own wish
         else:
             victim.close("killed by another client")
-
-
-_TYPE = {
-    "name": "normal_master_slave_pubsub",
-    "type": "oneof",
-    "token": "TYPE",
-    "since": "2.8.12",
-    "flags": OPTIONAL,
-    "arguments": [
-        argument("normal", "pure-token", token="NORMAL"),
-        argument("master", "pure-token", token="MASTER", since="3.2.0"),
-        argument("slave", "pure-token", token="SLAVE"),
-        argument("replica", "pure-token", token="REPLICA", since="5.0.0"),
-        argument("pubsub", "pure-token", token="PUBSUB"),
-    ],
-}
-_FILTERS = {
-    "name": "new-format",
-    "type": "oneof",
-    "flags": MULTIPLE,
-    "arguments": [
-        argument("client-id", "integer", token="ID", since="2.8.12", flags=OPTIONAL),
-        _TYPE,
-        argument("username", "string", token="USER", flags=OPTIONAL),
-        argument("ip:port", "string", token="ADDR", flags=OPTIONAL),
-        argument("ip:port", "string", token="LADDR", since="6.2.0", flags=OPTIONAL),
-        argument("yes/no", "string", token="SKIPME", flags=OPTIONAL),
-    ],
-}
-_OLD_FORM = {"name": "ip:port", "type": "string", "deprecated_since": "2.8.12"}
-ROW: Final[Command] = local(
-    "client|kill",
-    -3,
-    kill,
-    "admin noscript loading stale",
-    acl="admin slow dangerous connection",
-    since="2.4.0",
-    group="connection",
-    summary="Closes connections",
-    complexity="O(N) where N is the number of connections",
-    history=(
-        ("2.8.12", "Filters"),
-        ("3.2.0", "Type master"),
-        ("5.0.0", "Type replica"),
-        ("6.2.0", "Filter LADDR"),
-    ),
-    arguments=({"name": "filter", "type": "oneof", "arguments": [_OLD_FORM, _FILTERS]},),
-)

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, LazyItems, MapReply, Reply, Verbatim
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument
 from raftkv.connections.context import ClientState
 from raftkv.connections.latency import COMMAND, Samples
-from raftkv.connections.rows import Handler, container, local
+from raftkv.connections.rows import LocalRows
 from raftkv.machine.meter import COMMIT, DISK_SYNC, ELECTION, READ_ROUND, SNAPSHOT_SLICE
+
+command: Final = LocalRows("server")
+
 
 BAD_COUNT: Final = Error("ERR count should be greater than or equal to -1")
 SLOWLOG_COUNT: Final = 10
@@ -20,6 +21,7 @@ SLOWLOG_COUNT: Final = 10
 # SLOWLOG
 
 
+@command("slowlog|get", -2, "admin loading stale")
 def slowlog_get(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
         return Error("ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP.")
@@ -33,10 +35,12 @@ def slowlog_get(client: ClientState, argv: list[bytes]) -> Reply:
     ]
 
 
+@command("slowlog|len", 2, "admin loading stale")
 def slowlog_len(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return len(client.server.slow_log.entries)
 
 
+@command("slowlog|reset", 2, "admin loading stale")
 def slowlog_reset(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.server.slow_log.entries.clear()
     return OK
@@ -45,10 +49,12 @@ def slowlog_reset(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG
 # LATENCY
 
 
+@command("latency|latest", 2, "admin noscript loading stale")
 def latest(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return [[event, *each.all[-1], each.longest_ms] for event, each in client.server.latency.events.items()]
 
 
+@command("latency|history", 3, "admin noscript loading stale")
 def history(client: ClientState, argv: list[bytes]) -> Reply:
     samples = _samples_of(client, argv[2])
     return [] if samples is None else [list(sample) for sample in samples.all]
@@ -58,12 +64,14 @@ def _samples_of(client: ClientState, event: bytes) -> Samples | None:
     return client.server.latency.events.get(event.decode("utf-8", "replace"))
 
 
+@command("latency|reset", -2, "admin noscript loading stale")
 def reset(client: ClientState, argv: list[bytes]) -> Reply:
     events = client.server.latency.events
     names = [name.decode("utf-8", "replace") for name in argv[2:]] or list(events)
     return sum(events.pop(name, None) is not None for name in names)
 
 
+@command("latency|histogram", -2, "admin noscript loading stale")
 def histogram(client: ClientState, argv: list[bytes]) -> Reply:
     """Each limit with the number of calls that did not exceed it. Limits without further calls are left out."""
     figures = client.server.meter.commands
@@ -99,6 +107,7 @@ _LEVELS: Final = "_o#"
 _WIDTH: Final = 80
 
 
+@command("latency|graph", 3, "admin noscript loading stale")
 def graph(client: ClientState, argv: list[bytes]) -> Reply:
     samples = _samples_of(client, argv[2])
     if samples is None:
@@ -143,6 +152,7 @@ _ADVICE: Final = {
 }
 
 
+@command("latency|doctor", 2, "admin noscript loading stale")
 def doctor(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     events, limit_ms = client.server.latency.events, client.server.settings.log.latency_ms_min
     if not events:
@@ -162,132 +172,5 @@ def doctor(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return Verbatim("\n".join([*lines, ""]).encode())
 
 
-# The rows
-
-SLOWLOG_HELP: Final = (
-    "GET [<count>]",
-    "    Lists the newest slow commands (default: 10, -1 means all). Each one has:",
-    "    id, Unix time, duration in microseconds, words, address and name of the client",
-    "LEN",
-    "    Tells how many slow commands are kept.",
-    "RESET",
-    "    Forgets them.",
-)
-LATENCY_HELP: Final = (
-    "DOCTOR",
-    "    Tells in words what has taken long.",
-    "GRAPH <event>",
-    "    Draws the samples of an event.",
-    "HISTORY <event>",
-    "    Lists the samples of an event.",
-    "LATEST",
-    "    Lists the newest sample of each event.",
-    "RESET [<event> ...]",
-    "    Forgets the samples of these events, or of all.",
-    "HISTOGRAM [<command> ...]",
-    "    Tells how many calls of each command took how long.",
-)
-_COUNTED: Final = ("request_policy:all_nodes", "nondeterministic_output")
-_RESET: Final = ("request_policy:all_nodes", "response_policy:all_succeeded")
-_SHOWN: Final = ("nondeterministic_output", "request_policy:all_nodes", "response_policy:special")
-
-
-def _slowlog(name: str, arity: int, handler: Handler, summary: str, **more: Any) -> Command:
-    return local(
-        f"slowlog|{name}",
-        arity,
-        handler,
-        "admin loading stale",
-        acl="admin slow dangerous",
-        group="server",
-        since="2.2.12",
-        summary=summary,
-        **more,
-    )
-
-
-def _latency(name: str, arity: int, handler: Handler, summary: str, **more: Any) -> Command:
-    about: dict[str, Any] = {"since": "2.8.13", "tips": _SHOWN, "complexity": "O(1)"}
-    return local(
-        f"latency|{name}",
-        arity,
-        handler,
-        "admin noscript loading stale",
-        acl="admin slow dangerous",
-        group="server",
-        summary=summary,
-        **about | more,
-    )
-
-
-_EVENT: Final = argument("event", "string")
-_SEVERAL: Final = [*OPTIONAL, *MULTIPLE]
-
-ROWS: tuple[Command, ...] = (
-    container(
-        "slowlog",
-        -2,
-        SLOWLOG_HELP,
-        (
-            _slowlog(
-                "get",
-                -2,
-                slowlog_get,
-                "Lists slow commands",
-                complexity="O(N) where N is the number of entries in the reply",
-                history=(("4.0.0", "Address and name of the client"),),
-                tips=_COUNTED,
-                arguments=(argument("count", "integer", flags=OPTIONAL),),
-            ),
-            _slowlog(
-                "len",
-                2,
-                slowlog_len,
-                "Counts slow commands",
-                complexity="O(1)",
-                tips=(*_COUNTED, "response_policy:agg_sum"),
-            ),
-            _slowlog("reset", 2, slowlog_reset, "Forgets slow commands", complexity="O(N)", tips=_RESET),
-        ),
-        help_since="6.2.0",
-        acl="slow",
-        group="server",
-        since="2.2.12",
-        summary="Commands that took long on this member",
-        complexity="Depends on the subcommand",
-    ),
-    container(
-        "latency",
-        -2,
-        LATENCY_HELP,
-        (
-            _latency("doctor", 2, doctor, "Explains what took long"),
-            _latency("graph", 3, graph, "Draws what took long", arguments=(_EVENT,)),
-            _latency("history", 3, history, "Lists what took long", arguments=(_EVENT,)),
-            _latency("latest", 2, latest, "Lists the newest samples"),
-            _latency(
-                "reset",
-                -2,
-                reset,
-                "Forgets what took long",
-                tips=_RESET,
-                arguments=(argument("event", "string", flags=_SEVERAL),),
-            ),
-            _latency(
-                "histogram",
-                -2,
-                histogram,
-                "Tells how many calls took how long",
-                since="7.0.0",
-                complexity="O(N) where N is the number of commands in the reply",
-                arguments=(argument("command", "string", flags=_SEVERAL),),
-            ),
-        ),
-        help_since="2.8.13",
-        acl="slow",
-        group="server",
-        since="2.8.13",
-        summary="Events that took long on this member",
-        complexity="Depends on the subcommand",
-    ),
-)
+command.container("slowlog")
+command.container("latency")

@@ -8,17 +8,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, Simple, printable
 from raftkv.commands.rights import Denial
-from raftkv.commands.rows import OPTIONAL, REDIS_VERSION, argument
+from raftkv.commands.rows import REDIS_VERSION
 from raftkv.commands.users import DEFAULT_USER
 from raftkv.connections.access import note_refusal
 from raftkv.connections.cluster_view import mode
 from raftkv.connections.context import MUST_NOT_WAIT, ClientState
 from raftkv.connections.no_reply import NO_REPLY, NoReply
-from raftkv.connections.rows import SYNTAX_ERROR, local
+from raftkv.connections.rows import SYNTAX_ERROR, LocalRows
+
+command: Final = LocalRows("connection", acl="connection")
+
 
 WRONG_PASSWORD: Final = Error("WRONGPASS invalid username-password pair or user is disabled.")
 NO_PASSWORD_SET: Final = Error(
@@ -76,6 +78,7 @@ def is_printable_name(text: bytes) -> bool:
     return all(33 <= byte <= 126 for byte in text)
 
 
+@command("auth", -2, "noscript loading stale fast no_auth allow_busy", before_login=True)
 def auth(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if len(argv) > 3:
         return SYNTAX_ERROR
@@ -90,6 +93,7 @@ def auth(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return _answer_login(client, user, attempt)
 
 
+@command("hello", -1, "noscript loading stale fast no_auth allow_busy", before_login=True)
 def hello(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     version = parse_integer(argv[1]) if len(argv) > 1 else None
     if len(argv) > 1 and version is None:
@@ -147,6 +151,14 @@ def _greeting(client: ClientState) -> Reply:
     }
 
 
+@command(
+    "reset",
+    1,
+    "noscript loading stale fast no_auth allow_busy",
+    in_transaction="at once",
+    before_login=True,
+    while_subscribed=True,
+)
 def reset(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.db = 0
     client.resp3 = False
@@ -158,64 +170,3 @@ def reset(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.account = client.server.accounts.default
     client.set_authenticated(client.account.admits_all)
     return Simple("RESET")
-
-
-_HELLO_ARGUMENTS = argument(
-    "arguments",
-    "block",
-    flags=OPTIONAL,
-    arguments=[
-        argument("protover", "integer"),
-        argument(
-            "username_password",
-            "block",
-            token="AUTH",
-            flags=OPTIONAL,
-            arguments=[argument("username", "string"), argument("password", "string")],
-        ),
-        argument("clientname", "string", token="SETNAME", flags=OPTIONAL),
-    ],
-)
-_LOGIN = {
-    "flags": "noscript loading stale fast no_auth allow_busy",
-    "acl": "fast connection",
-    "group": "connection",
-    "complexity": "O(1)",
-}
-ROWS: tuple[Command, ...] = (
-    local(
-        "auth",
-        -2,
-        auth,
-        before_login=True,
-        summary="Logs the connection in",
-        history=(("6.0.0", "A user name may be given"),),
-        arguments=(
-            argument("username", "string", since="6.0.0", flags=OPTIONAL),
-            argument("password", "string"),
-        ),
-        **_LOGIN,
-    ),
-    local(
-        "hello",
-        -1,
-        hello,
-        since="6.0.0",
-        before_login=True,
-        summary="Chooses the protocol version, logs in and names the connection; tells about the server",
-        history=(("6.2.0", "The version may be left out"),),
-        arguments=(_HELLO_ARGUMENTS,),
-        **_LOGIN,
-    ),
-    local(
-        "reset",
-        1,
-        reset,
-        since="6.2.0",
-        before_login=True,
-        while_subscribed=True,
-        in_transaction="at once",
-        summary="Brings the connection back to the state of a new one",
-        **_LOGIN,
-    ),
-)

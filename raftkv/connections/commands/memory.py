@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.replies import OK, Reply, Verbatim
 from raftkv.connections.commands.info import databases_of, fields_of, human, overhead
 from raftkv.connections.context import ClientState, Server
-from raftkv.connections.rows import Handler, container, local
+from raftkv.connections.rows import LocalRows
 from raftkv.member.memory import PROGRAM
+
+command: Final = LocalRows("server")
+
 
 MUCH_BYTES: Final = 64 * 1024 * 1024
 MUCH_SHARE: Final = 0.1
@@ -34,6 +36,7 @@ def _count_keys(server: Server) -> int:
     return sum(int(each["keys"]) for each in databases_of(server).values())
 
 
+@command("memory|stats", 2)
 def stats(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """Redis's fields in Redis's order. Python has no numbers about its allocator, so all memory that is free for new
     values counts as fragmentation."""
@@ -73,11 +76,13 @@ def _named(fields: Mapping[str, Any]) -> Reply:
     return {name.encode(): _named(each) if isinstance(each, Mapping) else each for name, each in fields.items()}
 
 
+@command("memory|purge", 2)
 def purge(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """Python returns free memory to the system on its own. Scripts that send PURGE now and then should go on."""
     return OK
 
 
+@command("memory|doctor", 2)
 def doctor(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     server = client.server
     sizes = _sizes(server)
@@ -125,45 +130,4 @@ def findings(sizes: Mapping[str, int], *, evicts: bool) -> Iterator[tuple[str, s
         )
 
 
-MEMORY_HELP: Final = (
-    "DOCTOR",
-    "    Explains what this member needs memory for, and what to do about it.",
-    "PURGE",
-    "    Does nothing, because free memory is returned without it.",
-    "STATS",
-    "    Shows the same in numbers.",
-    "USAGE <key> [SAMPLES <count>]",
-    "    Return about how many bytes the key and its value take up, judged by <count> members (default: 5, 0: all).",
-)
-_ABOUT: Final[dict[str, Any]] = {"group": "server", "since": "4.0.0"}
-
-
-_SHOWN_TIPS: Final = ("nondeterministic_output", "request_policy:all_shards", "response_policy:special")
-
-
-def _memory(name: str, handler: Handler, summary: str, tips: tuple[str, ...] = _SHOWN_TIPS) -> Command:
-    return local(f"memory|{name}", 2, handler, acl="slow", summary=summary, complexity="O(1)", tips=tips, **_ABOUT)
-
-
-ROWS: tuple[Command, ...] = (
-    container(
-        "memory",
-        -2,
-        MEMORY_HELP,
-        (
-            _memory("doctor", doctor, "Explains how much memory this member uses"),
-            _memory(
-                "purge",
-                purge,
-                "Does nothing: free memory is returned without it",
-                ("request_policy:all_shards", "response_policy:all_succeeded"),
-            ),
-            _memory("stats", stats, "Shows in numbers what this member uses memory for"),
-        ),
-        help_since="4.0.0",
-        acl="slow",
-        summary="Tells how much memory this member and its keys take up",
-        complexity="Depends on the subcommand",
-        **_ABOUT,
-    ),
-)
+command.container("memory")

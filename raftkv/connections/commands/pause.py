@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, printable
-from raftkv.commands.rows import OPTIONAL, argument
 from raftkv.connections.context import ClientState
-from raftkv.connections.rows import choice, local
+from raftkv.connections.rows import LocalRows
+
+command: Final = LocalRows("connection", acl="connection")
+
 
 NOT_A_TIMEOUT: Final = Error("ERR timeout is not an integer or out of range")
 
 
+@command("client|pause", -3, "admin noscript loading stale")
 def pause(client: ClientState, argv: list[bytes]) -> Reply:
     mode = argv[3].lower() if len(argv) > 3 else b"all"
     if len(argv) > 4:
@@ -33,39 +35,8 @@ def pause(client: ClientState, argv: list[bytes]) -> Reply:
     return OK
 
 
+@command("client|unpause", 2, "admin noscript loading stale")
 def unpause(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.server.pause.end()
     client.server.choose_way()
     return OK
-
-
-_PAUSE: Final[dict[str, Any]] = {
-    "flags": "admin noscript loading stale",
-    "acl": "admin slow dangerous connection",
-    "group": "connection",
-}
-ROWS: Final[tuple[Command, ...]] = (
-    local(
-        "client|pause",
-        -3,
-        pause,
-        since="2.9.50",
-        summary="Lets the commands of this member's clients wait for some time",
-        complexity="O(1)",
-        history=(("6.2.0", "WRITE and ALL"),),
-        arguments=(
-            argument("timeout", "integer"),
-            choice("mode", "WRITE", "ALL", since="6.2.0", flags=OPTIONAL),
-        ),
-        **_PAUSE,
-    ),
-    local(
-        "client|unpause",
-        2,
-        unpause,
-        since="6.2.0",
-        summary="Ends CLIENT PAUSE",
-        complexity="O(N) where N is the number of clients that wait",
-        **_PAUSE,
-    ),
-)

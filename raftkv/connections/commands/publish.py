@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.glob import matching
 from raftkv.commands.replies import Error, Reply, as_replies, printable
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, key_spec
 from raftkv.connections.context import ClientState
 from raftkv.connections.no_reply import NO_REPLY, UNFINISHED, NoReply
-from raftkv.connections.rows import container, local
+from raftkv.connections.rows import LocalRows
 from raftkv.connections.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL, NameKind
 
+command: Final = LocalRows("pubsub")
 
+
+@command("publish", 3, "pubsub loading stale fast", is_quick=True)
 def publish(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return _publish(client, CHANNEL, argv)
 
 
+@command("spublish", 3, "pubsub loading stale fast", keys="not_key", is_quick=True)
 def publish_to_shard(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return _publish(client, SHARD_CHANNEL, argv)
 
@@ -36,10 +38,12 @@ def _publish(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply | 
     return copies
 
 
+@command("pubsub|channels", -2, "pubsub loading stale")
 def channels(client: ClientState, argv: list[bytes]) -> Reply:
     return _names(client, CHANNEL, argv)
 
 
+@command("pubsub|shardchannels", -2, "pubsub loading stale")
 def shard_channels(client: ClientState, argv: list[bytes]) -> Reply:
     return _names(client, SHARD_CHANNEL, argv)
 
@@ -53,10 +57,12 @@ def _names(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply:
     return as_replies(matching(argv[2], names) if len(argv) == 3 else list(names))
 
 
+@command("pubsub|numsub", -2, "pubsub loading stale")
 def subscribers(client: ClientState, argv: list[bytes]) -> Reply:
     return _counts(client, CHANNEL, argv)
 
 
+@command("pubsub|shardnumsub", -2, "pubsub loading stale")
 def shard_subscribers(client: ClientState, argv: list[bytes]) -> Reply:
     return _counts(client, SHARD_CHANNEL, argv)
 
@@ -66,110 +72,9 @@ def _counts(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply:
     return [item for name in argv[2:] for item in (name, len(audiences.get(name, ())))]
 
 
+@command("pubsub|numpat", 2, "pubsub loading stale")
 def patterns(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return len(client.server.publishing.audiences.of[PATTERN])
 
 
-HELP: Final = (
-    "CHANNELS [<pattern>]",
-    "    Lists the channels that have subscribers.",
-    "NUMPAT",
-    "    Tells how many different patterns clients have subscribed to.",
-    "NUMSUB [<channel> ...]",
-    "    Tells how many clients have subscribed to each channel. Patterns do not count.",
-    "SHARDCHANNELS [<pattern>]",
-    "    Lists the shard channels that have subscribers.",
-    "SHARDNUMSUB [<shardchannel> ...]",
-    "    Tells how many clients have subscribed to each shard channel.",
-)
-_PUBLISH: Final[dict[str, Any]] = {
-    "flags": "pubsub loading stale fast",
-    "acl": "pubsub fast",
-    "group": "pubsub",
-    "complexity": "O(N+M) where N is the number of subscribers and M is the number of patterns",
-    "is_quick": True,
-}
-_ASK: Final[dict[str, Any]] = {"flags": "pubsub loading stale", "acl": "pubsub slow", "group": "pubsub"}
-_PATTERN: Final = (argument("pattern", "pattern", flags=OPTIONAL),)
-_PER_CHANNEL: Final = {"complexity": "O(N) where N is the number of channels"}
-_SUBCOMMANDS: tuple[Command, ...] = (
-    local(
-        "pubsub|channels",
-        -2,
-        channels,
-        since="2.8.0",
-        summary="Lists the channels that have subscribers",
-        arguments=_PATTERN,
-        **_ASK | _PER_CHANNEL,
-    ),
-    local(
-        "pubsub|numpat",
-        2,
-        patterns,
-        since="2.8.0",
-        summary="Counts the patterns that clients have subscribed to",
-        complexity="O(1)",
-        **_ASK,
-    ),
-    local(
-        "pubsub|numsub",
-        -2,
-        subscribers,
-        since="2.8.0",
-        summary="Counts the subscribers of channels",
-        arguments=(argument("channel", "string", flags=[*OPTIONAL, *MULTIPLE]),),
-        **_ASK | _PER_CHANNEL,
-    ),
-    local(
-        "pubsub|shardchannels",
-        -2,
-        shard_channels,
-        since="7.0.0",
-        summary="Lists the shard channels that have subscribers",
-        arguments=_PATTERN,
-        **_ASK | _PER_CHANNEL,
-    ),
-    local(
-        "pubsub|shardnumsub",
-        -2,
-        shard_subscribers,
-        since="7.0.0",
-        summary="Counts the subscribers of shard channels",
-        arguments=(argument("shardchannel", "string", flags=[*OPTIONAL, *MULTIPLE]),),
-        **_ASK | _PER_CHANNEL,
-    ),
-)
-ROWS: tuple[Command, ...] = (
-    local(
-        "publish",
-        3,
-        publish,
-        since="2.0.0",
-        summary="Sends a message to the subscribers of a channel",
-        arguments=(argument("channel", "string"), argument("message", "string")),
-        **_PUBLISH,
-    ),
-    local(
-        "spublish",
-        3,
-        publish_to_shard,
-        since="7.0.0",
-        summary="Sends a message to the subscribers of a shard channel",
-        arguments=(argument("shardchannel", "string"), argument("message", "string")),
-        keys=(1, 1, 1),
-        key_specs=(key_spec("not_key"),),
-        **_PUBLISH,
-    ),
-    container(
-        "pubsub",
-        -2,
-        HELP,
-        _SUBCOMMANDS,
-        help_since="6.2.0",
-        acl="slow",
-        group="pubsub",
-        since="2.8.0",
-        summary="The channels that have subscribers",
-        complexity="Depends on the subcommand",
-    ),
-)
+command.container("pubsub")

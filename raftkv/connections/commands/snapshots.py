@@ -5,23 +5,26 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, Simple
-from raftkv.commands.rows import OPTIONAL, argument
 from raftkv.connections.context import ClientState, Server
 from raftkv.connections.no_reply import NO_REPLY, NoReply
-from raftkv.connections.rows import NOT_AN_INTEGER, RAFT, SYNTAX_ERROR, container, local
+from raftkv.connections.rows import NOT_AN_INTEGER, SYNTAX_ERROR, LocalRows
 from raftkv.errors import StorageCorrupt
+
+command: Final = LocalRows("server")
+
 
 CHUNK_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
+@command("raft.snapshot|now", 2, "admin noscript", in_transaction="refused")
 def snapshot_now(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     """Answer with the last entry in the snapshot, when the snapshot is on disk."""
     return _when_taken(client)
 
 
+@command("save", 1, "admin noscript no_async_loading no_multi")
 def save(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     return _when_taken(client, OK)
 
@@ -39,6 +42,7 @@ def _when_taken(client: ClientState, reply: Reply = None) -> Reply | NoReply:
     return client.park(poll)
 
 
+@command("bgsave", -1, "admin noscript no_async_loading")
 def bgsave(client: ClientState, argv: list[bytes]) -> Reply:
     replica = client.server.replica
     scheduled = len(argv) == 2 and argv[1].lower() == b"schedule"
@@ -53,6 +57,7 @@ def bgsave(client: ClientState, argv: list[bytes]) -> Reply:
     return Simple("Background saving started")
 
 
+@command("lastsave", 1, "loading stale fast", acl="admin dangerous")
 def lastsave(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return last_save(client.server)
 
@@ -64,6 +69,7 @@ def last_save(server: Server) -> int:
     return (server.started_date_ms if newest is None else newest.meta.taken_ms) // 1000
 
 
+@command("raft.snapshot|list", 2, "admin noscript loading stale", in_transaction="refused")
 def snapshot_list(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return [
         {
@@ -76,6 +82,7 @@ def snapshot_list(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG
     ]
 
 
+@command("raft.snapshot|read", 5, "admin noscript loading stale", in_transaction="refused")
 def snapshot_read(client: ClientState, argv: list[bytes]) -> Reply:
     """Read a part of a snapshot's file, for `raftkv backup`."""
     index, offset, length = (parse_integer(word) for word in argv[2:])
@@ -97,87 +104,4 @@ def snapshot_read(client: ClientState, argv: list[bytes]) -> Reply:
         reader.close()
 
 
-ROWS: tuple[Command, ...] = (
-    container(
-        "raft.snapshot",
-        -2,
-        (
-            "NOW",
-            "    Take a snapshot; answered with its index when it is on disk.",
-            "LIST",
-            "    Tell the snapshots on disk, newest first.",
-            "READ <index> <offset> <length>",
-            "    Bytes of a snapshot's file, for a backup.",
-        ),
-        (
-            local(
-                "raft.snapshot|now",
-                2,
-                snapshot_now,
-                "admin noscript",
-                acl="admin slow dangerous",
-                summary="Takes a snapshot of this member's state while serving",
-                complexity="O(N) where N is the size of the state",
-                **RAFT,
-            ),
-            local(
-                "raft.snapshot|list",
-                2,
-                snapshot_list,
-                "admin noscript loading stale",
-                acl="admin slow dangerous",
-                summary="Tells the snapshots on this member's disk, newest first",
-                complexity="O(N) where N is the number of snapshots",
-                **RAFT,
-            ),
-            local(
-                "raft.snapshot|read",
-                5,
-                snapshot_read,
-                "admin noscript loading stale",
-                acl="admin slow dangerous",
-                summary="Reads bytes of a snapshot's file",
-                arguments=(argument("index", "integer"), argument("offset", "integer"), argument("length", "integer")),
-                complexity="O(N) where N is the number of bytes",
-                **RAFT,
-            ),
-        ),
-        acl="slow",
-        summary="A container for commands about snapshots",
-        complexity="Depends on the subcommand",
-        **RAFT,
-    ),
-    local(
-        "save",
-        1,
-        save,
-        "admin noscript no_async_loading no_multi",
-        acl="admin slow dangerous",
-        group="server",
-        summary="Takes a snapshot of this member's state; others are served meanwhile",
-        complexity="O(N) where N is the size of the state",
-    ),
-    local(
-        "bgsave",
-        -1,
-        bgsave,
-        "admin noscript no_async_loading",
-        acl="admin slow dangerous",
-        group="server",
-        summary="Has a snapshot of this member's state taken",
-        history=(("3.2.2", "Added the `SCHEDULE` option."),),
-        arguments=(argument("schedule", "pure-token", token="SCHEDULE", since="3.2.2", flags=OPTIONAL),),
-        complexity="O(1)",
-    ),
-    local(
-        "lastsave",
-        1,
-        lastsave,
-        "loading stale fast",
-        acl="admin fast dangerous",
-        group="server",
-        summary="Tells when this member's newest snapshot was taken, as a Unix time in seconds",
-        tips=("nondeterministic_output",),
-        complexity="O(1)",
-    ),
-)
+command.container("raft.snapshot", in_transaction="refused")

@@ -8,15 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.glob import may_be_slow, must_search
 from raftkv.commands.replies import Error, Push
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, key_spec
 from raftkv.connections.context import ClientState
 from raftkv.connections.no_reply import NO_REPLY, UNFINISHED, NoReply
-from raftkv.connections.rows import local
+from raftkv.connections.rows import LocalRows
 from raftkv.connections.subscriptions import (
     CHANNEL,
     NAME_BYTES_MAX,
@@ -27,6 +25,9 @@ from raftkv.connections.subscriptions import (
     NameKind,
     Subscriptions,
 )
+
+command: Final = LocalRows("pubsub", in_transaction="refused", while_subscribed=True, takes_many_words=True)
+
 
 NAMES_MAX: Final = 100_000
 """How many names a client can subscribe to. When it leaves, all are removed at once."""
@@ -115,69 +116,9 @@ def _unsubscribing(kind: NameKind) -> Callable[[ClientState, list[bytes]], NoRep
     return unsubscribe
 
 
-_PLAIN: Final[dict[str, Any]] = {
-    "flags": "pubsub noscript loading stale",
-    "acl": "pubsub slow",
-    "group": "pubsub",
-    "since": "2.0.0",
-    "while_subscribed": True,
-    "in_transaction": "refused",
-    "takes_many_words": True,
-    "complexity": "O(N) where N is the number of names",
-}
-_SHARDED: Final[dict[str, Any]] = _PLAIN | {
-    "since": "7.0.0",
-    "keys": (1, -1, 1),
-    "key_specs": (key_spec("not_key", last=-1),),
-}
-_PATTERNS: Final = argument("pattern", "block", flags=MULTIPLE, arguments=[argument("pattern", "pattern")])
-ROWS: tuple[Command, ...] = (
-    local(
-        "subscribe",
-        -2,
-        _subscribing(CHANNEL),
-        summary="Has the messages to channels sent to this connection",
-        arguments=(argument("channel", "string", flags=MULTIPLE),),
-        **_PLAIN,
-    ),
-    local(
-        "unsubscribe",
-        -1,
-        _unsubscribing(CHANNEL),
-        summary="Ends SUBSCRIBE",
-        arguments=(argument("channel", "string", flags=[*OPTIONAL, *MULTIPLE]),),
-        **_PLAIN,
-    ),
-    local(
-        "psubscribe",
-        -2,
-        _subscribing(PATTERN),
-        summary="Has the messages to all channels whose names match sent to this connection",
-        arguments=(_PATTERNS,),
-        **_PLAIN,
-    ),
-    local(
-        "punsubscribe",
-        -1,
-        _unsubscribing(PATTERN),
-        summary="Ends PSUBSCRIBE",
-        arguments=(argument("pattern", "pattern", flags=[*OPTIONAL, *MULTIPLE]),),
-        **_PLAIN,
-    ),
-    local(
-        "ssubscribe",
-        -2,
-        _subscribing(SHARD_CHANNEL),
-        summary="Has the messages to shard channels sent to this connection",
-        arguments=(argument("shardchannel", "string", flags=MULTIPLE),),
-        **_SHARDED,
-    ),
-    local(
-        "sunsubscribe",
-        -1,
-        _unsubscribing(SHARD_CHANNEL),
-        summary="Ends SSUBSCRIBE",
-        arguments=(argument("shardchannel", "string", flags=[*OPTIONAL, *MULTIPLE]),),
-        **_SHARDED,
-    ),
-)
+command("subscribe", -2, "pubsub noscript loading stale")(_subscribing(CHANNEL))
+command("unsubscribe", -1, "pubsub noscript loading stale")(_unsubscribing(CHANNEL))
+command("psubscribe", -2, "pubsub noscript loading stale")(_subscribing(PATTERN))
+command("punsubscribe", -1, "pubsub noscript loading stale")(_unsubscribing(PATTERN))
+command("ssubscribe", -2, "pubsub noscript loading stale", keys="not_key at 1 to -1")(_subscribing(SHARD_CHANNEL))
+command("sunsubscribe", -1, "pubsub noscript loading stale", keys="not_key at 1 to -1")(_unsubscribing(SHARD_CHANNEL))

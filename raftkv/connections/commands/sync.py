@@ -10,15 +10,16 @@ from collections.abc import Iterator
 from contextlib import closing
 from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.commands.rows import argument
 from raftkv.connections.context import ClientState
 from raftkv.connections.no_reply import NO_REPLY, NoReply
-from raftkv.connections.rows import local
+from raftkv.connections.rows import LocalRows
 from raftkv.errors import NotDone
 from raftkv.member.rdb_copy import RdbCopy
 from raftkv.storage.snapshot_format import SnapshotFile
+
+command: Final = LocalRows("server")
+
 
 _NO_REPLICAS: Final = Error(
     "ERR a Redis cannot be a replica of raftkv. For a copy of all data, use raftkv export or redis-cli --rdb"
@@ -31,6 +32,7 @@ _ONE_AT_A_TIME: Final = Error(
 )
 
 
+@command("replconf", -1, "admin noscript loading stale allow_busy")
 def replconf(client: ClientState, argv: list[bytes]) -> Reply:
     """Accept what redis-cli says about itself before SYNC."""
     options = {word.lower() for word in argv[1::2]}
@@ -44,11 +46,13 @@ def replconf(client: ClientState, argv: list[bytes]) -> Reply:
     return OK
 
 
+@command("psync", -3, "admin noscript no_async_loading no_multi")
 def psync(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.close_when_sent = True
     return _NO_REPLICAS
 
 
+@command("sync", 1, "admin noscript no_async_loading no_multi")
 def sync(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     """Take a snapshot, let another process make an RDB file of it, and send this file."""
     snapshots = client.server.replica.snapshots
@@ -95,41 +99,3 @@ def _reply(client: ClientState, copy: RdbCopy) -> Iterator[bytes]:
     yield from copy.pieces()
     client.server.end_rdb_copy(client)
     client.close_when_sent = True
-
-
-ROWS: Final[tuple[Command, ...]] = (
-    local(
-        "replconf",
-        -1,
-        replconf,
-        "admin noscript loading stale allow_busy",
-        acl="admin slow dangerous",
-        group="server",
-        since="3.0.0",
-        summary="Says something about the client before SYNC",
-        doc_flags=("syscmd",),
-        complexity="O(1)",
-    ),
-    local(
-        "psync",
-        -3,
-        psync,
-        "admin noscript no_async_loading no_multi",
-        acl="admin slow dangerous",
-        group="server",
-        since="2.8.0",
-        summary="Is refused: a Redis cannot be a replica of raftkv",
-        arguments=(argument("replicationid", "string"), argument("offset", "integer")),
-        complexity="O(1)",
-    ),
-    local(
-        "sync",
-        1,
-        sync,
-        "admin noscript no_async_loading no_multi",
-        acl="admin slow dangerous",
-        group="server",
-        summary="Returns a copy of all data as an RDB file",
-        complexity="O(N) where N is the size of the state; another process does the work",
-    ),
-)

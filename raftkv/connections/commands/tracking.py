@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, SetReply, printable
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument
 from raftkv.connections.context import ClientState
-from raftkv.connections.rows import NOT_AN_INTEGER, SYNTAX_ERROR, choice, local
+from raftkv.connections.rows import NOT_AN_INTEGER, SYNTAX_ERROR, LocalRows
 from raftkv.connections.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
 from raftkv.machine.interface import changes_of
+
+command: Final = LocalRows("connection", acl="connection")
+
 
 REPORTS_NO_CHANGES: Final = Error("ERR this state machine does not tell which keys change, so nobody can cache them")
 TWO_REDIRECTIONS: Final = Error("ERR A client can only redirect to a single other client")
@@ -32,6 +33,7 @@ CACHING_YES: Final = Error("ERR CLIENT CACHING YES is only valid when tracking i
 CACHING_NO: Final = Error("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")
 
 
+@command("client|tracking", -3, "noscript loading stale")
 def track(client: ClientState, argv: list[bytes]) -> Reply:
     """CLIENT TRACKING. Each call replaces the options of the call before, except the prefixes, which add up."""
     table = client.server.tracking
@@ -115,6 +117,7 @@ def _prefix_refusal(prefixes: list[bytes], present: list[bytes]) -> Error | None
     return None
 
 
+@command("client|caching", 3, "noscript loading stale")
 def caching(client: ClientState, argv: list[bytes]) -> Reply:
     """CLIENT CACHING: choose whether the client will cache what its next command reads."""
     tracking, wanted = client.tracking, argv[2].lower()
@@ -130,6 +133,7 @@ def caching(client: ClientState, argv: list[bytes]) -> Reply:
     return OK
 
 
+@command("client|trackinginfo", 2, "noscript loading stale")
 def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     tracking = client.tracking
     if tracking is None:
@@ -146,57 +150,6 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return {b"flags": SetReply([*flags]), b"redirect": tracking.redirect, b"prefixes": [*tracking.prefixes]}
 
 
+@command("client|getredir", 2, "noscript loading stale")
 def redirection(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return -1 if client.tracking is None else client.tracking.redirect
-
-
-_PLAIN: Final = {"flags": "noscript loading stale", "acl": "slow connection", "group": "connection"}
-_TRACKING_ARGUMENTS: Final = (
-    choice("status", "ON", "OFF"),
-    argument("client-id", "integer", token="REDIRECT", flags=OPTIONAL),
-    argument("prefix", "string", token="PREFIX", flags=[*OPTIONAL, *MULTIPLE, "multiple_token"]),
-    *(
-        argument(word.lower(), "pure-token", token=word, flags=OPTIONAL)
-        for word in ("BCAST", "OPTIN", "OPTOUT", "NOLOOP")
-    ),
-)
-ROWS: Final[tuple[Command, ...]] = (
-    local(
-        "client|caching",
-        3,
-        caching,
-        since="6.0.0",
-        summary="Chooses whether the client caches what its next command reads",
-        complexity="O(1)",
-        arguments=(choice("mode", "YES", "NO"),),
-        **_PLAIN,
-    ),
-    local(
-        "client|getredir",
-        2,
-        redirection,
-        since="6.0.0",
-        summary="Tells which client gets the messages about changed keys",
-        complexity="O(1)",
-        **_PLAIN,
-    ),
-    local(
-        "client|tracking",
-        -3,
-        track,
-        since="6.0.0",
-        summary="Tells the client when keys change that it has read",
-        complexity="O(1). Some options may introduce additional complexity.",
-        arguments=_TRACKING_ARGUMENTS,
-        **_PLAIN,
-    ),
-    local(
-        "client|trackinginfo",
-        2,
-        info,
-        since="6.2.0",
-        summary="Tells how the client hears of changed keys",
-        complexity="O(1)",
-        **_PLAIN,
-    ),
-)

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.commands.rows import KEYS, key_spec
 from raftkv.connections.context import ClientState, Transaction
 from raftkv.connections.no_reply import NoReply
-from raftkv.connections.rows import local
+from raftkv.connections.rows import LocalRows
 from raftkv.connections.transaction import execute
 from raftkv.connections.transaction import watch as watch_keys
 from raftkv.machine.internal_commands import WATCHED_BYTES_MAX, WATCHED_KEYS_MAX
+
+command: Final = LocalRows("transactions", acl="transaction")
+
 
 NESTED: Final = Error("ERR MULTI calls can not be nested")
 EXEC_WITHOUT_MULTI: Final = Error("ERR EXEC without MULTI")
@@ -24,6 +25,7 @@ TOO_MANY_WATCHED: Final = Error(
 )
 
 
+@command("multi", 1, "noscript loading stale fast allow_busy", in_transaction="at once", is_quick=True)
 def multi(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     if client.transaction is not None:
         return NESTED
@@ -31,6 +33,7 @@ def multi(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return OK
 
 
+@command("exec", 1, "noscript loading stale skip_slowlog", in_transaction="at once")
 def exec_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     transaction = client.transaction
     if transaction is None:
@@ -41,6 +44,7 @@ def exec_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: A
     return execute(client, transaction)
 
 
+@command("discard", 1, "noscript loading stale fast allow_busy", in_transaction="at once", is_quick=True)
 def discard(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     if client.transaction is None:
         return DISCARD_WITHOUT_MULTI
@@ -48,6 +52,14 @@ def discard(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return OK
 
 
+@command(
+    "watch",
+    -2,
+    "noscript loading stale fast allow_busy",
+    in_transaction="at once",
+    keys="RO at 1 to -1",
+    takes_many_words=True,
+)
 def watch(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if client.transaction is not None:
         return WATCH_INSIDE_MULTI
@@ -62,64 +74,7 @@ def watch(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return watch_keys(client, keys)
 
 
+@command("unwatch", 1, "noscript loading stale fast allow_busy", is_quick=True)
 def unwatch(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.watched = {}
     return OK
-
-
-_CONNECTION: Final[dict[str, Any]] = {
-    "flags": "noscript loading stale fast allow_busy",
-    "acl": "fast transaction",
-    "group": "transactions",
-    "complexity": "O(1)",
-}
-ROWS: tuple[Command, ...] = (
-    local(
-        "multi",
-        1,
-        multi,
-        since="1.2.0",
-        in_transaction="at once",
-        is_quick=True,
-        summary="Begins to queue commands for EXEC",
-        **_CONNECTION,
-    ),
-    local(
-        "exec",
-        1,
-        exec_,
-        since="1.2.0",
-        in_transaction="at once",
-        summary="Carries out what was queued since MULTI, all at once, unless a watched key has changed",
-        **_CONNECTION
-        | {
-            "flags": "noscript loading stale skip_slowlog",
-            "acl": "slow transaction",
-            "complexity": "That of the queued commands",
-        },
-    ),
-    local(
-        "discard",
-        1,
-        discard,
-        since="2.0.0",
-        in_transaction="at once",
-        is_quick=True,
-        summary="Forgets what was queued since MULTI",
-        **_CONNECTION,
-    ),
-    local(
-        "watch",
-        -2,
-        watch,
-        since="2.2.0",
-        in_transaction="at once",
-        takes_many_words=True,
-        summary="Has EXEC do nothing if one of the keys changes until then",
-        keys=(1, -1, 1),
-        key_specs=(key_spec("RO", last=-1),),
-        arguments=KEYS,
-        **_CONNECTION | {"complexity": "O(N), N being the number of keys"},
-    ),
-    local("unwatch", 1, unwatch, since="2.2.0", is_quick=True, summary="Forgets all watched keys", **_CONNECTION),
-)

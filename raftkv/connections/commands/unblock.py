@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply, printable
-from raftkv.commands.rows import OPTIONAL, argument
 from raftkv.connections.context import ClientState
 from raftkv.connections.no_reply import NoReply
-from raftkv.connections.rows import NOT_AN_INTEGER, choice, local
+from raftkv.connections.rows import NOT_AN_INTEGER, LocalRows
+
+command: Final = LocalRows("connection", acl="connection")
+
 
 UNBLOCKED: Final = Error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
 _REASONS: Final = {b"timeout": None, b"error": UNBLOCKED}
 
 
+@command("client|unblock", -3, "admin noscript loading stale")
 def unblock(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if len(argv) > 4:
         word = printable(argv[1])
@@ -28,20 +30,3 @@ def unblock(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         return NOT_AN_INTEGER
     target = client.server.clients.get(number)
     return 0 if target is None else target.unblock(client, _REASONS[reason])
-
-
-ROW: Final[Command] = local(
-    "client|unblock",
-    -3,
-    unblock,
-    "admin noscript loading stale",
-    acl="admin slow dangerous connection",
-    since="5.0.0",
-    group="connection",
-    summary="Ends the waiting of a client",
-    complexity="O(1)",
-    arguments=(
-        argument("client-id", "integer"),
-        choice("timeout_error", "TIMEOUT", "ERROR") | {"flags": OPTIONAL},
-    ),
-)

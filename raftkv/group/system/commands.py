@@ -12,10 +12,13 @@ from typing import Any, Final
 from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
+from raftkv.commands.rows import Rows
 from raftkv.group.system.sessions import NEW, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.machine.interface import PUT_OFF, Context
 from raftkv.machine.internal_commands import as_sent
+
+command: Final = Rows("server", in_transaction="refused", is_system=True)
 
 NOT_A_SESSION: Final = Error("ERR the session must be a number, as RAFT.SESSION OPEN has returned it")
 NOT_A_SEQ: Final = Error("ERR seq must be a number from 1 to 9223372036854775807")
@@ -58,6 +61,7 @@ def once_refusal(argv: list[bytes], machine_commands: Mapping[bytes, Command], *
     return None
 
 
+@command("raft.once", -4, "write fast")
 def once(system: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:
     refusal = once_refusal(argv, system.machine.commands, may_be_limited=system.users.index > 0)
     if refusal is not None:
@@ -121,20 +125,24 @@ def close_command(session_id: int) -> list[bytes]:
     return [b"RAFT.SESSION", b"CLOSE", b"%d" % session_id]
 
 
+@command("raft.session|open", -2, "write fast")
 def _open(system: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return system.sessions.open(context.time_ms, int(argv[3]) if len(argv) == 4 else None)
 
 
+@command("raft.session|keepalive", 3, "write fast")
 def _keepalive(system: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG001
     session_id = int(argv[2])
     return OK if system.sessions.renew(session_id, context.time_ms) is not None else no_session(session_id)
 
 
+@command("raft.session|close", 3, "write fast")
 def _close(system: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG001
     session_id = int(argv[2])
     return OK if system.sessions.close(session_id) else no_session(session_id)
 
 
+@command("raft.session|info", 3, "write fast")
 def _info(system: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG001
     session_id = int(argv[2])
     found = system.sessions.table.get(session_id)
@@ -151,89 +159,7 @@ def _info(system: SystemState, context: Context, position: int, argv: list[bytes
     }
 
 
-# ---- rows
-
-
-def _argument(name: str, type_: str, **more: Any) -> dict[str, Any]:
-    return {"name": name, "type": type_, **more}
-
-
-_SESSION_ARGUMENT = (_argument("session", "integer"),)
-
-
-def _row(name: str, arity: int, handler: Any, summary: str, **more: Any) -> Command:
-    return Command(
-        name=name,
-        arity=arity,
-        kind=Kind.WRITE,
-        handler=handler,
-        summary=summary,
-        flags=("write", "fast"),
-        categories=("@write", "@fast"),
-        group="server",
-        since="7.0.0",
-        in_transaction="refused",
-        is_system=True,
-        **more,
-    )
-
-
-_SUBCOMMANDS: Final = (
-    _row(
-        "raft.session|open",
-        -2,
-        _open,
-        "Opens an exactly-once session and returns its number",
-        complexity="O(1)",
-        arguments=(_argument("ttl", "integer", token="TTL", flags=["optional"]),),
-    ),
-    _row(
-        "raft.session|keepalive",
-        3,
-        _keepalive,
-        "Renews a session's time to live",
-        complexity="O(1)",
-        arguments=_SESSION_ARGUMENT,
-    ),
-    _row(
-        "raft.session|close",
-        3,
-        _close,
-        "Ends a session; its commands are never applied again",
-        complexity="O(1)",
-        arguments=_SESSION_ARGUMENT,
-    ),
-    _row(
-        "raft.session|info",
-        3,
-        _info,
-        "Tells what is kept of a session, without renewing it",
-        complexity="O(1)",
-        arguments=_SESSION_ARGUMENT,
-    ),
-)
-_SESSION: Final = _row(
-    "raft.session",
-    -2,
-    session,
-    "Opens, renews and closes exactly-once sessions",
-    complexity="Depends on subcommand.",
-    subcommands=_SUBCOMMANDS,
-)
-ROWS: Final = (
-    _SESSION,
-    _row(
-        "raft.once",
-        -4,
-        once,
-        "Applies a write once, however often it is sent, and answers each time as at first",
-        complexity="That of the command",
-        arguments=(
-            _argument("session", "integer"),
-            _argument("seq", "integer"),
-            _argument("command", "string"),
-            _argument("arg", "string", flags=["optional", "multiple"]),
-        ),
-    ),
-)
+command("raft.session", -2, "write fast", subcommands=tuple(row for row in command.rows if "|" in row.name))(session)
+_SESSION: Final = command.rows[-1]
+ROWS: Final = tuple(row for row in command.rows if "|" not in row.name)
 SYSTEM_COMMANDS: Final[Mapping[bytes, Command]] = command_table(ROWS)

@@ -11,14 +11,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache, reduce
 from operator import and_, itemgetter, or_, xor
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, flag, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer, remembering
@@ -27,6 +27,9 @@ from raftkv.redis.engine.limits import edit_steps
 from raftkv.redis.engine.versions import EXACT_ARGUMENTS_SINCE
 from raftkv.redis.types.rope import CHUNK_BYTES, ROPE_BYTES_MIN, Rope, String, overwritten
 from raftkv.redis.types.string import STRING_BYTES_MAX, string_at, string_for_write
+
+command: Final = Rows("bitmap", acl="bitmap")
+
 
 BLOCK_BYTES: Final = CHUNK_BYTES
 """Bits are counted, searched and combined in blocks of this size."""
@@ -58,6 +61,7 @@ def _bit_offset(text: bytes, scale: int = 1) -> int:
 # Single bits
 
 
+@command("setbit", 4, "write denyoom", keys="RW access update", cost=costs.setbit, cost_use="spent by handler")
 @has_compiled
 def setbit(db: Database, argv: list[bytes]) -> Reply:
     offset = _bit_offset(argv[2])
@@ -84,6 +88,7 @@ def setbit(db: Database, argv: list[bytes]) -> Reply:
     return int(was)
 
 
+@command("getbit", 3, "readonly fast", keys="RO access")
 def getbit(db: Database, argv: list[bytes]) -> Reply:
     offset = _bit_offset(argv[2])
     held = (string_at(db, argv[1]) or b"")[offset >> 3 : (offset >> 3) + 1]
@@ -142,6 +147,7 @@ def _with_outside(block: bytes, at: int, mask: int, outside: int) -> bytes:
     return b"".join((block[:at], bytes((byte,)), block[at + 1 :]))
 
 
+@command("bitcount", -2, "readonly", keys="RO access", cost=costs.read_string, script_walk=500)
 def bitcount(db: Database, argv: list[bytes]) -> Reply:
     found = string_at(db, argv[1])
     if found is None:
@@ -170,6 +176,7 @@ def _is_reversed(start: bytes, end: bytes) -> bool:
     return 0 > int(start) > int(end)
 
 
+@command("bitpos", -3, "readonly", keys="RO access", cost=costs.read_string)
 def bitpos(db: Database, argv: list[bytes]) -> Reply:
     bit = integer(argv[2])
     if bit not in (0, 1):
@@ -200,6 +207,16 @@ def bitpos(db: Database, argv: list[bytes]) -> Reply:
 _OPERATIONS: Final[dict[bytes, Callable[[int, int], int]]] = {b"AND": and_, b"OR": or_, b"XOR": xor}
 
 
+@command(
+    "bitop",
+    -4,
+    "write denyoom",
+    keys="OW update at 2; RO access at 3 to -1",
+    cost=costs.bitop,
+    event="set",
+    replaces=True,
+    script_steps=5,
+)
 def bitop(db: Database, argv: list[bytes]) -> Reply:
     operation, target, names = argv[1].upper(), argv[2], argv[3:]
     if operation not in _OPERATIONS and operation != b"NOT":
@@ -361,6 +378,16 @@ def _request(db: Database, argv: list[bytes]) -> tuple[list[_Operation], int]:
     return operations, end
 
 
+@command(
+    "bitfield",
+    -2,
+    "write denyoom",
+    keys="RW access update variable_flags",
+    cost=costs.bitfield,
+    cost_use="spent by handler",
+    event="setbit",
+    script_steps=10,
+)
 def bitfield(db: Database, argv: list[bytes]) -> Reply:
     operations, end = _request(db, argv)
     if not end:
@@ -392,6 +419,7 @@ def bitfield(db: Database, argv: list[bytes]) -> Reply:
     return replies
 
 
+@command("bitfield_ro", -2, "readonly fast", keys="RO access")
 def bitfield_ro(db: Database, argv: list[bytes]) -> Reply:
     operations, end = _request(db, argv)
     return _ONLY_GET if end else _read_only(db, argv[1], operations)
@@ -400,219 +428,3 @@ def bitfield_ro(db: Database, argv: list[bytes]) -> Reply:
 def _read_only(db: Database, name: bytes, operations: list[_Operation]) -> Reply:
     data = string_at(db, name) or b""
     return [_integer_at(data, each) for each in operations]
-
-
-_BITMAP: Final[dict[str, Any]] = {"acl": "bitmap", "group": "bitmap"}
-
-ROWS: Final = (
-    row(
-        "setbit",
-        4,
-        setbit,
-        "write denyoom",
-        keys=(key_spec("RW access update"),),
-        since="2.2.0",
-        summary="Sets a bit of a string, and returns its old value",
-        cost=costs.setbit,
-        cost_use="spent by handler",
-        complexity="O(1)",
-        arguments=(
-            key(),
-            argument("offset", "integer"),
-            argument("value", "integer"),
-        ),
-        **_BITMAP,
-    ),
-    row(
-        "getbit",
-        3,
-        getbit,
-        "readonly fast",
-        keys=(key_spec("RO access"),),
-        since="2.2.0",
-        summary="Returns a bit of a string",
-        complexity="O(1)",
-        arguments=(
-            key(),
-            argument("offset", "integer"),
-        ),
-        **_BITMAP,
-    ),
-    row(
-        "bitcount",
-        -2,
-        bitcount,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="2.6.0",
-        summary="Counts the bits of a string that are 1",
-        cost=costs.read_string,
-        complexity="O(N), N being the length of the range",
-        arguments=(
-            key(),
-            argument(
-                "index",
-                "block",
-                flags=OPTIONAL,
-                arguments=[
-                    argument("start", "integer"),
-                    argument("end", "integer"),
-                    argument(
-                        "index_unit", "oneof", since="7.0.0", flags=OPTIONAL, arguments=[flag("BYTE"), flag("BIT")]
-                    ),
-                ],
-            ),
-        ),
-        history=(("7.0.0", "BYTE and BIT"),),
-        **_BITMAP,
-    ),
-    row(
-        "bitpos",
-        -3,
-        bitpos,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="2.8.7",
-        summary="Finds the first bit that is 1, or the first that is 0",
-        cost=costs.read_string,
-        complexity="O(N), N being the length of the range",
-        arguments=(
-            key(),
-            argument("bit", "integer"),
-            argument(
-                "index",
-                "block",
-                flags=OPTIONAL,
-                arguments=[
-                    argument("start", "integer"),
-                    argument(
-                        "end_index",
-                        "block",
-                        flags=OPTIONAL,
-                        arguments=[
-                            argument("end", "integer"),
-                            argument(
-                                "index_unit",
-                                "oneof",
-                                since="7.0.0",
-                                flags=OPTIONAL,
-                                arguments=[flag("BYTE"), flag("BIT")],
-                            ),
-                        ],
-                    ),
-                ],
-            ),
-        ),
-        history=(("7.0.0", "BYTE and BIT"),),
-        **_BITMAP,
-    ),
-    row(
-        "bitop",
-        -4,
-        bitop,
-        "write denyoom",
-        keys=(
-            key_spec("OW update", index=2),
-            key_spec("RO access", index=3, last=-1),
-        ),
-        since="2.6.0",
-        summary="Combines strings bit by bit, and stores the result",
-        cost=costs.bitop,
-        complexity="O(N), N being the length of all strings together",
-        arguments=(
-            argument("operation", "string"),
-            key("destkey"),
-            key(spec=1, flags=MULTIPLE),
-        ),
-        **_BITMAP,
-    ),
-    row(
-        "bitfield",
-        -2,
-        bitfield,
-        "write denyoom",
-        keys=(key_spec("RW access update variable_flags"),),
-        since="3.2.0",
-        summary="Reads, sets and increases integers inside a string",
-        cost=costs.bitfield,
-        cost_use="spent by handler",
-        complexity="O(N), N being the number of operations",
-        arguments=(
-            key(),
-            argument(
-                "operation",
-                "oneof",
-                flags=["optional", "multiple"],
-                arguments=[
-                    argument(
-                        "encoding_offset",
-                        "block",
-                        token="GET",
-                        arguments=[argument("encoding", "string"), argument("offset", "integer")],
-                    ),
-                    argument(
-                        "write",
-                        "block",
-                        arguments=[
-                            argument(
-                                "wrap_sat_fail",
-                                "oneof",
-                                token="OVERFLOW",
-                                flags=OPTIONAL,
-                                arguments=[flag("WRAP"), flag("SAT"), flag("FAIL")],
-                            ),
-                            argument(
-                                "write_operation",
-                                "oneof",
-                                arguments=[
-                                    argument(
-                                        "encoding_offset_value",
-                                        "block",
-                                        token="SET",
-                                        arguments=[
-                                            argument("encoding", "string"),
-                                            argument("offset", "integer"),
-                                            argument("value", "integer"),
-                                        ],
-                                    ),
-                                    argument(
-                                        "encoding_offset_increment",
-                                        "block",
-                                        token="INCRBY",
-                                        arguments=[
-                                            argument("encoding", "string"),
-                                            argument("offset", "integer"),
-                                            argument("increment", "integer"),
-                                        ],
-                                    ),
-                                ],
-                            ),
-                        ],
-                    ),
-                ],
-            ),
-        ),
-        **_BITMAP,
-    ),
-    row(
-        "bitfield_ro",
-        -2,
-        bitfield_ro,
-        "readonly fast",
-        keys=(key_spec("RO access"),),
-        since="6.0.0",
-        summary="Reads integers inside a string",
-        complexity="O(N), N being the number of operations",
-        arguments=(
-            key(),
-            argument(
-                "encoding_offset",
-                "block",
-                token="GET",
-                flags=["optional", "multiple", "multiple_token"],
-                arguments=[argument("encoding", "string"), argument("offset", "integer")],
-            ),
-        ),
-        **_BITMAP,
-    ),
-)

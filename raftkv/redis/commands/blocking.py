@@ -13,17 +13,17 @@ Without an element they reply null.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, ClassVar, Final
 
-from raftkv.commands.command import Command
+from raftkv.commands.command import fits
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, counted_keys, flag, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import lists, zsets
-from raftkv.redis.commands.stream_groups import XREADGROUP, read_as_group
+from raftkv.redis.commands.stream_groups import XREADGROUP_ARITY, read_as_group
 from raftkv.redis.commands.streams import USUAL_BYTES_MAX, ReadOptions, read_options
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Collection
@@ -32,6 +32,9 @@ from raftkv.redis.math.long_double import parse_long_double
 from raftkv.redis.types.list import List
 from raftkv.redis.types.sorted_set import SortedSet
 from raftkv.redis.types.stream import Stream
+
+command: Final = Rows("list", acl="list", version=WAITING_SINCE)
+
 
 _NOT_A_TIMEOUT: Final = Error("ERR timeout is not a float or out of range")
 _NEGATIVE_TIMEOUT: Final = Error("ERR timeout is negative")
@@ -193,46 +196,90 @@ _GROUP_GONE: Final = Error("NOGROUP the consumer group this client was blocked o
 # What each command wants. These functions get a command with the right number of words, and raise Refused.
 
 
+ReadWish = Callable[[list[bytes]], Wish]
+
+_WISHES: Final[dict[bytes, tuple[int, ReadWish]]] = {}
+"""Name of a blocking command -> its arity, and the function that reads its arguments."""
+
+
+def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadWish], ReadWish]:
+    """Like `command`, for the function that reads the arguments of a blocking command. The handler is made from it."""
+
+    def add(read: ReadWish) -> ReadWish:
+        @command(name, arity, flags, wait_ms=lambda argv: read(argv).timeout_ms, **more)
+        def take_now(db: Database, argv: list[bytes]) -> Reply:
+            wish = read(argv)
+            for each in wish.keys:
+                if db.fetch_as(each, wish.value_type) is not None:
+                    return wish.take(db, each)
+            return wish.nothing
+
+        _WISHES[name.encode()] = arity, read
+        return read
+
+    return add
+
+
+@_blocking("blpop", -3, "write noscript blocking", keys="RW access delete at 1 to -2", event="lpop")
 def _blpop(argv: list[bytes]) -> Wish:
     return _Elements(argv[1:-1], read_timeout(argv[-1]), left=True)
 
 
+@_blocking("brpop", -3, "write noscript blocking", keys="RW access delete at 1 to -2", event="rpop")
 def _brpop(argv: list[bytes]) -> Wish:
     return _Elements(argv[1:-1], read_timeout(argv[-1]), left=False)
 
 
+@_blocking("blmpop", -5, "write blocking", keys="RW access delete counted at 2")
 def _blmpop(argv: list[bytes]) -> Wish:
     names, left, count = lists.read_lmpop(argv[2:])
     return _Elements(names, read_timeout(argv[1]), left=left, count=count)
 
 
+@_blocking("blmove", 6, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2")
 def _blmove(argv: list[bytes]) -> Wish:
     from_left, to_left = lists.read_side(argv[3]), lists.read_side(argv[4])
     return _Move(argv[1], argv[2], read_timeout(argv[5]), from_left=from_left, to_left=to_left)
 
 
+@_blocking("brpoplpush", 4, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2")
 def _brpoplpush(argv: list[bytes]) -> Wish:
     return _Move(argv[1], argv[2], read_timeout(argv[3]), from_left=False, to_left=True)
 
 
+@_blocking(
+    "bzpopmin",
+    -3,
+    "write noscript blocking fast",
+    group="sorted-set",
+    acl="sortedset",
+    keys="RW access delete at 1 to -2",
+    event="zpopmin",
+)
 def _bzpopmin(argv: list[bytes]) -> Wish:
     return _Scored(argv[1:-1], read_timeout(argv[-1]), lowest=True)
 
 
+@_blocking(
+    "bzpopmax",
+    -3,
+    "write noscript blocking fast",
+    group="sorted-set",
+    acl="sortedset",
+    keys="RW access delete at 1 to -2",
+    event="zpopmax",
+)
 def _bzpopmax(argv: list[bytes]) -> Wish:
     return _Scored(argv[1:-1], read_timeout(argv[-1]), lowest=False)
 
 
+@_blocking("bzmpop", -5, "write blocking", group="sorted-set", acl="sortedset", keys="RW access delete counted at 2")
 def _bzmpop(argv: list[bytes]) -> Wish:
     names, lowest, count = zsets.read_zmpop(argv[2:])
     return _Scored(names, read_timeout(argv[1]), lowest=lowest, count=count)
 
 
-def _xreadgroup(argv: list[bytes]) -> Wish:
-    return _GroupEntries(read_options(argv))
-
-
-ReadWish = Callable[[list[bytes]], Wish]
+_WISHES[b"xreadgroup"] = XREADGROUP_ARITY, lambda argv: _GroupEntries(read_options(argv))
 
 
 def wish_of(command: list[bytes]) -> Wish | None:
@@ -250,172 +297,9 @@ def _usual_wish(words: tuple[bytes, ...]) -> Wish | None:
 
 def _read_wish(command: list[bytes]) -> Wish | None:
     found = _WISHES.get(command[0].lower()) if command else None
-    if found is None or not found[0].takes(len(command)):
+    if found is None or not fits(found[0], len(command)):
         return None
     try:
         return found[1](command)
     except Refused:
         return None
-
-
-def _blocking(name: str, arity: int, read: ReadWish, flags: str, **more: Any) -> tuple[Command, ReadWish]:
-    """Return the row of a blocking command, and the function that reads its arguments."""
-
-    def take_now(db: Database, argv: list[bytes]) -> Reply:
-        wish = read(argv)
-        for each in wish.keys:
-            if db.fetch_as(each, wish.value_type) is not None:
-                return wish.take(db, each)
-        return wish.nothing
-
-    made = row(
-        name,
-        arity,
-        take_now,
-        flags,
-        wait_ms=lambda argv: read(argv).timeout_ms,
-        version=WAITING_SINCE,
-        **more,
-    )
-    return made, read
-
-
-_LIST: Final[dict[str, Any]] = {"acl": "list blocking", "group": "list"}
-_ZSET: Final[dict[str, Any]] = {"acl": "sortedset blocking", "group": "sorted-set"}
-_TAKEN: Final = key_spec("RW access delete", last=-2)
-_KEYS_AND_TIMEOUT: Final = (key(flags=MULTIPLE), argument("timeout", "double"))
-_SOURCE_AND_TARGET: Final = (key_spec("RW access delete"), key_spec("RW insert", index=2))
-_DOUBLE: Final = (("6.0.0", "The time limit may have a fraction"),)
-_COUNT: Final = argument("count", "integer", token="COUNT", flags=OPTIONAL)
-
-
-def _many(*ends: str) -> tuple[Any, ...]:
-    """Return the arguments of BLMPOP or BZMPOP. `ends`: the two words for the end to take from."""
-    return (
-        argument("timeout", "double"),
-        argument("numkeys", "integer"),
-        key(flags=MULTIPLE),
-        argument("where", "oneof", arguments=[flag(end) for end in ends]),
-        _COUNT,
-    )
-
-
-_BLOCKING: Final = (
-    _blocking(
-        "blpop",
-        -3,
-        _blpop,
-        "write noscript blocking",
-        keys=(_TAKEN,),
-        since="2.0.0",
-        summary="Removes the first element of a list, and returns it; waits until there is one",
-        complexity="O(N), N being the number of keys",
-        arguments=_KEYS_AND_TIMEOUT,
-        history=_DOUBLE,
-        **_LIST,
-    ),
-    _blocking(
-        "brpop",
-        -3,
-        _brpop,
-        "write noscript blocking",
-        keys=(_TAKEN,),
-        since="2.0.0",
-        summary="Removes the last element of a list, and returns it; waits until there is one",
-        complexity="O(N), N being the number of keys",
-        arguments=_KEYS_AND_TIMEOUT,
-        history=_DOUBLE,
-        **_LIST,
-    ),
-    _blocking(
-        "blmove",
-        6,
-        _blmove,
-        "write denyoom noscript blocking",
-        keys=_SOURCE_AND_TARGET,
-        since="6.2.0",
-        summary="Moves an element from one end of a list to one end of the same or another list; waits until there is"
-        " one",
-        complexity="O(1)",
-        arguments=(
-            key("source"),
-            key("destination", spec=1),
-            argument("wherefrom", "oneof", arguments=[flag("LEFT"), flag("RIGHT")]),
-            argument("whereto", "oneof", arguments=[flag("LEFT"), flag("RIGHT")]),
-            argument("timeout", "double"),
-        ),
-        **_LIST,
-    ),
-    _blocking(
-        "brpoplpush",
-        4,
-        _brpoplpush,
-        "write denyoom noscript blocking",
-        keys=_SOURCE_AND_TARGET,
-        since="2.2.0",
-        summary="Moves the last element of a list to the front of the same or another list; waits until there is one",
-        complexity="O(1)",
-        arguments=(key("source"), key("destination", spec=1), argument("timeout", "double")),
-        history=_DOUBLE,
-        doc_flags=("deprecated",),
-        deprecated_since="6.2.0",
-        replaced_by="BLMOVE with RIGHT and LEFT",
-        **_LIST,
-    ),
-    _blocking(
-        "blmpop",
-        -5,
-        _blmpop,
-        "write blocking movablekeys",
-        keys=(counted_keys("RW access delete", index=2),),
-        since="7.0.0",
-        summary="Removes elements from the first list that is not empty, and returns them; waits until there are some",
-        complexity="O(N+M), N being the number of keys and M the number of elements removed",
-        arguments=_many("LEFT", "RIGHT"),
-        **_LIST,
-    ),
-    _blocking(
-        "bzpopmin",
-        -3,
-        _bzpopmin,
-        "write noscript blocking fast",
-        keys=(_TAKEN,),
-        since="5.0.0",
-        summary="Removes the member with the lowest score, and returns it; waits until there is one",
-        complexity="O(log(N)), N being the size of the sorted set",
-        arguments=_KEYS_AND_TIMEOUT,
-        history=_DOUBLE,
-        **_ZSET,
-    ),
-    _blocking(
-        "bzpopmax",
-        -3,
-        _bzpopmax,
-        "write noscript blocking fast",
-        keys=(_TAKEN,),
-        since="5.0.0",
-        summary="Removes the member with the highest score, and returns it; waits until there is one",
-        complexity="O(log(N)), N being the size of the sorted set",
-        arguments=_KEYS_AND_TIMEOUT,
-        history=_DOUBLE,
-        **_ZSET,
-    ),
-    _blocking(
-        "bzmpop",
-        -5,
-        _bzmpop,
-        "write blocking movablekeys",
-        keys=(counted_keys("RW access delete", index=2),),
-        since="7.0.0",
-        summary="Removes members from the first sorted set that is not empty, and returns them; waits until there are"
-        " some",
-        complexity="O(K+M*log(N)), K being the number of keys, N the size of the sorted set, M the number removed",
-        arguments=_many("MIN", "MAX"),
-        **_ZSET,
-    ),
-)
-
-ROWS: Final = tuple(made for made, _ in _BLOCKING)
-_WISHES: Final[Mapping[bytes, tuple[Command, ReadWish]]] = {
-    made.name.encode(): (made, read) for made, read in (*_BLOCKING, (XREADGROUP, _xreadgroup))
-}

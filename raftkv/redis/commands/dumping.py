@@ -5,12 +5,12 @@ The format of the copied value is in raftkv/redis/rdb/.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.commands.rows import KEY, OPTIONAL, argument, flag, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
@@ -26,6 +26,9 @@ from raftkv.redis.rdb import Malformed
 from raftkv.redis.rdb.payload import WrongFooter, payload_of, value_of
 from raftkv.redis.types.rope import String
 from raftkv.redis.types.stream import SEQUENCE_BITS, SEQUENCE_MAX, Stream
+
+command: Final = Rows("generic")
+
 
 _BUSY_KEY: Final = Error("BUSYKEY Target key name already exists.")
 _NEGATIVE_TTL: Final = Error("ERR Invalid TTL value, must be >= 0")
@@ -45,6 +48,7 @@ _EVICTION_OPTIONS: Final = {
 tell Redis how much the key was used. raftkv only checks them, and the key counts as new."""
 
 
+@command("dump", 2, "readonly", acl="keyspace", keys="RO access", cost=costs.dump, script_steps=10)
 def dump(db: Database, argv: list[bytes]) -> Reply:
     value = db.peek(argv[1])
     if isinstance(value, String) and len(value) > DUMPED_BYTES_MAX:
@@ -57,6 +61,7 @@ def dump(db: Database, argv: list[bytes]) -> Reply:
     return payload
 
 
+@command("restore", -4, "write denyoom", acl="keyspace dangerous", keys="OW update", cost=costs.restore)
 def restore(db: Database, argv: list[bytes]) -> Reply:
     """``RESTORE key ttl value [REPLACE] [ABSTTL] ...``. A `ttl` of 0 means that the key does not expire."""
     _, name, ttl, payload, *words = argv
@@ -127,49 +132,3 @@ def _check_eviction_option(option: bytes, text: bytes | None, options: set[bytes
         raise Refused(SYNTAX)
     if not 0 <= integer(text) <= value_max:
         raise Refused(refusal)
-
-
-_GENERIC: Final[dict[str, Any]] = {"group": "generic", "since": "2.6.0"}
-
-ROWS: Final = (
-    row(
-        "dump",
-        2,
-        dump,
-        "readonly",
-        acl="keyspace",
-        keys=(key_spec("RO access"),),
-        summary="Returns the value at a key in the format of RDB files, for RESTORE",
-        cost=costs.dump,
-        complexity="O(N), N being the length of the value in bytes",
-        arguments=KEY,
-        tips=("nondeterministic_output",),
-        **_GENERIC,
-    ),
-    row(
-        "restore",
-        -4,
-        restore,
-        "write denyoom",
-        acl="keyspace dangerous",
-        keys=(key_spec("OW update"),),
-        summary="Stores a value that DUMP has returned, here or in Redis",
-        cost=costs.restore,
-        complexity="O(N), N being the length of the value in bytes; O(N*log(N)) for N members of a sorted set",
-        arguments=(
-            key(),
-            argument("ttl", "integer"),
-            argument("serialized-value", "string"),
-            flag("REPLACE", since="3.0.0", flags=OPTIONAL),
-            flag("ABSTTL", since="5.0.0", flags=OPTIONAL),
-            argument("seconds", "integer", token="IDLETIME", since="5.0.0", flags=OPTIONAL),
-            argument("frequency", "integer", token="FREQ", since="5.0.0", flags=OPTIONAL),
-        ),
-        history=(
-            ("3.0.0", "Option REPLACE"),
-            ("5.0.0", "Option ABSTTL"),
-            ("5.0.0", "Options IDLETIME and FREQ, which are checked but have no effect here"),
-        ),
-        **_GENERIC,
-    ),
-)

@@ -9,13 +9,16 @@ of the reply.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.rows import KEY, argument, flag, key, key_spec, one_of, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands.arguments import deadline
 from raftkv.redis.engine.database import Database
+
+command: Final = Rows("generic", acl="keyspace")
+
 
 _NO_KEY: Final = -2
 _NO_DEADLINE: Final = -1
@@ -23,18 +26,22 @@ _NX_WITH_OTHERS: Final = Error("ERR NX and XX, GT or LT options at the same time
 _GT_WITH_LT: Final = Error("ERR GT and LT options at the same time are not compatible")
 
 
+@command("expire", -3, "write fast", keys="RW update", replaces=True)
 def expire(db: Database, argv: list[bytes]) -> Reply:
     return _expire(db, argv, b"EX", "expire")
 
 
+@command("pexpire", -3, "write fast", keys="RW update", event="expire", replaces=True)
 def pexpire(db: Database, argv: list[bytes]) -> Reply:
     return _expire(db, argv, b"PX", "pexpire")
 
 
+@command("expireat", -3, "write fast", keys="RW update", event="expire", replaces=True)
 def expireat(db: Database, argv: list[bytes]) -> Reply:
     return _expire(db, argv, b"EXAT", "expireat")
 
 
+@command("pexpireat", -3, "write fast", keys="RW update", event="expire", replaces=True)
 def pexpireat(db: Database, argv: list[bytes]) -> Reply:
     return _expire(db, argv, b"PXAT", "pexpireat")
 
@@ -76,22 +83,27 @@ def _allow(conditions: set[bytes], old_deadline_ms: int | None, deadline_ms: int
     return not (b"LT" in conditions and old_deadline_ms is not None and deadline_ms >= old_deadline_ms)
 
 
+@command("persist", 2, "write fast", keys="RW update", replaces=True)
 def persist(db: Database, argv: list[bytes]) -> Reply:
     return int(db.fetch(argv[1]) is not None and db.persist(argv[1]))
 
 
+@command("ttl", 2, "readonly fast", keys="RO access")
 def ttl(db: Database, argv: list[bytes]) -> Reply:
     return _seconds(_remaining_ms(db, argv[1], db.keyspace.clock_ms))
 
 
+@command("pttl", 2, "readonly fast", keys="RO access")
 def pttl(db: Database, argv: list[bytes]) -> Reply:
     return _remaining_ms(db, argv[1], db.keyspace.clock_ms)
 
 
+@command("expiretime", 2, "readonly fast", keys="RO access")
 def expiretime(db: Database, argv: list[bytes]) -> Reply:
     return _seconds(_remaining_ms(db, argv[1], -db.keyspace.date_ahead_ms))
 
 
+@command("pexpiretime", 2, "readonly fast", keys="RO access")
 def pexpiretime(db: Database, argv: list[bytes]) -> Reply:
     return _remaining_ms(db, argv[1], -db.keyspace.date_ahead_ms)
 
@@ -108,107 +120,3 @@ def _remaining_ms(db: Database, name: bytes, since_ms: int) -> int:
 def _seconds(milliseconds: int) -> int:
     """Round to the nearest second, as Redis does. Negative numbers have a special meaning and stay as they are."""
     return milliseconds if milliseconds < 0 else (milliseconds + 500) // 1000
-
-
-_GENERIC: Final[dict[str, Any]] = {"group": "generic", "acl": "keyspace", "complexity": "O(1)"}
-_EXPIRE: Final[dict[str, Any]] = {
-    "flags": "write fast",
-    "keys": (key_spec("RW update"),),
-    "history": (("7.0.0", "Options NX, XX, GT and LT"),),
-    **_GENERIC,
-}
-_TTL: Final[dict[str, Any]] = {
-    "flags": "readonly fast",
-    "keys": (key_spec("RO access"),),
-    "arguments": KEY,
-    **_GENERIC,
-}
-_CONDITION: Final = one_of("condition", flag("NX"), flag("XX"), flag("GT"), flag("LT"), since="7.0.0")
-_REPLY_FOR_NO_KEY: Final = (("2.8.0", "The reply -2"),)
-_DEPENDS_ON_TIME: Final = ("nondeterministic_output",)
-
-ROWS: Final = (
-    row(
-        "expire",
-        -3,
-        expire,
-        since="1.0.0",
-        summary="Sets the time to live of a key in seconds",
-        arguments=(key(), argument("seconds", "integer"), _CONDITION),
-        **_EXPIRE,
-    ),
-    row(
-        "pexpire",
-        -3,
-        pexpire,
-        since="2.6.0",
-        summary="Sets the time to live of a key in milliseconds",
-        arguments=(key(), argument("milliseconds", "integer"), _CONDITION),
-        **_EXPIRE,
-    ),
-    row(
-        "expireat",
-        -3,
-        expireat,
-        since="1.2.0",
-        summary="Makes a key expire at a Unix time in seconds",
-        arguments=(key(), argument("unix-time-seconds", "unix-time"), _CONDITION),
-        **_EXPIRE,
-    ),
-    row(
-        "pexpireat",
-        -3,
-        pexpireat,
-        since="2.6.0",
-        summary="Makes a key expire at a Unix time in milliseconds",
-        arguments=(key(), argument("unix-time-milliseconds", "unix-time"), _CONDITION),
-        **_EXPIRE,
-    ),
-    row(
-        "ttl",
-        2,
-        ttl,
-        since="1.0.0",
-        summary="Tells the time to live of a key in seconds",
-        history=_REPLY_FOR_NO_KEY,
-        tips=_DEPENDS_ON_TIME,
-        **_TTL,
-    ),
-    row(
-        "pttl",
-        2,
-        pttl,
-        since="2.6.0",
-        summary="Tells the time to live of a key in milliseconds",
-        history=_REPLY_FOR_NO_KEY,
-        tips=_DEPENDS_ON_TIME,
-        **_TTL,
-    ),
-    row(
-        "expiretime",
-        2,
-        expiretime,
-        since="7.0.0",
-        summary="Tells the Unix time in seconds at which a key expires",
-        **_TTL,
-    ),
-    row(
-        "pexpiretime",
-        2,
-        pexpiretime,
-        since="7.0.0",
-        summary="Tells the Unix time in milliseconds at which a key expires",
-        **_TTL,
-    ),
-    row(
-        "persist",
-        2,
-        persist,
-        "write fast",
-        keys=(key_spec("RW update"),),
-        since="2.2.0",
-        summary="Removes the time to live of a key",
-        arguments=KEY,
-        **_GENERIC,
-    ),
-)

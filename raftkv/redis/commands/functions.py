@@ -13,18 +13,13 @@ from raftkv.commands.command import Kind
 from raftkv.commands.glob import glob_matcher
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import OK, Error, Reply, SetReply, Simple, printable
-from raftkv.commands.rows import OPTIONAL, argument, flag, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.costs import Cost
-from raftkv.redis.commands.objects import container
 from raftkv.redis.commands.scripting import (
-    ALL_SHARDS_SUCCEED,
-    ARGUMENTS,
     NOT_BUSY,
-    ONE_SUCCEEDS,
     READING,
     RUNNING,
-    SCRIPTING,
     cost_of_new,
     cost_of_run,
     host_of,
@@ -45,6 +40,9 @@ from raftkv.redis.scripting.libraries import NOT_FOUND, REGISTRATIONS_MAX, Libra
 from raftkv.redis.scripting.runner import translation_steps
 from raftkv.redis.scripting.shebang import library_shebang
 
+command: Final = Rows("scripting", acl="scripting", version=SCRIPTS_SINCE)
+
+
 _BAD_COUNT: Final = Error("ERR Bad number of keys provided")
 _POLICIES: Final = frozenset({b"flush", b"append", b"replace"})
 
@@ -53,10 +51,17 @@ def _libraries(db: Database) -> Libraries:
     return host_of(db).libraries
 
 
+def _cost(db: Database, argv: list[bytes]) -> Cost:
+    name = argv[1].lower()
+    return cost_of_run(db, name) if name in db.keyspace.scripts.functions else Cost(0)
+
+
+@command("fcall", -3, cost=_cost, **RUNNING)
 def fcall(db: Database, argv: list[bytes]) -> Reply:
     return _call(db, argv, is_read=False)
 
 
+@command("fcall_ro", -3, cost=_cost, **READING)
 def fcall_ro(db: Database, argv: list[bytes]) -> Reply:
     return _call(db, argv, is_read=True)
 
@@ -68,6 +73,7 @@ def _call(db: Database, argv: list[bytes], *, is_read: bool) -> Reply:
     return _libraries(db).call(db, argv[1], keys, arguments, is_read=is_read)
 
 
+@command("function|load", -3, "write denyoom noscript")
 def load(db: Database, argv: list[bytes]) -> Reply:
     """``FUNCTION LOAD [REPLACE] code``"""
     *options, text = argv[2:]
@@ -94,6 +100,7 @@ def _translated(db: Database, text: bytes) -> Library:
     return library
 
 
+@command("function|delete", 3, "write noscript")
 def delete(db: Database, argv: list[bytes]) -> Reply:
     store = db.keyspace.scripts
     if argv[2] not in store.libraries:
@@ -110,6 +117,7 @@ def _too_many_words(subcommand: bytes) -> Error:
     return Error(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP.")
 
 
+@command("function|flush", -2, "write noscript")
 def flush(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 3 and not db.keyspace.is_before(EXACT_ARGUMENTS_SINCE):
         return _too_many_words(argv[1])
@@ -119,10 +127,12 @@ def flush(db: Database, argv: list[bytes]) -> Reply:
     return OK
 
 
+@command("function|kill", 2, "noscript allow_busy")
 def kill(_db: Database, _argv: list[bytes]) -> Reply:
     return NOT_BUSY
 
 
+@command("function|list", -2, "noscript")
 def list_(db: Database, argv: list[bytes]) -> Reply:
     """``FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]``"""
     pattern, with_code = None, False
@@ -154,16 +164,19 @@ def _described(library: Library, text: bytes | None) -> Reply:
     return description if text is None else description | {b"library_code": text}
 
 
+@command("function|stats", 2, "noscript allow_busy")
 def stats(db: Database, _argv: list[bytes]) -> Reply:
     store = db.keyspace.scripts
     counts: Reply = {b"libraries_count": len(store.libraries), b"functions_count": len(store.functions)}
     return {b"running_script": None, b"engines": {b"LUA": counts}}
 
 
+@command("function|dump", 2, "noscript")
 def dump(db: Database, _argv: list[bytes]) -> Reply:
     return libraries_payload(db.keyspace.scripts.libraries.values())
 
 
+@command("function|restore", -3, "write denyoom noscript")
 def restore(db: Database, argv: list[bytes]) -> Reply:
     """``FUNCTION RESTORE payload [FLUSH|APPEND|REPLACE]``"""
     if len(argv) > 4:
@@ -194,11 +207,6 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     return OK
 
 
-def _cost(db: Database, argv: list[bytes]) -> Cost:
-    name = argv[1].lower()
-    return cost_of_run(db, name) if name in db.keyspace.scripts.functions else Cost(0)
-
-
 def _cost_of_function(db: Database, argv: list[bytes]) -> Cost:  # noqa: ARG001
     """The cost of FUNCTION LOAD and FUNCTION RESTORE."""
     if len(argv) < 3 or argv[1].lower() not in (b"load", b"restore"):
@@ -206,7 +214,6 @@ def _cost_of_function(db: Database, argv: list[bytes]) -> Cost:  # noqa: ARG001
     return cost_of_new(max(argv[2:], key=len))  # the code or the payload. Other words are short options
 
 
-_FUNCTION_ARGUMENTS: Final = (argument("function", "string"), *ARGUMENTS)
 _HELP: Final = (
     "LOAD [REPLACE] <FUNCTION CODE>",
     "    Adds a library with this code.",
@@ -227,139 +234,7 @@ _HELP: Final = (
     "    nothing (APPEND), or takes the new one (REPLACE).",
 )
 
-ROWS: Final = (
-    row(
-        "fcall",
-        -3,
-        fcall,
-        since="7.0.0",
-        summary="Calls a function",
-        arguments=_FUNCTION_ARGUMENTS,
-        cost=_cost,
-        **RUNNING,
-    ),
-    row(
-        "fcall_ro",
-        -3,
-        fcall_ro,
-        summary="Calls a function that only reads",
-        arguments=_FUNCTION_ARGUMENTS,
-        cost=_cost,
-        **READING,
-    ),
-    container(
-        "function",
-        _HELP,
-        (
-            row(
-                "function|load",
-                -3,
-                load,
-                "write denyoom noscript",
-                since="7.0.0",
-                summary="Adds a library",
-                complexity="O(N) with N being the length of the code",
-                arguments=(flag("REPLACE", flags=OPTIONAL), argument("function-code", "string")),
-                tips=ALL_SHARDS_SUCCEED,
-                **SCRIPTING,
-            ),
-            row(
-                "function|delete",
-                3,
-                delete,
-                "write noscript",
-                since="7.0.0",
-                summary="Removes a library",
-                complexity="O(N) with N being the number of functions",
-                arguments=(argument("library-name", "string"),),
-                tips=ALL_SHARDS_SUCCEED,
-                **SCRIPTING,
-            ),
-            row(
-                "function|flush",
-                -2,
-                flush,
-                "write noscript",
-                since="7.0.0",
-                summary="Removes all libraries",
-                complexity="O(1)",
-                arguments=(argument("async", "oneof", flags=OPTIONAL, arguments=[flag("ASYNC"), flag("SYNC")]),),
-                tips=ALL_SHARDS_SUCCEED,
-                **SCRIPTING,
-            ),
-            row(
-                "function|list",
-                -2,
-                list_,
-                "noscript",
-                since="7.0.0",
-                summary="Shows the libraries and their functions",
-                complexity="O(N) with N being the number of functions",
-                arguments=(
-                    argument("library-name-pattern", "string", token="LIBRARYNAME", flags=OPTIONAL),
-                    flag("WITHCODE", flags=OPTIONAL),
-                ),
-                tips=("nondeterministic_output_order",),
-                **SCRIPTING,
-            ),
-            row(
-                "function|stats",
-                2,
-                stats,
-                "noscript allow_busy",
-                since="7.0.0",
-                summary="Counts libraries and functions",
-                complexity="O(1)",
-                tips=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),
-                **SCRIPTING,
-            ),
-            row(
-                "function|kill",
-                2,
-                kill,
-                "noscript allow_busy",
-                since="7.0.0",
-                summary="Refused, because a function ends by itself",
-                complexity="O(1)",
-                tips=ONE_SUCCEEDS,
-                **SCRIPTING,
-            ),
-            row(
-                "function|dump",
-                2,
-                dump,
-                "noscript",
-                since="7.0.0",
-                summary="Returns all libraries as bytes",
-                complexity="O(N) with N being the length of all libraries",
-                **SCRIPTING,
-            ),
-            row(
-                "function|restore",
-                -3,
-                restore,
-                "write denyoom noscript",
-                since="7.0.0",
-                summary="Adds the libraries of a FUNCTION DUMP",
-                complexity="O(N) with N being the length of the payload",
-                arguments=(
-                    argument("serialized-value", "string"),
-                    argument(
-                        "policy", "oneof", flags=OPTIONAL, arguments=[flag("FLUSH"), flag("APPEND"), flag("REPLACE")]
-                    ),
-                ),
-                tips=ALL_SHARDS_SUCCEED,
-                **SCRIPTING,
-            ),
-        ),
-        acl="scripting",
-        help_since="7.0.0",
-        cost=_cost_of_function,
-        cost_use="upper limit",
-        kind=Kind.WRITE,
-        version=SCRIPTS_SINCE,
-        group="scripting",
-        since="7.0.0",
-        summary="Manages libraries of Lua functions",
-    ),
+
+command.container(
+    "function", help_lines=_HELP, help_acl="scripting", kind=Kind.WRITE, cost=_cost_of_function, cost_use="upper limit"
 )

@@ -8,16 +8,19 @@ The commands that search for places are in geo_search.py.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from raftkv.commands.refusals import NOT_A_FLOAT, SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply, SpelledDouble
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, flag, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands.zsets import zadd
 from raftkv.redis.engine.database import Database
 from raftkv.redis.math import geohash
 from raftkv.redis.math.double import parse_double
 from raftkv.redis.types.sorted_set import SortedSet
+
+command: Final = Rows("geo", acl="geo")
+
 
 _UNITS_M: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 _NO_UNIT: Final = Error("ERR unsupported unit provided. please use M, KM, FT, MI")
@@ -46,6 +49,7 @@ def unit_of(text: bytes) -> float:
     return unit_m
 
 
+@command("geoadd", -5, "write denyoom", keys="RW update", event="zadd", script_steps=20)
 def geoadd(db: Database, argv: list[bytes]) -> Reply:
     at = 2
     while at < len(argv) and argv[at].upper() in (b"NX", b"XX", b"CH"):
@@ -59,17 +63,20 @@ def geoadd(db: Database, argv: list[bytes]) -> Reply:
     return zadd(db, [b"ZADD", argv[1], *options, *pairs])
 
 
+@command("geopos", -2, "readonly", keys="RO access")
 def geopos(db: Database, argv: list[bytes]) -> Reply:
     scores = _scores(db, argv[1], argv[2:])
     return [NULL_ARRAY if score is None else coordinates(*geohash.decode(score)) for score in scores]
 
 
+@command("geohash", -2, "readonly", keys="RO access")
 def geohash_(db: Database, argv: list[bytes]) -> Reply:
     """Return geohashes as text, in the form that other programs use."""
     scores = _scores(db, argv[1], argv[2:])
     return [None if score is None else geohash.text_of(*geohash.decode(score)) for score in scores]
 
 
+@command("geodist", -4, "readonly", keys="RO access")
 def geodist(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 5:
         return SYNTAX
@@ -94,78 +101,3 @@ def coordinates(longitude: float, latitude: float) -> Reply:
 def distance_text(distance: float) -> bytes:
     """The reply for a distance: text, also in RESP3."""
     return b"%.4f" % distance
-
-
-GEO: Final[dict[str, Any]] = {"acl": "geo", "group": "geo"}
-UNIT: Final = argument("unit", "oneof", arguments=[flag("M"), flag("KM"), flag("FT"), flag("MI")])
-PLACE: Final = (argument("longitude", "double"), argument("latitude", "double"))
-
-ROWS: Final = (
-    row(
-        "geoadd",
-        -5,
-        geoadd,
-        "write denyoom",
-        keys=(key_spec("RW update"),),
-        since="3.2.0",
-        summary="Adds places to a sorted set, or moves them",
-        complexity="O(log(N)) for each place, N being the size of the sorted set",
-        arguments=(
-            key(),
-            argument("condition", "oneof", since="6.2.0", flags=OPTIONAL, arguments=[flag("NX"), flag("XX")]),
-            argument("change", "pure-token", token="CH", since="6.2.0", flags=OPTIONAL),
-            argument(
-                "longitude_latitude_member", "block", flags=MULTIPLE, arguments=[*PLACE, argument("member", "string")]
-            ),
-        ),
-        history=(("6.2.0", "CH, NX and XX"),),
-        **GEO,
-    ),
-    row(
-        "geodist",
-        -4,
-        geodist,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="3.2.0",
-        summary="Tells how far two places are from each other",
-        complexity="O(1)",
-        arguments=(
-            key(),
-            argument("member1", "string"),
-            argument("member2", "string"),
-            argument("unit", "oneof", flags=OPTIONAL, arguments=UNIT["arguments"]),
-        ),
-        **GEO,
-    ),
-    row(
-        "geohash",
-        -2,
-        geohash_,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="3.2.0",
-        summary="Tells the geohashes of places as text",
-        complexity="O(N), N being the number of members asked for",
-        arguments=(
-            key(),
-            argument("member", "string", flags=MULTIPLE),
-        ),
-        **GEO,
-    ),
-    row(
-        "geopos",
-        -2,
-        geopos,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="3.2.0",
-        summary="Tells the longitude and the latitude of places",
-        complexity="O(N), N being the number of members asked for",
-        arguments=(
-            key(),
-            argument("member", "string", flags=MULTIPLE),
-        ),
-        **GEO,
-    ),
-)

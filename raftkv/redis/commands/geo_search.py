@@ -17,20 +17,23 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from math import inf
-from typing import Any, Final
+from typing import Final
 
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.rows import OPTIONAL, argument, flag, key, key_spec, keyword_key, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
-from raftkv.redis.commands.geo import GEO, PLACE, UNIT, coordinates, distance_text, number_of, place_of, unit_of
+from raftkv.redis.commands.geo import coordinates, distance_text, number_of, place_of, unit_of
 from raftkv.redis.commands.zset_ranges import store_sorted_set
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.versions import STABLE_ORDER_SINCE
 from raftkv.redis.math import geohash
 from raftkv.redis.math.partial_sort import LIKE_REDIS_MAX, first_in_order
 from raftkv.redis.types.sorted_set import ScoreRange, SortedSet
+
+command: Final = Rows("geo", acl="geo", cost=costs.walk(members_in_step=1), cost_use="upper limit", script_steps=60)
+
 
 _SLICE_MEMBERS: Final = 100
 """How many members are read from the sorted set at a time, because COUNT with ANY may stop early."""
@@ -212,13 +215,27 @@ def _georadiusbymember(db: Database, argv: list[bytes], *, may_store: bool) -> R
     return _answer(db, search)
 
 
-Handler = Callable[[Database, list[bytes]], Reply]
-georadius: Final[Handler] = partial(_georadius, may_store=True)
-georadius_ro: Final[Handler] = partial(_georadius, may_store=False)
-georadiusbymember: Final[Handler] = partial(_georadiusbymember, may_store=True)
-georadiusbymember_ro: Final[Handler] = partial(_georadiusbymember, may_store=False)
+command(
+    "georadius",
+    -6,
+    "write denyoom",
+    keys="RO access; OW update after STORE from 6; OW update after STOREDIST from 6",
+    event="georadiusstore",
+    replaces=True,
+)(partial(_georadius, may_store=True))
+command("georadius_ro", -6, "readonly", keys="RO access")(partial(_georadius, may_store=False))
+command(
+    "georadiusbymember",
+    -5,
+    "write denyoom",
+    keys="RO access; OW update after STORE from 5; OW update after STOREDIST from 5",
+    event="georadiusstore",
+    replaces=True,
+)(partial(_georadiusbymember, may_store=True))
+command("georadiusbymember_ro", -5, "readonly", keys="RO access")(partial(_georadiusbymember, may_store=False))
 
 
+@command("geosearch", -7, "readonly", keys="RO access")
 def geosearch(db: Database, argv: list[bytes]) -> Reply:
     search = Search(db.peek_as(argv[1], SortedSet))
     search.read(argv[2:], _SEARCH_OPTIONS)
@@ -226,6 +243,14 @@ def geosearch(db: Database, argv: list[bytes]) -> Reply:
     return _answer(db, search)
 
 
+@command(
+    "geosearchstore",
+    -8,
+    "write denyoom",
+    keys="OW update; RO access at 2",
+    cost=costs.walk(members_in_step=1, key_position=2),
+    replaces=True,
+)
 def geosearchstore(db: Database, argv: list[bytes]) -> Reply:
     search = Search(db.fetch_as(argv[2], SortedSet), target=argv[1])
     search.read(argv[3:], _SEARCH_STORE_OPTIONS)
@@ -310,166 +335,3 @@ def _reply(search: Search, found: _Found) -> Reply:
     if b"place" in search.details:
         reply.append(coordinates(*geohash.decode(score)))
     return reply
-
-
-# Rows
-
-_ORDER: Final = argument("order", "oneof", flags=OPTIONAL, arguments=[flag("ASC"), flag("DESC")])
-_COUNT: Final = argument("count", "integer", token="COUNT")
-_LIMIT: Final = argument("count", "block", flags=OPTIONAL, arguments=[_COUNT, flag("ANY", flags=OPTIONAL)])
-_LIMIT_WITH_VERSION: Final = argument(
-    "count", "block", flags=OPTIONAL, arguments=[_COUNT, flag("ANY", since="6.2.0", flags=OPTIONAL)]
-)
-_SHOWN: Final = tuple(flag(word, flags=OPTIONAL) for word in ("WITHCOORD", "WITHDIST", "WITHHASH"))
-_TARGETS: Final = (
-    key(spec=1, token="STORE", flags=OPTIONAL),
-    key(spec=2, token="STOREDIST", flags=OPTIONAL),
-)
-_FROM: Final = argument(
-    "from",
-    "oneof",
-    arguments=[
-        argument("member", "string", token="FROMMEMBER"),
-        argument("longitude_latitude", "block", token="FROMLONLAT", arguments=[*PLACE]),
-    ],
-)
-_BY: Final = argument(
-    "by",
-    "oneof",
-    arguments=[
-        argument("circle", "block", arguments=[argument("radius", "double", token="BYRADIUS"), UNIT]),
-        argument(
-            "box",
-            "block",
-            arguments=[argument("width", "double", token="BYBOX"), argument("height", "double"), UNIT],
-        ),
-    ],
-)
-_SEARCH_COMPLEXITY: Final = "O(N+log(M)), N being the number of places in the cells around the shape and M of all"
-
-
-def _read_and_stored(start: int) -> tuple[Any, ...]:
-    return (
-        key_spec("RO access"),
-        *(keyword_key("OW update", word, start) for word in ("STORE", "STOREDIST")),
-    )
-
-
-_RADIUS: Final = (argument("radius", "double"), UNIT)
-_AROUND_PLACE: Final = (key(), *PLACE, *_RADIUS, *_SHOWN, _LIMIT_WITH_VERSION, _ORDER)
-_AROUND_MEMBER: Final = (key(), argument("member", "string"), *_RADIUS, *_SHOWN, _LIMIT, _ORDER)
-_DEPRECATED: Final[dict[str, Any]] = {"doc_flags": ("deprecated",), "deprecated_since": "6.2.0", **GEO}
-
-ROWS: Final = (
-    row(
-        "georadius",
-        -6,
-        georadius,
-        "write denyoom movablekeys",
-        keys=_read_and_stored(6),
-        since="3.2.0",
-        summary="Lists or stores the places within a distance of a point",
-        cost=costs.walk(members_in_step=1),
-        cost_use="upper limit",
-        complexity=_SEARCH_COMPLEXITY,
-        arguments=(*_AROUND_PLACE, *_TARGETS),
-        history=(("6.2.0", "ANY"), ("7.0.0", "Units in upper case, too")),
-        replaced_by="GEOSEARCH and GEOSEARCHSTORE with FROMLONLAT and BYRADIUS",
-        **_DEPRECATED,
-    ),
-    row(
-        "georadius_ro",
-        -6,
-        georadius_ro,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="3.2.10",
-        summary="Lists the places within a distance of a point",
-        cost=costs.walk(members_in_step=1),
-        cost_use="upper limit",
-        complexity=_SEARCH_COMPLEXITY,
-        arguments=_AROUND_PLACE,
-        history=(("6.2.0", "ANY"),),
-        replaced_by="GEOSEARCH with FROMLONLAT and BYRADIUS",
-        **_DEPRECATED,
-    ),
-    row(
-        "georadiusbymember",
-        -5,
-        georadiusbymember,
-        "write denyoom movablekeys",
-        keys=_read_and_stored(5),
-        since="3.2.0",
-        summary="Lists or stores the places within a distance of a member",
-        cost=costs.walk(members_in_step=1),
-        cost_use="upper limit",
-        complexity=_SEARCH_COMPLEXITY,
-        arguments=(*_AROUND_MEMBER, *_TARGETS),
-        history=(("7.0.0", "Units in upper case, too"),),
-        replaced_by="GEOSEARCH and GEOSEARCHSTORE with FROMMEMBER and BYRADIUS",
-        **_DEPRECATED,
-    ),
-    row(
-        "georadiusbymember_ro",
-        -5,
-        georadiusbymember_ro,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="3.2.10",
-        summary="Lists the places within a distance of a member",
-        cost=costs.walk(members_in_step=1),
-        cost_use="upper limit",
-        complexity=_SEARCH_COMPLEXITY,
-        arguments=_AROUND_MEMBER,
-        replaced_by="GEOSEARCH with FROMMEMBER and BYRADIUS",
-        **_DEPRECATED,
-    ),
-    row(
-        "geosearch",
-        -7,
-        geosearch,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="6.2.0",
-        summary="Lists the places within a circle or a box",
-        cost=costs.walk(members_in_step=1),
-        cost_use="upper limit",
-        complexity=_SEARCH_COMPLEXITY,
-        arguments=(
-            key(),
-            _FROM,
-            _BY,
-            _ORDER,
-            _LIMIT,
-            *_SHOWN,
-        ),
-        history=(("7.0.0", "Units in upper case, too"),),
-        **GEO,
-    ),
-    row(
-        "geosearchstore",
-        -8,
-        geosearchstore,
-        "write denyoom",
-        keys=(
-            key_spec("OW update"),
-            key_spec("RO access", index=2),
-        ),
-        since="6.2.0",
-        summary="Stores the places within a circle or a box",
-        cost=costs.walk(members_in_step=1, key_position=2),
-        cost_use="upper limit",
-        complexity=_SEARCH_COMPLEXITY,
-        arguments=(
-            key("destination"),
-            key("source", spec=1),
-            _FROM,
-            _BY,
-            _ORDER,
-            _LIMIT,
-            flag("STOREDIST", flags=OPTIONAL),
-        ),
-        history=(("7.0.0", "Units in upper case, too"),),
-        **GEO,
-    ),
-)

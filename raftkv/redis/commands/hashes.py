@@ -7,20 +7,23 @@ Redis, because OBJECT ENCODING and DUMP show it.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN, parse_integer
 from raftkv.commands.refusals import NOT_A_FLOAT, OUT_OF_RANGE, SYNTAX, WOULD_OVERFLOW, Refused
 from raftkv.commands.replies import OK, Error, LazyItems, MapReply, Pairs, Reply, as_replies, wrong_arity
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, flag, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer, signed_count
-from raftkv.redis.commands.scan import SCAN_MEMBERS_ARGUMENTS, scan_members
+from raftkv.redis.commands.scan import scan_members
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import FIELDS_COPIED_IN_STEP
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.math.long_double import LongDouble, add, format_long_double, parse_long_double
 from raftkv.redis.types.hash import Hash
+
+command: Final = Rows("hash", acl="hash")
+
 
 _VALUE_NOT_AN_INTEGER: Final = Error("ERR hash value is not an integer")
 _VALUE_NOT_A_FLOAT: Final = Error("ERR hash value is not a float")
@@ -45,12 +48,14 @@ def _store(db: Database, name: bytes, changed: Hash) -> None:
         db.put(name, changed)
 
 
+@command("hset", -4, "write denyoom fast", keys="RW update")
 def hset(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) % 2:
         return wrong_arity(argv[0].lower().decode())
     return _set_fields(db, argv)
 
 
+@command("hmset", -4, "write denyoom fast", keys="RW update", event="hset")
 def hmset(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) % 2:
         return wrong_arity("hmset")
@@ -70,6 +75,7 @@ def _set_fields(db: Database, argv: list[bytes]) -> int:
     return created
 
 
+@command("hsetnx", 4, "write denyoom fast", keys="RW insert", event="hset")
 def hsetnx(db: Database, argv: list[bytes]) -> Reply:
     _, name, field, value = argv
     target = _hash_to_write(db, name)
@@ -84,6 +90,7 @@ def _set_field(db: Database, name: bytes, target: Hash, field: bytes, value: byt
     _store(db, name, target)
 
 
+@command("hdel", -3, "write fast", keys="RW delete")
 def hdel(db: Database, argv: list[bytes]) -> Reply:
     target = db.fetch_as(argv[1], Hash)
     if target is None:
@@ -94,6 +101,7 @@ def hdel(db: Database, argv: list[bytes]) -> Reply:
     return removed
 
 
+@command("hincrby", 4, "write denyoom fast", keys="RW access update")
 def hincrby(db: Database, argv: list[bytes]) -> Reply:
     _, name, field, text = argv
     increment = integer(text)
@@ -108,6 +116,7 @@ def hincrby(db: Database, argv: list[bytes]) -> Reply:
     return total
 
 
+@command("hincrbyfloat", 4, "write denyoom fast", keys="RW access update", script_steps=16)
 def hincrbyfloat(db: Database, argv: list[bytes]) -> Reply:
     _, name, field, text = argv
     increment = _long_double(text, NOT_A_FLOAT)
@@ -134,11 +143,13 @@ def _long_double(text: bytes, refusal: Error) -> LongDouble:
 # Read
 
 
+@command("hget", 3, "readonly fast", keys="RO access")
 def hget(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     return None if found is None else found.members.get(argv[2])
 
 
+@command("hmget", -3, "readonly fast", keys="RO access")
 def hmget(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     if found is None:
@@ -147,21 +158,25 @@ def hmget(db: Database, argv: list[bytes]) -> Reply:
     return [find(field) for field in argv[2:]]
 
 
+@command("hlen", 2, "readonly fast", keys="RO")
 def hlen(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     return 0 if found is None else len(found.members)
 
 
+@command("hstrlen", 3, "readonly fast", keys="RO")
 def hstrlen(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     return 0 if found is None else len(found.members.get(argv[2], b""))
 
 
+@command("hexists", 3, "readonly fast", keys="RO")
 def hexists(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     return int(found is not None and argv[2] in found.members)
 
 
+@command("hkeys", 2, "readonly", keys="RO access")
 def hkeys(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     if found is None:
@@ -171,6 +186,7 @@ def hkeys(db: Database, argv: list[bytes]) -> Reply:
     return list(found.members)
 
 
+@command("hvals", 2, "readonly", keys="RO access")
 def hvals(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     if found is None:
@@ -180,6 +196,7 @@ def hvals(db: Database, argv: list[bytes]) -> Reply:
     return list(found.members.values())
 
 
+@command("hgetall", 2, "readonly", keys="RO access")
 def hgetall(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     if found is None:
@@ -196,6 +213,7 @@ def _lazy_items(db: Database, found: Hash) -> LazyItems:
     return db.keyspace.lazy_items(found, lambda frozen: frozen.members.items())
 
 
+@command("hscan", -3, "readonly", keys="RO access", cost=costs.scan_members)
 def hscan(db: Database, argv: list[bytes]) -> Reply:
     cursor, found, fields = scan_members(db, argv, Hash)
     if found is None:
@@ -203,6 +221,7 @@ def hscan(db: Database, argv: list[bytes]) -> Reply:
     return [cursor, [word for field in fields for word in (field, found.members[field])]]
 
 
+@command("hrandfield", -2, "readonly", keys="RO access", cost=costs.random_members)
 def hrandfield(db: Database, argv: list[bytes]) -> Reply:
     """With a positive count, the reply has each field at most once. With a negative count, it may repeat fields."""
     if len(argv) == 2:
@@ -226,260 +245,3 @@ def hrandfield(db: Database, argv: list[bytes]) -> Reply:
     if not with_values:
         return as_replies(fields)
     return Pairs([(field, found.members[field]) for field in fields])
-
-
-_HASH: Final[dict[str, Any]] = {"acl": "hash", "group": "hash"}
-_FIELDS_AND_VALUES: Final = argument(
-    "field_value",
-    "block",
-    flags=MULTIPLE,
-    arguments=[argument("field", "string"), argument("value", "string")],
-)
-
-ROWS: Final = (
-    row(
-        "hset",
-        -4,
-        hset,
-        "write denyoom fast",
-        keys=(key_spec("RW update"),),
-        since="2.0.0",
-        summary="Sets fields of a hash",
-        complexity="O(N), N being the number of fields",
-        arguments=(
-            key(),
-            _FIELDS_AND_VALUES,
-        ),
-        history=(("4.0.0", "Several fields"),),
-        **_HASH,
-    ),
-    row(
-        "hsetnx",
-        4,
-        hsetnx,
-        "write denyoom fast",
-        keys=(key_spec("RW insert"),),
-        since="2.0.0",
-        summary="Sets a field of a hash if the field does not exist",
-        complexity="O(1)",
-        arguments=(
-            key(),
-            argument("field", "string"),
-            argument("value", "string"),
-        ),
-        **_HASH,
-    ),
-    row(
-        "hget",
-        3,
-        hget,
-        "readonly fast",
-        keys=(key_spec("RO access"),),
-        since="2.0.0",
-        summary="Returns a field of a hash",
-        complexity="O(1)",
-        arguments=(
-            key(),
-            argument("field", "string"),
-        ),
-        **_HASH,
-    ),
-    row(
-        "hmset",
-        -4,
-        hmset,
-        "write denyoom fast",
-        keys=(key_spec("RW update"),),
-        since="2.0.0",
-        summary="Sets fields of a hash",
-        complexity="O(N), N being the number of fields",
-        arguments=(
-            key(),
-            _FIELDS_AND_VALUES,
-        ),
-        doc_flags=("deprecated",),
-        deprecated_since="4.0.0",
-        replaced_by="HSET with several fields",
-        **_HASH,
-    ),
-    row(
-        "hmget",
-        -3,
-        hmget,
-        "readonly fast",
-        keys=(key_spec("RO access"),),
-        since="2.0.0",
-        summary="Returns several fields of a hash",
-        complexity="O(N), N being the number of fields asked for",
-        arguments=(
-            key(),
-            argument("field", "string", flags=MULTIPLE),
-        ),
-        **_HASH,
-    ),
-    row(
-        "hdel",
-        -3,
-        hdel,
-        "write fast",
-        keys=(key_spec("RW delete"),),
-        since="2.0.0",
-        summary="Removes fields from a hash",
-        complexity="O(N), N being the number of fields given",
-        arguments=(
-            key(),
-            argument("field", "string", flags=MULTIPLE),
-        ),
-        history=(("2.4.0", "Several fields"),),
-        **_HASH,
-    ),
-    row(
-        "hlen",
-        2,
-        hlen,
-        "readonly fast",
-        keys=(key_spec("RO"),),
-        since="2.0.0",
-        summary="Counts the fields of a hash",
-        complexity="O(1)",
-        arguments=(key(),),
-        **_HASH,
-    ),
-    row(
-        "hstrlen",
-        3,
-        hstrlen,
-        "readonly fast",
-        keys=(key_spec("RO"),),
-        since="3.2.0",
-        summary="Tells the length of a field's value",
-        complexity="O(1)",
-        arguments=(
-            key(),
-            argument("field", "string"),
-        ),
-        **_HASH,
-    ),
-    row(
-        "hexists",
-        3,
-        hexists,
-        "readonly fast",
-        keys=(key_spec("RO"),),
-        since="2.0.0",
-        summary="Tells whether a hash has a field",
-        complexity="O(1)",
-        arguments=(
-            key(),
-            argument("field", "string"),
-        ),
-        **_HASH,
-    ),
-    row(
-        "hkeys",
-        2,
-        hkeys,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="2.0.0",
-        summary="Lists the fields of a hash",
-        complexity="O(N), N being the size of the hash",
-        arguments=(key(),),
-        tips=("nondeterministic_output_order",),
-        **_HASH,
-    ),
-    row(
-        "hvals",
-        2,
-        hvals,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="2.0.0",
-        summary="Lists the values of a hash",
-        complexity="O(N), N being the size of the hash",
-        arguments=(key(),),
-        tips=("nondeterministic_output_order",),
-        **_HASH,
-    ),
-    row(
-        "hgetall",
-        2,
-        hgetall,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="2.0.0",
-        summary="Lists the fields of a hash with their values",
-        complexity="O(N), N being the size of the hash",
-        arguments=(key(),),
-        tips=("nondeterministic_output_order",),
-        **_HASH,
-    ),
-    row(
-        "hincrby",
-        4,
-        hincrby,
-        "write denyoom fast",
-        keys=(key_spec("RW access update"),),
-        since="2.0.0",
-        summary="Adds a number to an integer in a hash",
-        complexity="O(1)",
-        arguments=(
-            key(),
-            argument("field", "string"),
-            argument("increment", "integer"),
-        ),
-        **_HASH,
-    ),
-    row(
-        "hincrbyfloat",
-        4,
-        hincrbyfloat,
-        "write denyoom fast",
-        keys=(key_spec("RW access update"),),
-        since="2.6.0",
-        summary="Adds a number to a floating-point number in a hash",
-        complexity="O(1)",
-        arguments=(
-            key(),
-            argument("field", "string"),
-            argument("increment", "double"),
-        ),
-        **_HASH,
-    ),
-    row(
-        "hrandfield",
-        -2,
-        hrandfield,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="6.2.0",
-        summary="Returns random fields of a hash",
-        cost=costs.random_members,
-        complexity="O(N), N being the number of fields asked for",
-        arguments=(
-            key(),
-            argument(
-                "options",
-                "block",
-                flags=OPTIONAL,
-                arguments=[argument("count", "integer"), flag("WITHVALUES", flags=OPTIONAL)],
-            ),
-        ),
-        tips=("nondeterministic_output",),
-        **_HASH,
-    ),
-    row(
-        "hscan",
-        -3,
-        hscan,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="2.8.0",
-        summary="Walks over the fields of a hash in steps",
-        cost=costs.scan_members,
-        complexity="O(COUNT) for one call; the first call on a large hash orders its N fields in O(N)",
-        arguments=SCAN_MEMBERS_ARGUMENTS,
-        tips=("nondeterministic_output",),
-        **_HASH,
-    ),
-)

@@ -8,16 +8,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import reduce
-from typing import Any, Final
+from typing import Final
 
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.commands.rows import MULTIPLE, argument, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.math import hll
 from raftkv.redis.types.rope import String
 from raftkv.redis.types.string import string_at, string_for_write
+
+command: Final = Rows("hyperloglog", acl="hyperloglog")
+
 
 _NOT_A_HYPERLOGLOG: Final = Error("WRONGTYPE Key is not a valid HyperLogLog string value.")
 _CORRUPT: Final = Error("INVALIDOBJ Corrupted HLL object detected")
@@ -49,6 +52,7 @@ def _check(db: Database, found: String | None) -> bytes | None:
     return data
 
 
+@command("pfadd", -2, "write denyoom fast", keys="RW insert", script_steps=30)
 def pfadd(db: Database, argv: list[bytes]) -> Reply:
     costs.add_bytes(db, argv[2:], _HASHING_TIMES)
     before = _check(db, string_for_write(db, argv[1]))
@@ -84,6 +88,7 @@ def _with_many(data: bytes, elements: list[bytes], sparse_bytes_max: int) -> byt
     return data
 
 
+@command("pfcount", -2, "readonly", keys="RW access at 1 to -1", cost=costs.hyperloglogs)
 def pfcount(db: Database, argv: list[bytes]) -> Reply:
     """Redis writes the estimate into the value, to reuse it. Here a read must not change the state, so each member
     remembers its last estimates (`hll.count`)."""
@@ -97,6 +102,14 @@ def pfcount(db: Database, argv: list[bytes]) -> Reply:
         return _CORRUPT
 
 
+@command(
+    "pfmerge",
+    -2,
+    "write denyoom",
+    keys="RW access insert; RO access at 2 to -1",
+    cost=costs.hyperloglogs,
+    event="pfadd",
+)
 def pfmerge(db: Database, argv: list[bytes]) -> Reply:
     names = dict.fromkeys(argv[1:])  # a repeated key changes nothing
     try:
@@ -116,56 +129,3 @@ def _merge_all(found: Iterable[bytes | None]) -> bytes:
     checked."""
     present = (hll.registers_of(each) for each in found if each is not None)
     return reduce(hll.merged, present, next(present, bytes(hll.REGISTERS)))
-
-
-_HYPERLOGLOG: Final[dict[str, Any]] = {"acl": "hyperloglog", "group": "hyperloglog"}
-
-ROWS: Final = (
-    row(
-        "pfadd",
-        -2,
-        pfadd,
-        "write denyoom fast",
-        keys=(key_spec("RW insert"),),
-        since="2.8.9",
-        summary="Adds elements to a HyperLogLog",
-        complexity="O(N), N being the number of elements; O(N*M) for a value in the sparse form, M being its length",
-        arguments=(
-            key(),
-            argument("element", "string", flags=["optional", "multiple"]),
-        ),
-        **_HYPERLOGLOG,
-    ),
-    row(
-        "pfcount",
-        -2,
-        pfcount,
-        "readonly",
-        keys=(key_spec("RW access", last=-1),),
-        since="2.8.9",
-        summary="Estimates how many different elements were added",
-        cost=costs.hyperloglogs,
-        complexity="O(N), N being the number of keys, with a large constant",
-        arguments=(key(flags=MULTIPLE),),
-        **_HYPERLOGLOG,
-    ),
-    row(
-        "pfmerge",
-        -2,
-        pfmerge,
-        "write denyoom",
-        keys=(
-            key_spec("RW access insert"),
-            key_spec("RO access", index=2, last=-1),
-        ),
-        since="2.8.9",
-        summary="Merges HyperLogLogs",
-        cost=costs.hyperloglogs,
-        complexity="O(N), N being the number of keys, with a large constant",
-        arguments=(
-            key("destkey"),
-            key("sourcekey", spec=1, flags=MULTIPLE),
-        ),
-        **_HYPERLOGLOG,
-    ),
-)

@@ -5,29 +5,18 @@ The commands that search for keys are in scan.py, and those for the time to live
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NO_SUCH_KEY, SAME_OBJECT, SYNTAX, Refused
 from raftkv.commands.replies import OK, Error, Reply, Simple
-from raftkv.commands.rows import (
-    ALL_SHARDS,
-    ALL_SUCCEED,
-    KEY,
-    KEYS,
-    MULTI_SHARD,
-    OPTIONAL,
-    SUM,
-    argument,
-    flag,
-    key,
-    key_spec,
-    one_of,
-    row,
-)
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import database_number, integer32
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Value, type_name
+
+command: Final = Rows("generic", acl="keyspace")
+
 
 _INVALID_FIRST_DATABASE: Final = Error("ERR invalid first DB index")
 _INVALID_SECOND_DATABASE: Final = Error("ERR invalid second DB index")
@@ -36,11 +25,14 @@ _INVALID_SECOND_DATABASE: Final = Error("ERR invalid second DB index")
 # Keys: read
 
 
+@command("exists", -2, "readonly fast", keys="RO at 1 to -1")
+@command("touch", -2, "readonly fast", keys="RO at 1 to -1")
 def exists(db: Database, argv: list[bytes]) -> Reply:
     """Counts a key as often as the client names it."""
     return sum(db.peek(name) is not None for name in argv[1:])
 
 
+@command("type", 2, "readonly fast", keys="RO")
 def type_(db: Database, argv: list[bytes]) -> Reply:
     return Simple(type_name(db.peek(argv[1])))
 
@@ -48,6 +40,8 @@ def type_(db: Database, argv: list[bytes]) -> Reply:
 # Keys: write
 
 
+@command("del", -2, "write", keys="RM delete at 1 to -1", replaces=True)
+@command("unlink", -2, "write fast", keys="RM delete at 1 to -1", event="del", replaces=True)
 def del_(db: Database, argv: list[bytes]) -> Reply:
     removed = 0
     for name in argv[1:]:
@@ -57,10 +51,12 @@ def del_(db: Database, argv: list[bytes]) -> Reply:
     return removed
 
 
+@command("rename", 3, "write", keys="RW access delete; OW update at 2")
 def rename(db: Database, argv: list[bytes]) -> Reply:
     return OK if _rename(db, argv[1], argv[2], replace=True) else NO_SUCH_KEY
 
 
+@command("renamenx", 3, "write fast", keys="RW access delete; OW insert at 2")
 def renamenx(db: Database, argv: list[bytes]) -> Reply:
     """Replies 0 if the new name exists. That is also the reply if both names are the same."""
     if db.fetch(argv[1]) is None:
@@ -82,6 +78,7 @@ def _rename(db: Database, source: bytes, target: bytes, *, replace: bool) -> boo
     return True
 
 
+@command("move", 3, "write fast", keys="RW access update")
 def move(db: Database, argv: list[bytes]) -> Reply:
     """Replies 0, and moves nothing, if the other database has a key of this name."""
     databases = db.keyspace.databases
@@ -96,6 +93,9 @@ def move(db: Database, argv: list[bytes]) -> Reply:
     return 1
 
 
+@command(
+    "copy", -3, "write denyoom", keys="RO access; OW update at 2", cost=costs.copy, script_steps=5, script_walk=2000
+)
 def copy(db: Database, argv: list[bytes]) -> Reply:
     target, replace = _copy_options(db, argv)
     source_name, target_name = argv[1], argv[2]
@@ -137,17 +137,20 @@ def _place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, 
 # Databases
 
 
+@command("dbsize", 1, "readonly fast", group="server")
 def dbsize(db: Database, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """Counts also the keys whose deadline has passed but that are not removed yet, as Redis does."""
     return len(db.values)
 
 
+@command("flushdb", -1, "write", group="server", acl="keyspace dangerous", cost=costs.watched_keys)
 def flushdb(db: Database, argv: list[bytes]) -> Reply:
     _check_mode(argv)
     db.clear()
     return OK
 
 
+@command("flushall", -1, "write", group="server", acl="keyspace dangerous", cost=costs.all_databases)
 def flushall(db: Database, argv: list[bytes]) -> Reply:
     _check_mode(argv)
     for database in db.keyspace.databases:
@@ -161,6 +164,7 @@ def _check_mode(argv: list[bytes]) -> None:
         raise Refused(SYNTAX)
 
 
+@command("swapdb", 3, "write fast", group="server", acl="keyspace dangerous", cost=costs.watched_keys)
 def swapdb(db: Database, argv: list[bytes]) -> Reply:
     first, second = integer32(argv[1], _INVALID_FIRST_DATABASE), integer32(argv[2], _INVALID_SECOND_DATABASE)
     databases = db.keyspace.databases
@@ -168,177 +172,3 @@ def swapdb(db: Database, argv: list[bytes]) -> Reply:
         return DATABASE_OUT_OF_RANGE
     databases[first].swap_with(databases[second])
     return OK
-
-
-# Rows
-
-_GENERIC: Final[dict[str, Any]] = {"group": "generic", "acl": "keyspace"}
-_EACH_KEY: Final[dict[str, Any]] = {
-    "arguments": KEYS,
-    "complexity": "O(N), N being the number of keys",
-    "tips": (MULTI_SHARD, SUM),
-    **_GENERIC,
-}
-_ONE: Final[dict[str, Any]] = {"complexity": "O(1)", **_GENERIC}
-_SOURCE: Final = key_spec("RW access delete")
-_SERVER: Final[dict[str, Any]] = {"group": "server"}
-_FLUSH: Final[dict[str, Any]] = {
-    "flags": "write",
-    "acl": "keyspace dangerous",
-    "arguments": (one_of("async", flag("ASYNC", since="4.0.0"), flag("SYNC", since="6.2.0")),),
-    "history": (("4.0.0", "Option ASYNC"), ("6.2.0", "Option SYNC")),
-    "tips": (ALL_SHARDS, ALL_SUCCEED),
-    **_SERVER,
-}
-
-ROWS: Final = (
-    row(
-        "del",
-        -2,
-        del_,
-        "write",
-        keys=(key_spec("RM delete", last=-1),),
-        since="1.0.0",
-        summary="Deletes keys",
-        **_EACH_KEY,
-    ),
-    row(
-        "unlink",
-        -2,
-        del_,
-        "write fast",
-        keys=(key_spec("RM delete", last=-1),),
-        since="4.0.0",
-        summary="Deletes keys; here the same as DEL",
-        **_EACH_KEY,
-    ),
-    row(
-        "exists",
-        -2,
-        exists,
-        "readonly fast",
-        keys=(key_spec("RO", last=-1),),
-        since="1.0.0",
-        summary="Counts the keys that exist; a repeated key counts several times",
-        history=(("3.0.3", "Several keys"),),
-        **_EACH_KEY,
-    ),
-    row(
-        "touch",
-        -2,
-        exists,
-        "readonly fast",
-        keys=(key_spec("RO", last=-1),),
-        since="3.2.1",
-        summary="Counts the keys that exist, and notes their use if maxmemory-policy asks for it",
-        **_EACH_KEY,
-    ),
-    row(
-        "type",
-        2,
-        type_,
-        "readonly fast",
-        keys=(key_spec("RO"),),
-        since="1.0.0",
-        summary="Tells the type of the value at a key",
-        arguments=KEY,
-        **_ONE,
-    ),
-    row(
-        "rename",
-        3,
-        rename,
-        "write",
-        keys=(_SOURCE, key_spec("OW update", index=2)),
-        since="1.0.0",
-        summary="Renames a key, and replaces a key that has the new name",
-        arguments=(key(), key("newkey", spec=1)),
-        **_ONE,
-    ),
-    row(
-        "renamenx",
-        3,
-        renamenx,
-        "write fast",
-        keys=(_SOURCE, key_spec("OW insert", index=2)),
-        since="1.0.0",
-        summary="Renames a key if the new name is free",
-        arguments=(key(), key("newkey", spec=1)),
-        history=(("3.2.0", "The same name twice is no error"),),
-        **_ONE,
-    ),
-    row(
-        "copy",
-        -3,
-        copy,
-        "write denyoom",
-        keys=(key_spec("RO access"), key_spec("OW update", index=2)),
-        since="6.2.0",
-        summary="Copies a key with its time to live, also to another database",
-        cost=costs.copy,
-        complexity="O(1) for strings, O(N) for N members of a collection",
-        arguments=(
-            key("source"),
-            key("destination", spec=1),
-            argument("destination-db", "integer", token="DB", flags=OPTIONAL),
-            flag("REPLACE", flags=OPTIONAL),
-        ),
-        **_GENERIC,
-    ),
-    row(
-        "move",
-        3,
-        move,
-        "write fast",
-        keys=(key_spec("RW access update"),),
-        since="1.0.0",
-        summary="Moves a key to another database",
-        arguments=(key(), argument("db", "integer")),
-        **_ONE,
-    ),
-    row(
-        "dbsize",
-        1,
-        dbsize,
-        "readonly fast",
-        acl="keyspace",
-        since="1.0.0",
-        summary="Counts the keys of the selected database",
-        complexity="O(1)",
-        tips=(ALL_SHARDS, SUM),
-        **_SERVER,
-    ),
-    row(
-        "flushdb",
-        -1,
-        flushdb,
-        since="1.0.0",
-        summary="Deletes all keys of the selected database",
-        cost=costs.watched_keys,
-        complexity="O(N), N being the number of keys in the database",
-        **_FLUSH,
-    ),
-    row(
-        "flushall",
-        -1,
-        flushall,
-        since="1.0.0",
-        summary="Deletes all keys of all databases",
-        cost=costs.all_databases,
-        complexity="O(N), N being the number of keys in all databases",
-        **_FLUSH,
-    ),
-    row(
-        "swapdb",
-        3,
-        swapdb,
-        "write fast",
-        acl="keyspace dangerous",
-        since="4.0.0",
-        summary="Exchanges two databases",
-        cost=costs.watched_keys,
-        complexity="O(1)",
-        arguments=(argument("index1", "integer"), argument("index2", "integer")),
-        **_SERVER,
-    ),
-)

@@ -15,16 +15,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cache
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.rows import OPTIONAL, argument, flag, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.string import STRING_BYTES_MAX, string_at
+
+command: Final = Rows("string", acl="string")
+
 
 _TABLE_CELL_BYTES: Final = 4
 """The memory for one cell of the table in Redis. Redis limits the memory of the whole table."""
@@ -50,6 +53,7 @@ class _Match(NamedTuple):
     length: int
 
 
+@command("lcs", -3, "readonly", keys="RO access at 1 to 2", cost=costs.lcs, script_steps=10)
 def lcs(db: Database, argv: list[bytes]) -> Reply:
     try:
         first, second = string_at(db, argv[1]) or b"", string_at(db, argv[2]) or b""
@@ -152,30 +156,3 @@ def _matches(places: list[tuple[int, int]]) -> Iterator[_Match]:
 def _reply(match: _Match, with_length: bool) -> Reply:
     ranges: list[Reply] = [list(match.first), list(match.second)]
     return [*ranges, match.length] if with_length else ranges
-
-
-_FLAGS: Final[dict[str, Any]] = {"flags": OPTIONAL}
-
-ROWS: Final = (
-    row(
-        "lcs",
-        -3,
-        lcs,
-        "readonly",
-        acl="string",
-        keys=(key_spec("RO access", last=1),),
-        since="7.0.0",
-        group="string",
-        summary="Finds the longest common subsequence of two strings",
-        cost=costs.lcs,
-        complexity="O(N*M), N and M being the lengths of the strings; 64 columns are worked on at once",
-        arguments=(
-            key("key1"),
-            key("key2"),
-            flag("LEN", **_FLAGS),
-            flag("IDX", **_FLAGS),
-            argument("len", "integer", token="MINMATCHLEN", **_FLAGS),
-            flag("WITHMATCHLEN", **_FLAGS),
-        ),
-    ),
-)

@@ -7,12 +7,12 @@ the other commands that wait for an element are in blocking.py.
 from __future__ import annotations
 
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
 from raftkv.commands.numbers import INT64_MIN
 from raftkv.commands.refusals import INDEX_OUT_OF_RANGE, NO_SUCH_KEY, NOT_POSITIVE, SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, LazyItems, Reply, as_replies, wrong_arity
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, counted_keys, flag, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
@@ -20,6 +20,9 @@ from raftkv.redis.engine.limits import REFERRED_IN_STEP
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.types.chunked_list import ChunkedList
 from raftkv.redis.types.list import List
+
+command: Final = Rows("list", acl="list")
+
 
 _NO_KEYS: Final = Error("ERR numkeys should be greater than 0")
 _NO_COUNT: Final = Error("ERR count should be greater than 0")
@@ -48,18 +51,22 @@ def _push(db: Database, argv: list[bytes], *, left: bool, only_existing: bool = 
     return len(target)
 
 
+@command("lpush", -3, "write denyoom fast", keys="RW insert")
 def lpush(db: Database, argv: list[bytes]) -> Reply:
     return _push(db, argv, left=True)
 
 
+@command("rpush", -3, "write denyoom fast", keys="RW insert")
 def rpush(db: Database, argv: list[bytes]) -> Reply:
     return _push(db, argv, left=False)
 
 
+@command("lpushx", -3, "write denyoom fast", keys="RW insert", event="lpush")
 def lpushx(db: Database, argv: list[bytes]) -> Reply:
     return _push(db, argv, left=True, only_existing=True)
 
 
+@command("rpushx", -3, "write denyoom fast", keys="RW insert", event="rpush")
 def rpushx(db: Database, argv: list[bytes]) -> Reply:
     return _push(db, argv, left=False, only_existing=True)
 
@@ -106,10 +113,12 @@ def _remove_many(db: Database, name: bytes, target: List, count: int, *, left: b
     return LazyItems(count, lambda: taken if left else reversed(taken))
 
 
+@command("lpop", -2, "write fast", keys="RW access delete")
 def lpop(db: Database, argv: list[bytes]) -> Reply:
     return _pop(db, argv, left=True)
 
 
+@command("rpop", -2, "write fast", keys="RW access delete")
 def rpop(db: Database, argv: list[bytes]) -> Reply:
     return _pop(db, argv, left=False)
 
@@ -134,6 +143,7 @@ def read_lmpop(words: list[bytes]) -> tuple[list[bytes], bool, int]:
     return names, left, count_max
 
 
+@command("lmpop", -4, "write", keys="RW access delete counted at 1")
 def lmpop(db: Database, argv: list[bytes]) -> Reply:
     """Use the first key that has a list."""
     names, left, count_max = read_lmpop(argv[1:])
@@ -152,10 +162,12 @@ def read_side(word: bytes) -> bool:
     return side == b"LEFT"
 
 
+@command("lmove", 5, "write denyoom", keys="RW access delete; RW insert at 2")
 def lmove(db: Database, argv: list[bytes]) -> Reply:
     return move(db, argv[1], argv[2], from_left=read_side(argv[3]), to_left=read_side(argv[4]))
 
 
+@command("rpoplpush", 3, "write denyoom", keys="RW access delete; RW insert at 2")
 def rpoplpush(db: Database, argv: list[bytes]) -> Reply:
     return move(db, argv[1], argv[2], from_left=False, to_left=True)
 
@@ -179,6 +191,7 @@ def move(db: Database, source_name: bytes, target_name: bytes, *, from_left: boo
 # Positions in a list
 
 
+@command("llen", 2, "readonly fast", keys="RO")
 def llen(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], List)
     return 0 if found is None else len(found)
@@ -200,6 +213,7 @@ def _read_range(start: int, stop: int, length: int) -> tuple[int, int]:
     return (first, end) if first < end else (0, 0)
 
 
+@command("lindex", 3, "readonly", keys="RO access", script_walk=10_000)
 def lindex(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], List)
     if found is None:
@@ -208,6 +222,7 @@ def lindex(db: Database, argv: list[bytes]) -> Reply:
     return None if index is None else found.elements.get(index)
 
 
+@command("lset", 4, "write denyoom", keys="RW update", script_walk=10_000)
 def lset(db: Database, argv: list[bytes]) -> Reply:
     target = db.fetch_as(argv[1], List)
     if target is None:
@@ -220,6 +235,7 @@ def lset(db: Database, argv: list[bytes]) -> Reply:
     return OK
 
 
+@command("lrange", 4, "readonly", keys="RO access", script_walk=10_000)
 def lrange(db: Database, argv: list[bytes]) -> Reply:
     start, stop = integer(argv[2]), integer(argv[3])
     found = db.peek_as(argv[1], List)
@@ -233,6 +249,7 @@ def lrange(db: Database, argv: list[bytes]) -> Reply:
     return as_replies(found.elements.range(first, end)) if end else []
 
 
+@command("ltrim", 4, "write", keys="RW delete", script_steps=8)
 def ltrim(db: Database, argv: list[bytes]) -> Reply:
     start, stop = integer(argv[2]), integer(argv[3])
     target = db.fetch_as(argv[1], List)
@@ -247,6 +264,7 @@ def ltrim(db: Database, argv: list[bytes]) -> Reply:
     return OK
 
 
+@command("linsert", 5, "write denyoom", keys="RW insert", cost=costs.walk(members_in_step=25))
 def linsert(db: Database, argv: list[bytes]) -> Reply:
     _, name, where, pivot, element = argv
     where = where.upper()
@@ -263,6 +281,7 @@ def linsert(db: Database, argv: list[bytes]) -> Reply:
     return len(target)
 
 
+@command("lrem", 4, "write", keys="RW delete", cost=costs.walk(members_in_step=25))
 def lrem(db: Database, argv: list[bytes]) -> Reply:
     count = integer(argv[2])
     target = db.fetch_as(argv[1], List)
@@ -274,6 +293,7 @@ def lrem(db: Database, argv: list[bytes]) -> Reply:
     return removed
 
 
+@command("lpos", -3, "readonly", keys="RO access", cost=costs.walk(members_in_step=25), script_steps=5)
 def lpos(db: Database, argv: list[bytes]) -> Reply:
     """``LPOS key element [RANK rank] [COUNT count] [MAXLEN length]``. A rank of 2 skips the first match; a negative
     rank searches from the right. Without COUNT the reply is one position instead of an array."""
@@ -321,292 +341,3 @@ def _not_negative(text: bytes, name: str) -> int:
     if number < 0:
         raise Refused(refusal)
     return number
-
-
-_LIST: Final[dict[str, Any]] = {"acl": "list", "group": "list"}
-
-ROWS: Final = (
-    row(
-        "lpush",
-        -3,
-        lpush,
-        "write denyoom fast",
-        keys=(key_spec("RW insert"),),
-        since="1.0.0",
-        summary="Puts elements at the left end of a list",
-        complexity="O(N), N being the number of elements given",
-        arguments=(
-            key(),
-            argument("element", "string", flags=MULTIPLE),
-        ),
-        history=(("2.4.0", "Several elements"),),
-        **_LIST,
-    ),
-    row(
-        "rpush",
-        -3,
-        rpush,
-        "write denyoom fast",
-        keys=(key_spec("RW insert"),),
-        since="1.0.0",
-        summary="Puts elements at the right end of a list",
-        complexity="O(N), N being the number of elements given",
-        arguments=(
-            key(),
-            argument("element", "string", flags=MULTIPLE),
-        ),
-        history=(("2.4.0", "Several elements"),),
-        **_LIST,
-    ),
-    row(
-        "lpushx",
-        -3,
-        lpushx,
-        "write denyoom fast",
-        keys=(key_spec("RW insert"),),
-        since="2.2.0",
-        summary="Puts elements at the left end of a list that exists",
-        complexity="O(N), N being the number of elements given",
-        arguments=(
-            key(),
-            argument("element", "string", flags=MULTIPLE),
-        ),
-        history=(("4.0.0", "Several elements"),),
-        **_LIST,
-    ),
-    row(
-        "rpushx",
-        -3,
-        rpushx,
-        "write denyoom fast",
-        keys=(key_spec("RW insert"),),
-        since="2.2.0",
-        summary="Puts elements at the right end of a list that exists",
-        complexity="O(N), N being the number of elements given",
-        arguments=(
-            key(),
-            argument("element", "string", flags=MULTIPLE),
-        ),
-        history=(("4.0.0", "Several elements"),),
-        **_LIST,
-    ),
-    row(
-        "lpop",
-        -2,
-        lpop,
-        "write fast",
-        keys=(key_spec("RW access delete"),),
-        since="1.0.0",
-        summary="Removes elements from the left end of a list, and returns them",
-        complexity="O(N), N being the number of elements removed",
-        arguments=(
-            key(),
-            argument("count", "integer", since="6.2.0", flags=OPTIONAL),
-        ),
-        history=(("6.2.0", "Several elements"),),
-        **_LIST,
-    ),
-    row(
-        "rpop",
-        -2,
-        rpop,
-        "write fast",
-        keys=(key_spec("RW access delete"),),
-        since="1.0.0",
-        summary="Removes elements from the right end of a list, and returns them",
-        complexity="O(N), N being the number of elements removed",
-        arguments=(
-            key(),
-            argument("count", "integer", since="6.2.0", flags=OPTIONAL),
-        ),
-        history=(("6.2.0", "Several elements"),),
-        **_LIST,
-    ),
-    row(
-        "llen",
-        2,
-        llen,
-        "readonly fast",
-        keys=(key_spec("RO"),),
-        since="1.0.0",
-        summary="Counts the elements of a list",
-        complexity="O(1)",
-        arguments=(key(),),
-        **_LIST,
-    ),
-    row(
-        "lindex",
-        3,
-        lindex,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="1.0.0",
-        summary="Returns the element at an index",
-        complexity="O(N/512), N being the distance from the nearer end",
-        arguments=(
-            key(),
-            argument("index", "integer"),
-        ),
-        **_LIST,
-    ),
-    row(
-        "lset",
-        4,
-        lset,
-        "write denyoom",
-        keys=(key_spec("RW update"),),
-        since="1.0.0",
-        summary="Replaces the element at an index",
-        complexity="O(N/512), N being the distance from the nearer end",
-        arguments=(
-            key(),
-            argument("index", "integer"),
-            argument("element", "string"),
-        ),
-        **_LIST,
-    ),
-    row(
-        "lrange",
-        4,
-        lrange,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="1.0.0",
-        summary="Lists a range of elements",
-        complexity="O(S/512+N), S being the distance of the range to the nearer end and N its length",
-        arguments=(
-            key(),
-            argument("start", "integer"),
-            argument("stop", "integer"),
-        ),
-        **_LIST,
-    ),
-    row(
-        "ltrim",
-        4,
-        ltrim,
-        "write",
-        keys=(key_spec("RW delete"),),
-        since="1.0.0",
-        summary="Removes all elements that are not in a range",
-        complexity="O(N), N being the number of elements removed",
-        arguments=(
-            key(),
-            argument("start", "integer"),
-            argument("stop", "integer"),
-        ),
-        **_LIST,
-    ),
-    row(
-        "linsert",
-        5,
-        linsert,
-        "write denyoom",
-        keys=(key_spec("RW insert"),),
-        since="2.2.0",
-        summary="Puts an element before or after another",
-        cost=costs.walk(members_in_step=25),
-        complexity="O(N), N being the distance of the other element from the left end",
-        arguments=(
-            key(),
-            argument("where", "oneof", arguments=[flag("BEFORE"), flag("AFTER")]),
-            argument("pivot", "string"),
-            argument("element", "string"),
-        ),
-        **_LIST,
-    ),
-    row(
-        "lrem",
-        4,
-        lrem,
-        "write",
-        keys=(key_spec("RW delete"),),
-        since="1.0.0",
-        summary="Removes the elements that equal a value",
-        cost=costs.walk(members_in_step=25),
-        complexity="O(N), N being the length of the list",
-        arguments=(
-            key(),
-            argument("count", "integer"),
-            argument("element", "string"),
-        ),
-        **_LIST,
-    ),
-    row(
-        "lpos",
-        -3,
-        lpos,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="6.0.6",
-        summary="Finds the positions of elements that equal a value",
-        cost=costs.walk(members_in_step=25),
-        complexity="O(N), N being the length of the list",
-        arguments=(
-            key(),
-            argument("element", "string"),
-            argument("rank", "integer", token="RANK", flags=OPTIONAL),
-            argument("num-matches", "integer", token="COUNT", flags=OPTIONAL),
-            argument("len", "integer", token="MAXLEN", flags=OPTIONAL),
-        ),
-        **_LIST,
-    ),
-    row(
-        "lmove",
-        5,
-        lmove,
-        "write denyoom",
-        keys=(
-            key_spec("RW access delete"),
-            key_spec("RW insert", index=2),
-        ),
-        since="6.2.0",
-        summary="Moves an element from one end of a list to one end of the same or another list",
-        complexity="O(1)",
-        arguments=(
-            key("source"),
-            key("destination", spec=1),
-            argument("wherefrom", "oneof", arguments=[flag("LEFT"), flag("RIGHT")]),
-            argument("whereto", "oneof", arguments=[flag("LEFT"), flag("RIGHT")]),
-        ),
-        **_LIST,
-    ),
-    row(
-        "rpoplpush",
-        3,
-        rpoplpush,
-        "write denyoom",
-        keys=(
-            key_spec("RW access delete"),
-            key_spec("RW insert", index=2),
-        ),
-        since="1.2.0",
-        summary="Moves the last element of a list to the front of the same or another list",
-        complexity="O(1)",
-        arguments=(
-            key("source"),
-            key("destination", spec=1),
-        ),
-        doc_flags=("deprecated",),
-        deprecated_since="6.2.0",
-        replaced_by="LMOVE with RIGHT and LEFT",
-        **_LIST,
-    ),
-    row(
-        "lmpop",
-        -4,
-        lmpop,
-        "write movablekeys",
-        keys=(counted_keys("RW access delete"),),
-        since="7.0.0",
-        summary="Removes elements from the first list that is not empty, and returns them",
-        complexity="O(N+M), N being the number of keys and M the number of elements removed",
-        arguments=(
-            argument("numkeys", "integer"),
-            key(flags=MULTIPLE),
-            argument("where", "oneof", arguments=[flag("LEFT"), flag("RIGHT")]),
-            argument("count", "integer", token="COUNT", flags=OPTIONAL),
-        ),
-        **_LIST,
-    ),
-)

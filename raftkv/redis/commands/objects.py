@@ -7,17 +7,19 @@ among these rows. So the code, the checks of arity and COMMAND DOCS always have 
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
-from raftkv.commands.command import Command, Kind
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.rows import KEY, OPTIONAL, argument, help_reply, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
+
+command: Final = Rows("generic", acl="keyspace")
+
 
 _EMBEDDED_BYTES_MAX: Final = 44
 """Redis has the encoding "embstr" for strings up to this length, and "raw" for longer ones."""
@@ -43,6 +45,7 @@ _IDLE_TIME_NOT_TRACKED: Final = Error(
 # OBJECT
 
 
+@command("object|encoding", 3, "readonly", keys="RO at 2")
 def encoding(db: Database, argv: list[bytes]) -> Reply:
     """The encoding of a string follows from its content. A collection remembers its own (`Collection.encoding`)."""
     value = db.peek(argv[2])
@@ -55,6 +58,7 @@ def encoding(db: Database, argv: list[bytes]) -> Reply:
     return b"embstr" if len(value) <= _EMBEDDED_BYTES_MAX else b"raw"
 
 
+@command("object|refcount", 3, "readonly", keys="RO at 2")
 def refcount(db: Database, argv: list[bytes]) -> Reply:
     value = db.peek(argv[2])
     if value is None:
@@ -69,6 +73,7 @@ def _known_use(db: Database) -> KeyUse | None:
     return None if db.keyspace.is_scripting else db.keyspace.use
 
 
+@command("object|idletime", 3, "readonly", keys="RO at 2")
 def idletime(db: Database, argv: list[bytes]) -> Reply:
     """The seconds since the last use that this member knows of. Always 0 unless the eviction policy asks for it."""
     use = _known_use(db)
@@ -79,6 +84,7 @@ def idletime(db: Database, argv: list[bytes]) -> Reply:
     return use.idle_ms(argv[2], db.keyspace.clock_ms) // 1000 if isinstance(use, LastUses) else 0
 
 
+@command("object|freq", 3, "readonly", keys="RO at 2")
 def freq(db: Database, argv: list[bytes]) -> Reply:
     use = _known_use(db)
     if db.peek(argv[2]) is None:
@@ -89,6 +95,7 @@ def freq(db: Database, argv: list[bytes]) -> Reply:
 # MEMORY
 
 
+@command("memory|usage", -3, "readonly", group="server", acl="", keys="RO at 2")
 def usage(db: Database, argv: list[bytes]) -> Reply:
     """``MEMORY USAGE key [SAMPLES count]``: an estimate in bytes, which differs from that of Redis."""
     samples = _samples(argv[3:])
@@ -109,61 +116,9 @@ def _samples(options: list[bytes]) -> int:
     return samples
 
 
-# Rows
+# HELP
 
 
-def container(
-    name: str,
-    help_lines: tuple[str, ...],
-    subcommands: tuple[Command, ...],
-    *,
-    acl: str = "",
-    help_since: str,
-    kind: Kind = Kind.READ,
-    **documentation: Any,
-) -> Command:
-    """The row of a container. It also gets the subcommand HELP. `acl`: the ACL categories of HELP; "slow" is always one
-    of them. `kind`: WRITE if any subcommand writes."""
-    help_row = row(
-        f"{name}|help",
-        2,
-        lambda _db, _argv: help_reply(name, help_lines),
-        "loading stale",
-        acl=acl,
-        kind=Kind.READ,
-        group=documentation["group"],
-        since=help_since,
-        summary="Lists the subcommands",
-        complexity="O(1)",
-    )
-
-    def dispatch(db: Database, argv: list[bytes]) -> Reply:
-        subcommand = container_row.chosen(argv)
-        reply: Reply = subcommand if isinstance(subcommand, Error) else subcommand.handler(db, argv)
-        return reply
-
-    container_row = row(
-        name,
-        -2,
-        dispatch,
-        "",
-        acl="",
-        kind=kind,
-        subcommands=(*subcommands, help_row),
-        complexity="Depends on the subcommand",
-        **documentation,
-    )
-    return container_row
-
-
-_OBJECT_KEY: Final[dict[str, Any]] = {
-    "keys": (key_spec("RO", index=2),),
-    "group": "generic",
-    "complexity": "O(1)",
-    "arguments": KEY,
-    "tips": ("nondeterministic_output",),
-    "acl": "keyspace",
-}
 _OBJECT_HELP: Final = (
     "ENCODING <key>",
     "    Return the name of the encoding that Redis would use for the value.",
@@ -178,76 +133,7 @@ _MEMORY_HELP: Final = (
     "USAGE <key> [SAMPLES <count>]",
     "    Return about how many bytes the key and its value take up, judged by <count> members (default: 5, 0: all).",
 )
-ROWS: Final = (
-    container(
-        "object",
-        _OBJECT_HELP,
-        (
-            row(
-                "object|encoding",
-                3,
-                encoding,
-                "readonly",
-                since="2.2.3",
-                summary="Tells how Redis would encode a value",
-                **_OBJECT_KEY,
-            ),
-            row(
-                "object|freq",
-                3,
-                freq,
-                "readonly",
-                since="4.0.0",
-                summary="Tells how often a key is used, with an LFU maxmemory-policy",
-                **_OBJECT_KEY,
-            ),
-            row(
-                "object|idletime",
-                3,
-                idletime,
-                "readonly",
-                since="2.2.3",
-                summary="Tells how long ago a key was used, with an LRU maxmemory-policy",
-                **_OBJECT_KEY,
-            ),
-            row(
-                "object|refcount",
-                3,
-                refcount,
-                "readonly",
-                since="2.2.3",
-                summary="Counts the references to a value",
-                **_OBJECT_KEY,
-            ),
-        ),
-        acl="keyspace",
-        help_since="6.2.0",
-        group="generic",
-        since="2.2.3",
-        summary="Tells how values are stored",
-    ),
-    container(
-        "memory",
-        _MEMORY_HELP,
-        (
-            row(
-                "memory|usage",
-                -3,
-                usage,
-                "readonly",
-                acl="",
-                keys=(key_spec("RO", index=2),),
-                group="server",
-                since="4.0.0",
-                summary="Estimates the memory that a key and its value take up",
-                complexity="O(N) where N is the number of samples",
-                arguments=(key(), argument("count", "integer", token="SAMPLES", flags=OPTIONAL)),
-            ),
-        ),
-        help_since="4.0.0",
-        group="server",
-        since="4.0.0",
-        summary="Tells how much memory keys take up",
-        cost=costs.memory_usage,
-    ),
-)
+
+
+command.container("object", help_lines=_OBJECT_HELP, help_acl="keyspace")
+command.container("memory", help_lines=_MEMORY_HELP, group="server", cost=costs.memory_usage)

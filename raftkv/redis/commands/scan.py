@@ -14,13 +14,16 @@ from raftkv.commands.glob import matching, must_search
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply, as_replies
-from raftkv.commands.rows import ALL_SHARDS, OPTIONAL, argument, key, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX, type_name
 from raftkv.redis.engine.versions import LONG_PAGES_COUNT_SINCE
 from raftkv.redis.types.dict_collection import DictCollection
+
+command: Final = Rows("generic", acl="keyspace")
+
 
 K = TypeVar("K", bound=DictCollection[Any])
 
@@ -37,6 +40,7 @@ _CURSOR_DIGITS_MAX: Final = 4000
 _CURSOR_MAX: Final = 2**64 - 1
 
 
+@command("keys", 2, "readonly", acl="keyspace dangerous", cost=costs.match_keys)
 def keys(db: Database, argv: list[bytes]) -> Reply:
     """For ``KEYS *`` on a large database, the reply is made a slice at a time."""
     pattern = argv[1]
@@ -56,6 +60,7 @@ def _matching(db: Database, pattern: bytes, names: Collection[bytes]) -> list[by
     return matching(pattern, names)
 
 
+@command("scan", -2, "readonly", cost=costs.scan_keys)
 def scan(db: Database, argv: list[bytes]) -> Reply:
     cursor = _read_cursor(argv[1])
     options = _read_options(argv, 2)
@@ -140,6 +145,7 @@ def _read_cursor(text: bytes) -> int:
     return number & _CURSOR_MAX
 
 
+@command("randomkey", 1, "readonly", cost=costs.random_key, cost_use="upper limit")
 def randomkey(db: Database, argv: list[bytes]) -> Reply:
     if not db.values:
         return None
@@ -150,60 +156,3 @@ def randomkey(db: Database, argv: list[bytes]) -> Reply:
             return name
     db.keyspace.budget.spend(costs.random_key(db, argv).steps)
     return next((name for name in db.values if db.peek(name) is not None), None)
-
-
-_KEYSPACE: Final[dict[str, Any]] = {"acl": "keyspace", "group": "generic"}
-_SCAN_ARGUMENTS: Final = (
-    argument("cursor", "integer"),
-    argument("pattern", "pattern", token="MATCH", flags=OPTIONAL),
-    argument("count", "integer", token="COUNT", flags=OPTIONAL),
-)
-SCAN_MEMBERS_ARGUMENTS: Final = (key(), *_SCAN_ARGUMENTS)
-"""The arguments of HSCAN, SSCAN and ZSCAN."""
-
-ROWS: Final = (
-    row(
-        "keys",
-        2,
-        keys,
-        "readonly",
-        acl="keyspace dangerous",
-        group="generic",
-        since="1.0.0",
-        summary="Lists the keys that match a pattern",
-        cost=costs.match_keys,
-        complexity="O(N), N being the number of keys in the database",
-        arguments=(argument("pattern", "pattern"),),
-        tips=(ALL_SHARDS, "nondeterministic_output_order"),
-    ),
-    row(
-        "scan",
-        -2,
-        scan,
-        "readonly",
-        since="2.8.0",
-        summary="Walks over the keys in steps",
-        cost=costs.scan_keys,
-        complexity="O(COUNT) for one call; the first call on a database orders its N keys in O(N)",
-        arguments=(
-            *_SCAN_ARGUMENTS,
-            argument("type", "string", token="TYPE", since="6.0.0", flags=OPTIONAL),
-        ),
-        history=(("6.0.0", "Option TYPE"),),
-        tips=("nondeterministic_output", "request_policy:special"),
-        **_KEYSPACE,
-    ),
-    row(
-        "randomkey",
-        1,
-        randomkey,
-        "readonly",
-        since="1.0.0",
-        summary="Returns a random key",
-        cost=costs.random_key,
-        cost_use="upper limit",
-        complexity="O(1); the first call on a database orders its N keys in O(N)",
-        tips=(ALL_SHARDS, "nondeterministic_output"),
-        **_KEYSPACE,
-    ),
-)

@@ -11,14 +11,29 @@ from raftkv.commands.command import Kind
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, Refused
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.commands.rows import ALL_SUCCEED, MULTIPLE, OPTIONAL, argument, counted_keys, flag, key, row
+from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands.costs import Cost
-from raftkv.redis.commands.objects import container
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.versions import SCRIPTS_SINCE
 from raftkv.redis.scripting.host import ScriptHost, sha_of
 from raftkv.redis.scripting.runner import UNTRIED_WORK, translation_steps
+
+command: Final = Rows("scripting", acl="scripting", version=SCRIPTS_SINCE)
+
+
+_FLAGS: Final = "noscript stale skip_monitor no_mandatory_keys"
+READING: Final[dict[str, Any]] = {
+    "flags": f"readonly {_FLAGS}",
+    "keys": "RO access counted at 2",
+    "cost_use": "upper limit",
+}
+RUNNING: Final[dict[str, Any]] = READING | {
+    "flags": _FLAGS,
+    "keys": "RW access update counted at 2",
+    "kind": Kind.WRITE,
+}
+"""What the rows of EVAL, EVALSHA and FCALL share, with and without _RO."""
 
 NOT_BUSY: Final = Error("NOTBUSY No scripts in execution right now.")
 """The reply to SCRIPT KILL. A script never runs while another command is carried out, and ends by itself."""
@@ -45,6 +60,21 @@ def split_keys(argv: list[bytes], refusal: Error = NOT_AN_INTEGER) -> tuple[list
     return argv[3 : 3 + count], argv[3 + count :]
 
 
+def _cost_of_eval(db: Database, argv: list[bytes]) -> Cost:
+    sha = sha_of(argv[1])
+    return cost_of_run(db, sha) if host_of(db).has(sha) else cost_of_new(argv[1])
+
+
+def _cost_of_evalsha(db: Database, argv: list[bytes]) -> Cost:
+    host: ScriptHost = db.keyspace.host
+    sha = argv[1].lower()
+    if sha in host.scripts:
+        return _LITTLE if host.runner.work.get(sha) == 0 else cost_of_run(db, sha)  # hot
+    text = db.keyspace.scripts.find(sha)  # after a restart, or because there are too many scripts to keep
+    return _LITTLE if text is None else cost_of_new(text)
+
+
+@command("eval", -3, cost=_cost_of_eval, **RUNNING)
 def eval_(db: Database, argv: list[bytes]) -> Reply:
     """Run a script, and keep its text for EVALSHA."""
     keys, arguments = split_keys(argv)
@@ -58,6 +88,7 @@ def eval_(db: Database, argv: list[bytes]) -> Reply:
     return host.runner.run(db, host.translate(sha, text), keys, arguments)
 
 
+@command("eval_ro", -3, cost=_cost_of_eval, **READING)
 def eval_ro(db: Database, argv: list[bytes]) -> Reply:
     """Run a script that only reads. This changes no state, so the text is not kept."""
     keys, arguments = split_keys(argv)
@@ -68,6 +99,7 @@ def eval_ro(db: Database, argv: list[bytes]) -> Reply:
     return host.runner.run(db, host.translate(sha, text), keys, arguments, is_read=True)
 
 
+@command("evalsha", -3, cost=_cost_of_evalsha, **RUNNING)
 @has_compiled
 def evalsha(db: Database, argv: list[bytes]) -> Reply:
     """Run a script that the cluster knows. Hot: applications call most of their scripts this way."""
@@ -84,6 +116,7 @@ def evalsha(db: Database, argv: list[bytes]) -> Reply:
     return host.runner.run(db, script, keys, arguments)
 
 
+@command("evalsha_ro", -3, cost=_cost_of_evalsha, **READING)
 def evalsha_ro(db: Database, argv: list[bytes]) -> Reply:
     sha = argv[1].lower()
     if len(sha) != _SHA_LENGTH:
@@ -102,6 +135,7 @@ def _take_translation(db: Database, text: bytes) -> None:
     db.keyspace.budget.spend(translation_steps(text))
 
 
+@command("script|load", 3, "noscript stale")
 def script_load(db: Database, argv: list[bytes]) -> Reply:
     text = argv[2]
     sha = sha_of(text)
@@ -112,10 +146,12 @@ def script_load(db: Database, argv: list[bytes]) -> Reply:
     return sha
 
 
+@command("script|exists", -3, "noscript")
 def script_exists(db: Database, argv: list[bytes]) -> Reply:
     return [int(db.keyspace.scripts.find(sha.lower()) is not None) for sha in argv[2:]]
 
 
+@command("script|flush", -2, "noscript")
 def script_flush(db: Database, argv: list[bytes]) -> Reply:
     if not is_flush_mode(argv):
         return Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
@@ -128,10 +164,12 @@ def is_flush_mode(argv: list[bytes]) -> bool:
     return len(argv) == 2 or (len(argv) == 3 and argv[2].lower() in (b"sync", b"async"))
 
 
+@command("script|kill", 2, "noscript allow_busy")
 def script_kill(_db: Database, _argv: list[bytes]) -> Reply:
     return NOT_BUSY
 
 
+@command("script|debug", 3, "noscript")
 def script_debug(_db: Database, argv: list[bytes]) -> Reply:
     """There is no debugger: it would stop all members."""
     if argv[2].lower() == b"no":
@@ -157,62 +195,13 @@ def cost_of_run(db: Database, name: bytes) -> Cost:
     return Cost(host_of(db).runner.work.get(name, UNTRIED_WORK))
 
 
-def _cost_of_eval(db: Database, argv: list[bytes]) -> Cost:
-    sha = sha_of(argv[1])
-    return cost_of_run(db, sha) if host_of(db).has(sha) else cost_of_new(argv[1])
-
-
 def _cost_of_script(db: Database, argv: list[bytes]) -> Cost:  # noqa: ARG001
     """The cost of SCRIPT LOAD."""
     return Cost(translation_steps(argv[2])) if len(argv) > 2 and argv[1].lower() == b"load" else _LITTLE
 
 
-def _cost_of_evalsha(db: Database, argv: list[bytes]) -> Cost:
-    host: ScriptHost = db.keyspace.host
-    sha = argv[1].lower()
-    if sha in host.scripts:
-        return _LITTLE if host.runner.work.get(sha) == 0 else cost_of_run(db, sha)  # hot
-    text = db.keyspace.scripts.find(sha)  # after a restart, or because there are too many scripts to keep
-    return _LITTLE if text is None else cost_of_new(text)
+# HELP
 
-
-# Rows
-
-SCRIPTING: Final[dict[str, Any]] = {"acl": "scripting", "group": "scripting", "version": SCRIPTS_SINCE}
-"""Columns that all rows of scripts and functions share."""
-
-_FLAGS: Final = "noscript stale skip_monitor no_mandatory_keys movablekeys"
-ARGUMENTS: Final = (
-    argument("numkeys", "integer"),
-    key(flags=[*OPTIONAL, *MULTIPLE]),
-    argument("arg", "string", flags=[*OPTIONAL, *MULTIPLE]),
-)
-RUNNING: Final[dict[str, Any]] = {
-    "flags": _FLAGS,
-    "kind": Kind.WRITE,
-    "keys": (counted_keys("RW access update", index=2),),
-    "complexity": "Depends on the script",
-    "cost_use": "upper limit",
-    **SCRIPTING,
-}
-"""Columns that EVAL, EVALSHA and FCALL share."""
-
-READING: Final[dict[str, Any]] = {
-    **RUNNING,
-    "flags": f"readonly {_FLAGS}",
-    "kind": Kind.READ,
-    "keys": (counted_keys("RO access", index=2),),
-    "acl": "scripting",
-    "since": "7.0.0",
-}
-"""Columns that the commands for scripts that only read share. Redis does not count them as @read."""
-
-_FLUSH_ARGUMENTS: Final = (
-    argument("async", "oneof", since="6.2.0", flags=OPTIONAL, arguments=[flag("ASYNC"), flag("SYNC")]),
-)
-ALL_SHARDS_SUCCEED: Final = ("request_policy:all_shards", ALL_SUCCEED)
-_ALL_NODES_SUCCEED: Final = ("request_policy:all_nodes", ALL_SUCCEED)
-ONE_SUCCEEDS: Final = ("request_policy:all_shards", "response_policy:one_succeeded")
 
 _HELP: Final = (
     "EXISTS <sha1> [<sha1> ...]",
@@ -227,117 +216,7 @@ _HELP: Final = (
     "    Does nothing: there is no debugger.",
 )
 
-ROWS: Final = (
-    row(
-        "eval",
-        -3,
-        eval_,
-        since="2.6.0",
-        summary="Runs a Lua script",
-        arguments=(argument("script", "string"), *ARGUMENTS),
-        cost=_cost_of_eval,
-        **RUNNING,
-    ),
-    row(
-        "evalsha",
-        -3,
-        evalsha,
-        since="2.6.0",
-        summary="Runs a Lua script that the cluster knows",
-        arguments=(argument("sha1", "string"), *ARGUMENTS),
-        cost=_cost_of_evalsha,
-        **RUNNING,
-    ),
-    row(
-        "eval_ro",
-        -3,
-        eval_ro,
-        summary="Runs a Lua script that only reads",
-        arguments=(argument("script", "string"), *ARGUMENTS),
-        cost=_cost_of_eval,
-        **READING,
-    ),
-    row(
-        "evalsha_ro",
-        -3,
-        evalsha_ro,
-        summary="Runs a Lua script that only reads, and that the cluster knows",
-        arguments=(argument("sha1", "string"), *ARGUMENTS),
-        cost=_cost_of_evalsha,
-        **READING,
-    ),
-    container(
-        "script",
-        _HELP,
-        (
-            row(
-                "script|load",
-                3,
-                script_load,
-                "noscript stale",
-                since="2.6.0",
-                summary="Keeps a script for EVALSHA",
-                complexity="O(N) with N being the length of the script",
-                arguments=(argument("script", "string"),),
-                tips=_ALL_NODES_SUCCEED,
-                **SCRIPTING,
-            ),
-            row(
-                "script|exists",
-                -3,
-                script_exists,
-                "noscript",
-                since="2.6.0",
-                summary="Tells whether the cluster knows scripts",
-                complexity="O(N) with N being the number of scripts",
-                arguments=(argument("sha1", "string", flags=MULTIPLE),),
-                tips=("request_policy:all_shards", "response_policy:agg_logical_and"),
-                **SCRIPTING,
-            ),
-            row(
-                "script|flush",
-                -2,
-                script_flush,
-                "noscript",
-                since="2.6.0",
-                summary="Forgets all scripts",
-                complexity="O(N) with N being the number of scripts",
-                arguments=_FLUSH_ARGUMENTS,
-                history=(("6.2.0", "Options ASYNC and SYNC"),),
-                tips=_ALL_NODES_SUCCEED,
-                **SCRIPTING,
-            ),
-            row(
-                "script|kill",
-                2,
-                script_kill,
-                "noscript allow_busy",
-                since="2.6.0",
-                summary="Refused, because a script ends by itself",
-                complexity="O(1)",
-                tips=ONE_SUCCEEDS,
-                **SCRIPTING,
-            ),
-            row(
-                "script|debug",
-                3,
-                script_debug,
-                "noscript",
-                since="3.2.0",
-                summary="Refused, because there is no debugger",
-                complexity="O(1)",
-                arguments=(argument("mode", "oneof", arguments=[flag("YES"), flag("SYNC"), flag("NO")]),),
-                **SCRIPTING,
-            ),
-        ),
-        acl="scripting",
-        help_since="5.0.0",
-        cost=_cost_of_script,
-        cost_use="upper limit",
-        kind=Kind.WRITE,
-        version=SCRIPTS_SINCE,
-        group="scripting",
-        since="2.6.0",
-        summary="Manages Lua scripts",
-    ),
+
+command.container(
+    "script", help_lines=_HELP, help_acl="scripting", kind=Kind.WRITE, cost=_cost_of_script, cost_use="upper limit"
 )

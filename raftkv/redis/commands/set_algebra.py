@@ -14,11 +14,14 @@ from typing import Any, Final
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply, SetReply
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, counted_keys, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.set import Set
+
+command: Final = Rows("set", acl="set")
+
 
 _NO_KEYS: Final = Error("ERR numkeys should be greater than 0")
 _TOO_MANY_KEYS: Final = Error("ERR Number of keys can't be greater than number of args")
@@ -124,14 +127,36 @@ def _redis_removes(sets: Sets) -> bool:
     return len(first) * len(present) // 2 > sum(map(len, present))
 
 
-sinter: Final = _reply_with(_intersection)
-sunion: Final = _reply_with(_union)
-sdiff: Final = _reply_with(_difference)
-sinterstore: Final = _store_with(_intersection)
-sunionstore: Final = _store_with(_union)
-sdiffstore: Final = _store_with(_difference)
+command("sinter", -2, "readonly", keys="RO access at 1 to -1", cost=costs.sets(first_key=1))(_reply_with(_intersection))
+command("sunion", -2, "readonly", keys="RO access at 1 to -1", cost=costs.sets(first_key=1))(_reply_with(_union))
+command("sdiff", -2, "readonly", keys="RO access at 1 to -1", cost=costs.sets(first_key=1))(_reply_with(_difference))
+command(
+    "sinterstore",
+    -3,
+    "write denyoom",
+    keys="RW update; RO access at 2 to -1",
+    cost=costs.sets(first_key=2),
+    replaces=True,
+)(_store_with(_intersection))
+command(
+    "sunionstore",
+    -3,
+    "write denyoom",
+    keys="OW update; RO access at 2 to -1",
+    cost=costs.sets(first_key=2),
+    replaces=True,
+)(_store_with(_union))
+command(
+    "sdiffstore",
+    -3,
+    "write denyoom",
+    keys="OW update; RO access at 2 to -1",
+    cost=costs.sets(first_key=2),
+    replaces=True,
+)(_store_with(_difference))
 
 
+@command("sintercard", -3, "readonly", keys="RO access counted at 1", cost=costs.counted_sets(count_position=1))
 def sintercard(db: Database, argv: list[bytes]) -> Reply:
     """``SINTERCARD numkeys key [key ...] [LIMIT limit]``. A limit of 0 means no limit."""
     count = integer(argv[1], _NO_KEYS)
@@ -150,125 +175,3 @@ def sintercard(db: Database, argv: list[bytes]) -> Reply:
             return _NEGATIVE_LIMIT
     common = _intersection([db.peek_as(name, Set) for name in names])
     return len([*islice(common, limit or None)])
-
-
-_SET: Final[dict[str, Any]] = {"acl": "set", "group": "set"}
-
-ROWS: Final = (
-    row(
-        "sinter",
-        -2,
-        sinter,
-        "readonly",
-        keys=(key_spec("RO access", last=-1),),
-        since="1.0.0",
-        summary="Lists the members that are in all of the sets",
-        cost=costs.sets(first_key=1),
-        complexity="O(N*M), N being the size of the smallest set and M the number of sets",
-        arguments=(key(flags=MULTIPLE),),
-        tips=("nondeterministic_output_order",),
-        **_SET,
-    ),
-    row(
-        "sintercard",
-        -3,
-        sintercard,
-        "readonly movablekeys",
-        keys=(counted_keys("RO access"),),
-        since="7.0.0",
-        summary="Counts the members that are in all of the sets",
-        cost=costs.counted_sets(count_position=1),
-        complexity="O(N*M), N being the size of the smallest set and M the number of sets",
-        arguments=(
-            argument("numkeys", "integer"),
-            key(flags=MULTIPLE),
-            argument("limit", "integer", token="LIMIT", flags=OPTIONAL),
-        ),
-        **_SET,
-    ),
-    row(
-        "sinterstore",
-        -3,
-        sinterstore,
-        "write denyoom",
-        keys=(
-            key_spec("RW update"),
-            key_spec("RO access", index=2, last=-1),
-        ),
-        since="1.0.0",
-        summary="Stores the members that are in all of the sets",
-        cost=costs.sets(first_key=2),
-        complexity="O(N*M), N being the size of the smallest set and M the number of sets",
-        arguments=(
-            key("destination"),
-            key(spec=1, flags=MULTIPLE),
-        ),
-        **_SET,
-    ),
-    row(
-        "sunion",
-        -2,
-        sunion,
-        "readonly",
-        keys=(key_spec("RO access", last=-1),),
-        since="1.0.0",
-        summary="Lists the members that are in any of the sets",
-        cost=costs.sets(first_key=1),
-        complexity="O(N), N being the size of all sets together",
-        arguments=(key(flags=MULTIPLE),),
-        tips=("nondeterministic_output_order",),
-        **_SET,
-    ),
-    row(
-        "sunionstore",
-        -3,
-        sunionstore,
-        "write denyoom",
-        keys=(
-            key_spec("OW update"),
-            key_spec("RO access", index=2, last=-1),
-        ),
-        since="1.0.0",
-        summary="Stores the members that are in any of the sets",
-        cost=costs.sets(first_key=2),
-        complexity="O(N), N being the size of all sets together",
-        arguments=(
-            key("destination"),
-            key(spec=1, flags=MULTIPLE),
-        ),
-        **_SET,
-    ),
-    row(
-        "sdiff",
-        -2,
-        sdiff,
-        "readonly",
-        keys=(key_spec("RO access", last=-1),),
-        since="1.0.0",
-        summary="Lists the members that are only in the first set",
-        cost=costs.sets(first_key=1),
-        complexity="O(N), N being the size of all sets together",
-        arguments=(key(flags=MULTIPLE),),
-        tips=("nondeterministic_output_order",),
-        **_SET,
-    ),
-    row(
-        "sdiffstore",
-        -3,
-        sdiffstore,
-        "write denyoom",
-        keys=(
-            key_spec("OW update"),
-            key_spec("RO access", index=2, last=-1),
-        ),
-        since="1.0.0",
-        summary="Stores the members that are only in the first set",
-        cost=costs.sets(first_key=2),
-        complexity="O(N), N being the size of all sets together",
-        arguments=(
-            key("destination"),
-            key(spec=1, flags=MULTIPLE),
-        ),
-        **_SET,
-    ),
-)

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from raftkv.commands.refusals import SYNTAX, WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.rows import OPTIONAL, argument, flag, key, key_spec, row, unknown_keys
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
@@ -30,6 +30,9 @@ from raftkv.redis.types.list import List
 from raftkv.redis.types.rope import ROPE_BYTES_MIN, String
 from raftkv.redis.types.set import Set
 from raftkv.redis.types.sorted_set import SortedSet
+
+command: Final = Rows("generic", acl="set sortedset list dangerous")
+
 
 S = TypeVar("S", list[bytes], range)
 
@@ -234,60 +237,16 @@ def _look_up(db: Database, pattern: bytes, element: bytes) -> String | None:
 
 
 Handler = Callable[[Database, list[bytes]], Reply]
-sort: Final[Handler] = partial(_sort_command, may_store=True)
-sort_ro: Final[Handler] = partial(_sort_command, may_store=False)
-
-_GENERIC: Final[dict[str, Any]] = {"acl": "set sortedset list dangerous", "group": "generic"}
-_SORT_ARGUMENTS: Final = (
-    key(),
-    argument("pattern", "pattern", key_spec_index=1, token="BY", flags=OPTIONAL),
-    argument(
-        "offset_count",
-        "block",
-        token="LIMIT",
-        flags=OPTIONAL,
-        arguments=[argument("offset", "integer"), argument("count", "integer")],
-    ),
-    argument("pattern", "pattern", key_spec_index=1, token="GET", flags=["optional", "multiple", "multiple_token"]),
-    argument("order", "oneof", flags=OPTIONAL, arguments=[flag("ASC"), flag("DESC")]),
-    argument("sorting", "pure-token", token="ALPHA", flags=OPTIONAL),
-)
-
-ROWS: Final = (
-    row(
-        "sort",
-        -2,
-        sort,
-        "write denyoom movablekeys",
-        keys=(
-            key_spec("RO access"),
-            unknown_keys("RO access"),
-            unknown_keys("OW update"),
-        ),
-        since="1.0.0",
-        summary="Sorts the elements of a list, set or sorted set, and returns or stores them",
-        cost=costs.sort,
-        complexity="O(N+M*log(M)), N being the number of elements and M of those returned",
-        arguments=(
-            *_SORT_ARGUMENTS,
-            key("destination", spec=2, token="STORE", flags=OPTIONAL),
-        ),
-        **_GENERIC,
-    ),
-    row(
-        "sort_ro",
-        -2,
-        sort_ro,
-        "readonly movablekeys",
-        keys=(
-            key_spec("RO access"),
-            unknown_keys("RO access"),
-        ),
-        since="7.0.0",
-        summary="Sorts the elements of a list, set or sorted set, and returns them",
-        cost=costs.sort,
-        complexity="O(N+M*log(M)), N being the number of elements and M of those returned",
-        arguments=_SORT_ARGUMENTS,
-        **_GENERIC,
-    ),
+command(
+    "sort",
+    -2,
+    "write denyoom",
+    keys="RO access; RO access unknown; OW update unknown",
+    cost=costs.sort,
+    event="l:sortstore",
+    replaces=True,
+    script_steps=10,
+)(partial(_sort_command, may_store=True))
+command("sort_ro", -2, "readonly", keys="RO access; RO access unknown", cost=costs.sort, script_steps=10)(
+    partial(_sort_command, may_store=False)
 )

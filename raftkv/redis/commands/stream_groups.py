@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from itertools import islice
 from operator import itemgetter
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from raftkv.commands.command import Kind
 from raftkv.commands.numbers import INT64_MAX
@@ -24,16 +24,10 @@ from raftkv.commands.replies import (
     printable,
     stream_id_text,
 )
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, flag, key, key_spec, keyword_keys, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
-from raftkv.redis.commands.objects import container
 from raftkv.redis.commands.streams import (
-    BLOCK,
-    BLOCKING_ROW,
-    COUNT,
-    STREAM_ROW,
-    STREAMS,
     ReadOptions,
     parse_id,
     parse_interval,
@@ -45,6 +39,9 @@ from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.engine.versions import BOUNDED_DELIVERY_SINCE, EXACT_ARGUMENTS_SINCE, STREAMS_SINCE
 from raftkv.redis.types.stream import ID_MAX, Stream
 from raftkv.redis.types.stream_groups import Consumer, ConsumerGroup, Pending, PendingTable
+
+command: Final = Rows("stream", acl="stream", version=STREAMS_SINCE)
+
 
 _KEY_MISSING: Final = Error(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option"
@@ -141,6 +138,7 @@ def _group_options(argv: list[bytes], *, takes_mkstream: bool) -> tuple[bool, in
     return makes_stream, None if entries_read == -1 else entries_read
 
 
+@command("xgroup|create", -5, "write denyoom", keys="RW insert at 2")
 def create_group(db: Database, argv: list[bytes]) -> Reply:
     makes_stream, entries_read = _group_options(argv, takes_mkstream=True)
     stream = db.fetch_as(argv[2], Stream)
@@ -158,6 +156,7 @@ def create_group(db: Database, argv: list[bytes]) -> Reply:
     return OK
 
 
+@command("xgroup|setid", -5, "write", keys="RW update at 2")
 def set_group_id(db: Database, argv: list[bytes]) -> Reply:
     _, entries_read = _group_options(argv, takes_mkstream=False)
     stream = _stream_of_group(db, argv)
@@ -170,6 +169,7 @@ def set_group_id(db: Database, argv: list[bytes]) -> Reply:
     return OK
 
 
+@command("xgroup|destroy", 4, "write", keys="RW delete at 2")
 def destroy_group(db: Database, argv: list[bytes]) -> Reply:
     stream = _stream_of_group(db, argv)
     if stream.groups.pop(argv[3], None) is None:
@@ -179,6 +179,7 @@ def destroy_group(db: Database, argv: list[bytes]) -> Reply:
     return 1
 
 
+@command("xgroup|createconsumer", 5, "write denyoom", keys="RW insert at 2")
 def create_consumer(db: Database, argv: list[bytes]) -> Reply:
     group = _group_of(_stream_of_group(db, argv), argv)
     if argv[4] in group.consumers:
@@ -187,6 +188,7 @@ def create_consumer(db: Database, argv: list[bytes]) -> Reply:
     return 1
 
 
+@command("xgroup|delconsumer", 5, "write", keys="RW delete at 2")
 def delete_consumer(db: Database, argv: list[bytes]) -> Reply:
     group = _group_of(_stream_of_group(db, argv), argv)
     if argv[4] not in group.consumers:
@@ -197,7 +199,17 @@ def delete_consumer(db: Database, argv: list[bytes]) -> Reply:
 
 # XREADGROUP
 
+XREADGROUP_ARITY: Final = -7
 
+
+@command(
+    "xreadgroup",
+    XREADGROUP_ARITY,
+    "write blocking",
+    keys="RO access half after STREAMS from 4",
+    cost=costs.stream_read,
+    wait_ms=lambda argv: read_options(argv).timeout_ms,
+)
 def xreadgroup(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
     """XREADGROUP. This never waits: with BLOCK, `blocking.py` calls `read_as_group` when there are entries."""
     return read_as_group(db, read_options(argv, in_script=in_script))
@@ -268,6 +280,7 @@ def _deliver_again(
 # Pending entries
 
 
+@command("xack", -4, "write fast", keys="RW update")
 def xack(db: Database, argv: list[bytes]) -> Reply:
     stream = db.fetch_as(argv[1], Stream)
     group = None if stream is None else stream.own_group(argv[2])
@@ -276,6 +289,7 @@ def xack(db: Database, argv: list[bytes]) -> Reply:
     return sum(list(map(group.acknowledge, list(map(parse_id, argv[3:])))))
 
 
+@command("xpending", -3, "readonly", keys="RO access", cost=costs.stream_pending)
 def xpending(db: Database, argv: list[bytes]) -> Reply:
     words, idle_ms_min = argv[3:], 0
     if not words:
@@ -320,6 +334,7 @@ def _summary(group: ConsumerGroup) -> Reply:
     ]
 
 
+@command("xclaim", -6, "write fast", keys="RW update", cost=costs.stream_claim)
 def xclaim(db: Database, argv: list[bytes]) -> Reply:
     name, group_name, consumer_name = argv[1:4]
     db.fetch_as(name, Stream)
@@ -374,6 +389,7 @@ def xclaim(db: Database, argv: list[bytes]) -> Reply:
     return claimed
 
 
+@command("xautoclaim", -6, "write fast", keys="RW delete", cost=costs.stream_autoclaim)
 def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
     name, group_name, consumer_name = argv[1:4]
     idle_ms_min = integer(argv[4], Error("ERR Invalid min-idle-time argument for XAUTOCLAIM"))
@@ -423,6 +439,7 @@ _COUNT_TOO_SMALL: Final = Error("ERR COUNT must be > 0")
 # XINFO
 
 
+@command("xinfo|stream", -3, "readonly", keys="RO access at 2")
 def info_stream(db: Database, argv: list[bytes]) -> Reply:
     stream, shown, ahead_ms = _stream_to_show(db, argv), _SHOWN_DEFAULT, db.keyspace.date_ahead_ms
     if len(argv) > 3:
@@ -519,6 +536,7 @@ def _lag(stream: Stream, group: ConsumerGroup) -> int | None:
     return None if read is None else stream.entries_added - read
 
 
+@command("xinfo|groups", 3, "readonly", keys="RO access at 2")
 def info_groups(db: Database, argv: list[bytes]) -> Reply:
     stream = _stream_to_show(db, argv)
     return _listed(
@@ -538,6 +556,7 @@ def info_groups(db: Database, argv: list[bytes]) -> Reply:
     )
 
 
+@command("xinfo|consumers", 4, "readonly", keys="RO access at 2")
 def info_consumers(db: Database, argv: list[bytes]) -> Reply:
     group = _group_of(_stream_to_show(db, argv), argv, only_reads=True)
     now_ms = db.keyspace.clock_ms
@@ -555,17 +574,8 @@ def info_consumers(db: Database, argv: list[bytes]) -> Reply:
     )
 
 
-# Rows
+# HELP
 
-_GROUP: Final = argument("group", "string")
-_GROUP_NAME: Final = argument("groupname", "string")
-_GROUP_ID: Final = argument(
-    "id",
-    "oneof",
-    arguments=[argument("id", "string"), argument("new_id", "pure-token", token="$")],
-)
-_ENTRIES_READ: Final = argument("entries_read", "integer", token="ENTRIESREAD", flags=OPTIONAL)
-_JUST_IDS: Final = flag("JUSTID", flags=OPTIONAL)
 _XGROUP_HELP: Final = (
     "CREATE <key> <groupname> <id|$> [option]",
     "    Create a new consumer group. Options are:",
@@ -592,243 +602,5 @@ _XINFO_HELP: Final = (
 )
 
 
-def _subcommand(name: str, arity: int, handler: Any, flags: str, key_flags: str, summary: str, **more: Any) -> Any:
-    return row(
-        name,
-        arity,
-        handler,
-        flags,
-        keys=(key_spec(key_flags, index=2),),
-        summary=summary,
-        **dict[str, Any]({"since": "5.0.0", "complexity": "O(1)"} | STREAM_ROW | more),
-    )
-
-
-XREADGROUP: Final = row(
-    "xreadgroup",
-    -7,
-    xreadgroup,
-    "write blocking movablekeys",
-    keys=(keyword_keys("RO access", "STREAMS", 4),),
-    since="5.0.0",
-    summary="Returns entries that no other consumer of the group has got, or again those that are pending",
-    complexity="O(N) for N entries in the reply",
-    cost=costs.stream_read,
-    wait_ms=lambda argv: read_options(argv).timeout_ms,
-    arguments=(
-        argument(
-            "group_consumer",
-            "block",
-            token="GROUP",
-            arguments=[_GROUP, argument("consumer", "string")],
-        ),
-        COUNT,
-        BLOCK,
-        flag("NOACK", flags=OPTIONAL),
-        STREAMS,
-    ),
-    **BLOCKING_ROW,
-)
-
-ROWS: Final = (
-    container(
-        "xgroup",
-        _XGROUP_HELP,
-        (
-            _subcommand(
-                "xgroup|create",
-                -5,
-                create_group,
-                "write denyoom",
-                "RW insert",
-                "Creates a consumer group",
-                history=(("7.0.0", "Added the option `ENTRIESREAD`."),),
-                arguments=(key(), _GROUP_NAME, _GROUP_ID, flag("MKSTREAM", flags=OPTIONAL), _ENTRIES_READ),
-            ),
-            _subcommand(
-                "xgroup|createconsumer",
-                5,
-                create_consumer,
-                "write denyoom",
-                "RW insert",
-                "Creates a consumer in a group",
-                since="6.2.0",
-                arguments=(key(), _GROUP_NAME, argument("consumername", "string")),
-            ),
-            _subcommand(
-                "xgroup|setid",
-                -5,
-                set_group_id,
-                "write",
-                "RW update",
-                "Sets the last ID that a group has read",
-                history=(("7.0.0", "Added the option `ENTRIESREAD`."),),
-                arguments=(key(), _GROUP_NAME, _GROUP_ID, _ENTRIES_READ),
-            ),
-            _subcommand(
-                "xgroup|delconsumer",
-                5,
-                delete_consumer,
-                "write",
-                "RW delete",
-                "Removes a consumer from a group",
-                arguments=(key(), _GROUP_NAME, argument("consumername", "string")),
-            ),
-            _subcommand(
-                "xgroup|destroy",
-                4,
-                destroy_group,
-                "write",
-                "RW delete",
-                "Removes a consumer group",
-                complexity="O(N) for N pending entries",
-                arguments=(key(), _GROUP_NAME),
-            ),
-        ),
-        acl="stream",
-        help_since="5.0.0",
-        kind=Kind.WRITE,
-        group="stream",
-        since="5.0.0",
-        summary="Changes consumer groups",
-        version=STREAMS_SINCE,
-    ),
-    XREADGROUP,
-    row(
-        "xack",
-        -4,
-        xack,
-        "write fast",
-        keys=(key_spec("RW update"),),
-        since="5.0.0",
-        summary="Marks entries as processed",
-        complexity="O(1) for each entry",
-        arguments=(key(), _GROUP, argument("id", "string", flags=MULTIPLE)),
-        **STREAM_ROW,
-    ),
-    row(
-        "xpending",
-        -3,
-        xpending,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="5.0.0",
-        summary="Returns entries that were delivered and not acknowledged",
-        complexity="O(N) for N entries in the reply; O(M) for M pending entries with IDLE",
-        history=(("6.2.0", "Added the option `IDLE` and exclusive ranges."),),
-        cost=costs.stream_pending,
-        arguments=(
-            key(),
-            _GROUP,
-            argument(
-                "filters",
-                "block",
-                flags=OPTIONAL,
-                arguments=[
-                    argument("min-idle-time", "integer", token="IDLE", since="6.2.0", flags=OPTIONAL),
-                    argument("start", "string"),
-                    argument("end", "string"),
-                    argument("count", "integer"),
-                    argument("consumer", "string", flags=OPTIONAL),
-                ],
-            ),
-        ),
-        tips=("nondeterministic_output",),
-        **STREAM_ROW,
-    ),
-    row(
-        "xclaim",
-        -6,
-        xclaim,
-        "write fast",
-        keys=(key_spec("RW update"),),
-        since="5.0.0",
-        summary="Gives pending entries to another consumer",
-        complexity="O(log N) for N pending entries of the group",
-        cost=costs.stream_claim,
-        arguments=(
-            key(),
-            _GROUP,
-            argument("consumer", "string"),
-            argument("min-idle-time", "string"),
-            argument("id", "string", flags=MULTIPLE),
-            argument("ms", "integer", token="IDLE", flags=OPTIONAL),
-            argument("unix-time-milliseconds", "unix-time", token="TIME", flags=OPTIONAL),
-            argument("count", "integer", token="RETRYCOUNT", flags=OPTIONAL),
-            flag("FORCE", flags=OPTIONAL),
-            _JUST_IDS,
-            argument("id", "string", token="LASTID", flags=OPTIONAL),
-        ),
-        tips=("nondeterministic_output",),
-        **STREAM_ROW,
-    ),
-    row(
-        "xautoclaim",
-        -6,
-        xautoclaim,
-        "write fast",
-        keys=(key_spec("RW delete"),),
-        since="6.2.0",
-        summary="Gives pending entries that nobody has processed for some time to another consumer",
-        complexity="O(1) if COUNT is small",
-        history=(("7.0.0", "The reply also lists deleted entries."),),
-        cost=costs.stream_autoclaim,
-        arguments=(
-            key(),
-            _GROUP,
-            argument("consumer", "string"),
-            argument("min-idle-time", "string"),
-            argument("start", "string"),
-            COUNT,
-            _JUST_IDS,
-        ),
-        tips=("nondeterministic_output",),
-        **STREAM_ROW,
-    ),
-    container(
-        "xinfo",
-        _XINFO_HELP,
-        (
-            _subcommand(
-                "xinfo|consumers",
-                4,
-                info_consumers,
-                "readonly",
-                "RO access",
-                "Shows the consumers of a group",
-                arguments=(key(), _GROUP_NAME),
-                tips=("nondeterministic_output",),
-            ),
-            _subcommand(
-                "xinfo|groups",
-                3,
-                info_groups,
-                "readonly",
-                "RO access",
-                "Shows the consumer groups of a stream",
-                history=(("7.0.0", "Added the fields `entries-read` and `lag`."),),
-                arguments=(key(),),
-            ),
-            _subcommand(
-                "xinfo|stream",
-                -3,
-                info_stream,
-                "readonly",
-                "RO access",
-                "Shows the state of a stream",
-                history=(
-                    ("6.0.0", "Added the option `FULL`."),
-                    ("7.0.0", "Added fields that tell how many entries were added and deleted."),
-                ),
-                arguments=(key(), argument("full", "block", token="FULL", flags=OPTIONAL, arguments=[COUNT])),
-            ),
-        ),
-        acl="stream",
-        help_since="5.0.0",
-        group="stream",
-        since="5.0.0",
-        summary="Shows streams and their consumer groups",
-        cost=costs.stream_info,
-        version=STREAMS_SINCE,
-    ),
-)
+command.container("xgroup", help_lines=_XGROUP_HELP, help_acl="stream", kind=Kind.WRITE)
+command.container("xinfo", help_lines=_XINFO_HELP, help_acl="stream", cost=costs.stream_info)

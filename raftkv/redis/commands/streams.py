@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NO_SUCH_KEY, SYNTAX, Refused
@@ -20,7 +20,7 @@ from raftkv.commands.replies import (
     stream_id_text,
     wrong_arity,
 )
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, flag, key, key_spec, keyword_keys, row
+from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
@@ -28,6 +28,9 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.engine.versions import STREAMS_SINCE
 from raftkv.redis.types.stream import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX, Stream, Trimming
+
+command: Final = Rows("stream", acl="stream", version=STREAMS_SINCE)
+
 
 _INVALID_ID: Final = Error("ERR Invalid stream ID specified as stream command argument")
 _ID_LENGTH_MAX: Final = 127
@@ -151,6 +154,12 @@ class _TrimOptions:
         return Trimming(length=self._threshold, by_nodes=self._by_nodes, limit=limit)
 
 
+@command(
+    "xadd",
+    -5,
+    "write denyoom fast",
+    keys="RW update: UPDATE instead of INSERT because of the optional trimming feature",
+)
 @has_compiled
 def xadd(db: Database, argv: list[bytes]) -> Reply:
     if argv[2] == b"*":
@@ -246,6 +255,7 @@ def _new_id(last: int, date_ms: int, wanted: tuple[int, bool] | None) -> int | N
     return entry_id if entry_id > last else None
 
 
+@command("xtrim", -4, "write", keys="RW delete")
 def xtrim(db: Database, argv: list[bytes]) -> Reply:
     options, at = _TrimOptions(), 2
     while at < len(argv):
@@ -265,6 +275,7 @@ def xtrim(db: Database, argv: list[bytes]) -> Reply:
     return deleted
 
 
+@command("xdel", -3, "write fast", keys="RW delete")
 def xdel(db: Database, argv: list[bytes]) -> Reply:
     stream = db.fetch_as(argv[1], Stream)
     if stream is None:
@@ -275,6 +286,7 @@ def xdel(db: Database, argv: list[bytes]) -> Reply:
     return deleted
 
 
+@command("xsetid", -3, "write denyoom fast", keys="RW update")
 def xsetid(db: Database, argv: list[bytes]) -> Reply:
     last_id = parse_id(argv[2])
     entries_added: int | None = None
@@ -312,15 +324,18 @@ def xsetid(db: Database, argv: list[bytes]) -> Reply:
 # Read
 
 
+@command("xlen", 2, "readonly fast", keys="RO")
 def xlen(db: Database, argv: list[bytes]) -> Reply:
     stream = db.peek_as(argv[1], Stream)
     return 0 if stream is None else stream.length
 
 
+@command("xrange", -4, "readonly", keys="RO access", cost=costs.stream_range)
 def xrange(db: Database, argv: list[bytes]) -> Reply:
     return _range(db, argv, argv[2], argv[3], backwards=False)
 
 
+@command("xrevrange", -4, "readonly", keys="RO access", cost=costs.stream_range)
 def xrevrange(db: Database, argv: list[bytes]) -> Reply:
     return _range(db, argv, argv[3], argv[2], backwards=True)
 
@@ -421,6 +436,14 @@ def _read_options(argv: list[bytes], in_script: bool) -> ReadOptions:
     return ReadOptions(count, timeout_ms, group, consumer, no_ack, words[:half], words[half:])
 
 
+@command(
+    "xread",
+    -4,
+    "readonly blocking",
+    keys="RO access half after STREAMS from 1",
+    cost=costs.stream_read,
+    wait_ms=lambda argv: read_options(argv).timeout_ms,
+)
 def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
     """XREAD. This never waits: with BLOCK, the connection repeats the read (`connections/repeated_reads.py`)."""
     options = read_options(argv, in_script=in_script)
@@ -454,161 +477,3 @@ def later_reads(db: Database, argv: list[bytes]) -> dict[bytes, list[bytes]]:
         last_id = stream_id_text(stream.last_id if isinstance(stream, Stream) else 0)
         reads.setdefault(name, [b"XREAD", *count, b"STREAMS", name, last_id if text == b"$" else text])
     return reads
-
-
-# Rows
-
-STREAM_ROW: Final[dict[str, Any]] = {"group": "stream", "acl": "stream", "version": STREAMS_SINCE}
-BLOCKING_ROW: Final[dict[str, Any]] = STREAM_ROW | {"acl": "stream blocking"}
-_FIELDS: Final = argument(
-    "field_value", "block", flags=MULTIPLE, arguments=[argument("field", "string"), argument("value", "string")]
-)
-_TRIM_ARGUMENTS: Final = [
-    argument("strategy", "oneof", arguments=[flag("MAXLEN"), flag("MINID", since="6.2.0")]),
-    argument(
-        "operator",
-        "oneof",
-        flags=OPTIONAL,
-        arguments=[
-            argument("equal", "pure-token", token="="),
-            argument("approximately", "pure-token", token="~"),
-        ],
-    ),
-    argument("threshold", "string"),
-    argument("count", "integer", token="LIMIT", since="6.2.0", flags=OPTIONAL),
-]
-COUNT: Final = argument("count", "integer", token="COUNT", flags=OPTIONAL)
-BLOCK: Final = argument("milliseconds", "integer", token="BLOCK", flags=OPTIONAL)
-STREAMS: Final = argument(
-    "streams",
-    "block",
-    token="STREAMS",
-    arguments=[key(flags=MULTIPLE), argument("id", "string", flags=MULTIPLE)],
-)
-_LIMIT_HISTORY: Final = ("6.2.0", "Added the options `MINID` and `LIMIT`.")
-
-ROWS: Final = (
-    row(
-        "xadd",
-        -5,
-        xadd,
-        "write denyoom fast",
-        keys=(key_spec("RW update", notes="UPDATE instead of INSERT because of the optional trimming feature"),),
-        since="5.0.0",
-        summary="Adds an entry to a stream",
-        complexity="O(1), and O(N) for N entries that are trimmed",
-        history=(
-            ("6.2.0", "Added the options `NOMKSTREAM`, `MINID` and `LIMIT`."),
-            ("7.0.0", "An ID may have the form `<ms>-*`."),
-        ),
-        arguments=(
-            key(),
-            flag("NOMKSTREAM", since="6.2.0", flags=OPTIONAL),
-            argument("trim", "block", flags=OPTIONAL, arguments=_TRIM_ARGUMENTS),
-            argument(
-                "id_or_auto",
-                "oneof",
-                arguments=[argument("auto_id", "pure-token", token="*"), argument("id", "string")],
-            ),
-            _FIELDS,
-        ),
-        tips=("nondeterministic_output",),
-        **STREAM_ROW,
-    ),
-    row(
-        "xlen",
-        2,
-        xlen,
-        "readonly fast",
-        keys=(key_spec("RO"),),
-        since="5.0.0",
-        summary="Counts the entries of a stream",
-        complexity="O(1)",
-        arguments=(key(),),
-        **STREAM_ROW,
-    ),
-    *(
-        row(
-            name,
-            -4,
-            handler,
-            "readonly",
-            keys=(key_spec("RO access"),),
-            since="5.0.0",
-            summary=summary,
-            complexity="O(N) for N entries in the reply",
-            history=(("6.2.0", "Added exclusive ranges."),),
-            cost=costs.stream_range,
-            arguments=(key(), *(argument(end, "string") for end in ends), COUNT),
-            **STREAM_ROW,
-        )
-        for name, handler, ends, summary in (
-            ("xrange", xrange, ("start", "end"), "Returns a range of entries of a stream"),
-            ("xrevrange", xrevrange, ("end", "start"), "Returns a range of entries of a stream, the newest first"),
-        )
-    ),
-    row(
-        "xread",
-        -4,
-        xread,
-        "readonly blocking movablekeys",
-        keys=(keyword_keys("RO access", "STREAMS", 1),),
-        since="5.0.0",
-        summary="Returns the entries of streams that come after given IDs",
-        complexity="O(N) for N entries in the reply",
-        cost=costs.stream_read,
-        wait_ms=lambda argv: read_options(argv).timeout_ms,
-        arguments=(COUNT, BLOCK, STREAMS),
-        **BLOCKING_ROW,
-    ),
-    row(
-        "xdel",
-        -3,
-        xdel,
-        "write fast",
-        keys=(key_spec("RW delete"),),
-        since="5.0.0",
-        summary="Deletes entries from a stream",
-        complexity="O(1) for each entry",
-        arguments=(key(), argument("id", "string", flags=MULTIPLE)),
-        **STREAM_ROW,
-    ),
-    row(
-        "xtrim",
-        -4,
-        xtrim,
-        "write",
-        keys=(key_spec("RW delete"),),
-        since="5.0.0",
-        summary="Deletes the oldest entries of a stream",
-        complexity="O(N) for N deleted entries, with a very small constant",
-        history=(_LIMIT_HISTORY,),
-        arguments=(key(), argument("trim", "block", arguments=_TRIM_ARGUMENTS)),
-        tips=("nondeterministic_output",),
-        **STREAM_ROW,
-    ),
-    row(
-        "xsetid",
-        -3,
-        xsetid,
-        "write denyoom fast",
-        keys=(key_spec("RW update"),),
-        since="5.0.0",
-        summary="Sets the last ID of a stream",
-        complexity="O(1)",
-        history=(("7.0.0", "Added the options `ENTRIESADDED` and `MAXDELETEDID`."),),
-        arguments=(
-            key(),
-            argument("last-id", "string"),
-            argument("entries_added", "integer", token="ENTRIESADDED", since="7.0.0", flags=OPTIONAL),
-            argument(
-                "max_deleted_entry_id",
-                "string",
-                token="MAXDELETEDID",
-                since="7.0.0",
-                flags=OPTIONAL,
-            ),
-        ),
-        **STREAM_ROW,
-    ),
-)

@@ -9,11 +9,11 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import islice
 from math import isnan
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raftkv.commands.refusals import SYNTAX, WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, counted_keys, flag, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.commands.set_algebra import within, without
@@ -22,6 +22,9 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.math.double import parse_double
 from raftkv.redis.types.set import Set
 from raftkv.redis.types.sorted_set import SortedSet
+
+command: Final = Rows("sorted-set", acl="sortedset")
+
 
 _NOT_A_WEIGHT: Final = Error("ERR weight value is not a float")
 _NEGATIVE_LIMIT: Final = Error("ERR LIMIT can't be negative")
@@ -166,163 +169,45 @@ def _store(db: Database, argv: list[bytes], combine: Combine, allowed: frozenset
     return store_sorted_set(db, argv[1], combine(_read_request(db, argv, 2, allowed)))
 
 
-zunion: Final = partial(_list, combine=_union, allowed=_COMBINE_OPTIONS | _LIST_OPTIONS)
-zinter: Final = partial(_list, combine=_intersection, allowed=_COMBINE_OPTIONS | _LIST_OPTIONS)
-zdiff: Final = partial(_list, combine=_difference, allowed=_LIST_OPTIONS)
-zunionstore: Final = partial(_store, combine=_union, allowed=_COMBINE_OPTIONS)
-zinterstore: Final = partial(_store, combine=_intersection, allowed=_COMBINE_OPTIONS)
-zdiffstore: Final = partial(_store, combine=_difference, allowed=_NO_OPTIONS)
+command("zunion", -3, "readonly", keys="RO access counted at 1", cost=costs.sorted_set_union(count_position=1))(
+    partial(_list, combine=_union, allowed=_COMBINE_OPTIONS | _LIST_OPTIONS)
+)
+command("zinter", -3, "readonly", keys="RO access counted at 1", cost=costs.sorted_set_intersection(count_position=1))(
+    partial(_list, combine=_intersection, allowed=_COMBINE_OPTIONS | _LIST_OPTIONS)
+)
+command("zdiff", -3, "readonly", keys="RO access counted at 1", cost=costs.counted_sets(count_position=1))(
+    partial(_list, combine=_difference, allowed=_LIST_OPTIONS)
+)
+command(
+    "zunionstore",
+    -4,
+    "write denyoom",
+    keys="OW update; RO access counted at 2",
+    cost=costs.sorted_set_union(count_position=2),
+    replaces=True,
+)(partial(_store, combine=_union, allowed=_COMBINE_OPTIONS))
+command(
+    "zinterstore",
+    -4,
+    "write denyoom",
+    keys="OW update; RO access counted at 2",
+    cost=costs.sorted_set_intersection(count_position=2),
+    replaces=True,
+)(partial(_store, combine=_intersection, allowed=_COMBINE_OPTIONS))
+command(
+    "zdiffstore",
+    -4,
+    "write denyoom",
+    keys="OW update; RO access counted at 2",
+    cost=costs.counted_sets(count_position=2),
+    replaces=True,
+)(partial(_store, combine=_difference, allowed=_NO_OPTIONS))
 
 
+@command(
+    "zintercard", -3, "readonly", keys="RO access counted at 1", cost=costs.sorted_set_intersection(count_position=1)
+)
 def zintercard(db: Database, argv: list[bytes]) -> Reply:
     request = _read_request(db, argv, 1, frozenset({b"LIMIT"}))
     smallest, *others = sorted([each.scores for each in request.inputs], key=len)
     return len([*islice(within(smallest, others), request.limit or None)])
-
-
-_ZSET: Final[dict[str, Any]] = {"acl": "sortedset", "group": "sorted-set"}
-_COMBINE_ARGUMENTS: Final = (
-    argument("weight", "integer", token="WEIGHTS", flags=["optional", "multiple"]),
-    argument(
-        "aggregate",
-        "oneof",
-        token="AGGREGATE",
-        flags=OPTIONAL,
-        arguments=[flag("SUM"), flag("MIN"), flag("MAX")],
-    ),
-)
-
-ROWS: Final = (
-    row(
-        "zunion",
-        -3,
-        zunion,
-        "readonly movablekeys",
-        keys=(counted_keys("RO access"),),
-        since="6.2.0",
-        summary="Lists the members that are in any of the sorted sets",
-        cost=costs.sorted_set_union(count_position=1),
-        complexity="O(N*log(N)), N being the size of all sorted sets together",
-        arguments=(
-            argument("numkeys", "integer"),
-            key(flags=MULTIPLE),
-            *_COMBINE_ARGUMENTS,
-            flag("WITHSCORES", flags=OPTIONAL),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zunionstore",
-        -4,
-        zunionstore,
-        "write denyoom movablekeys",
-        keys=(
-            key_spec("OW update"),
-            counted_keys("RO access", index=2),
-        ),
-        since="2.0.0",
-        summary="Stores the members that are in any of the sorted sets",
-        cost=costs.sorted_set_union(count_position=2),
-        complexity="O(N*log(N)), N being the size of all sorted sets together",
-        arguments=(
-            key("destination"),
-            argument("numkeys", "integer"),
-            key(spec=1, flags=MULTIPLE),
-            *_COMBINE_ARGUMENTS,
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zinter",
-        -3,
-        zinter,
-        "readonly movablekeys",
-        keys=(counted_keys("RO access"),),
-        since="6.2.0",
-        summary="Lists the members that are in all of the sorted sets",
-        cost=costs.sorted_set_intersection(count_position=1),
-        complexity="O(N*K+M*log(M)), N being the size of the smallest, K their number and M the size of the result",
-        arguments=(
-            argument("numkeys", "integer"),
-            key(flags=MULTIPLE),
-            *_COMBINE_ARGUMENTS,
-            flag("WITHSCORES", flags=OPTIONAL),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zinterstore",
-        -4,
-        zinterstore,
-        "write denyoom movablekeys",
-        keys=(
-            key_spec("OW update"),
-            counted_keys("RO access", index=2),
-        ),
-        since="2.0.0",
-        summary="Stores the members that are in all of the sorted sets",
-        cost=costs.sorted_set_intersection(count_position=2),
-        complexity="O(N*K+M*log(M)), N being the size of the smallest, K their number and M the size of the result",
-        arguments=(
-            key("destination"),
-            argument("numkeys", "integer"),
-            key(spec=1, flags=MULTIPLE),
-            *_COMBINE_ARGUMENTS,
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zintercard",
-        -3,
-        zintercard,
-        "readonly movablekeys",
-        keys=(counted_keys("RO access"),),
-        since="7.0.0",
-        summary="Counts the members that are in all of the sorted sets",
-        cost=costs.sorted_set_intersection(count_position=1),
-        complexity="O(N*K), N being the size of the smallest set and K the number of sets",
-        arguments=(
-            argument("numkeys", "integer"),
-            key(flags=MULTIPLE),
-            argument("limit", "integer", token="LIMIT", flags=OPTIONAL),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zdiff",
-        -3,
-        zdiff,
-        "readonly movablekeys",
-        keys=(counted_keys("RO access"),),
-        since="6.2.0",
-        summary="Lists the members that are only in the first sorted set",
-        cost=costs.counted_sets(count_position=1),
-        complexity="O(N*K+M*log(M)), N being the size of the first, K their number and M the size of the result",
-        arguments=(
-            argument("numkeys", "integer"),
-            key(flags=MULTIPLE),
-            flag("WITHSCORES", flags=OPTIONAL),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zdiffstore",
-        -4,
-        zdiffstore,
-        "write denyoom movablekeys",
-        keys=(
-            key_spec("OW update"),
-            counted_keys("RO access", index=2),
-        ),
-        since="6.2.0",
-        summary="Stores the members that are only in the first sorted set",
-        cost=costs.counted_sets(count_position=2),
-        complexity="O(N*K+M*log(M)), N being the size of the first, K their number and M the size of the result",
-        arguments=(
-            key("destination"),
-            argument("numkeys", "integer"),
-            key(spec=1, flags=MULTIPLE),
-        ),
-        **_ZSET,
-    ),
-)

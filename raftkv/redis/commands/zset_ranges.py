@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, LazyItems, Pairs, Reply
-from raftkv.commands.rows import OPTIONAL, argument, flag, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
@@ -23,6 +23,9 @@ from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.engine.versions import NAMES_ALONE_SINCE
 from raftkv.redis.math.double import parse_limit
 from raftkv.redis.types.sorted_set import NameRange, Pair, ScoreRange, SortedSet
+
+command: Final = Rows("sorted-set", acl="sortedset")
+
 
 _NOT_A_SCORE: Final = Error("ERR min or max is not a float")
 _NOT_A_NAME: Final = Error("ERR min or max not valid string range item")
@@ -152,6 +155,7 @@ def _limit(first: int, end: int, options: _RangeOptions) -> tuple[int, int]:
     return first + options.offset, first + options.offset + count
 
 
+@command("zrange", -4, "readonly", keys="RO access")
 def _list(db: Database, argv: list[bytes], by: bytes | None = None, reverse: bool | None = None) -> Reply:
     options = _read_options(argv[4:], by, reverse, stores=False)
     find = _finder(db, options, argv[2], argv[3])
@@ -191,14 +195,22 @@ def _names(pairs: Iterable[Pair]) -> Iterator[Any]:
     return (name for _, name in pairs)
 
 
-zrange: Final = _list
-zrevrange: Final = partial(_list, by=b"RANK", reverse=True)
-zrangebyscore: Final = partial(_list, by=b"SCORE", reverse=False)
-zrevrangebyscore: Final = partial(_list, by=b"SCORE", reverse=True)
-zrangebylex: Final = partial(_list, by=b"LEX", reverse=False)
-zrevrangebylex: Final = partial(_list, by=b"LEX", reverse=True)
+command("zrevrange", -4, "readonly", keys="RO access")(partial(_list, by=b"RANK", reverse=True))
+command("zrangebyscore", -4, "readonly", keys="RO access")(partial(_list, by=b"SCORE", reverse=False))
+command("zrevrangebyscore", -4, "readonly", keys="RO access")(partial(_list, by=b"SCORE", reverse=True))
+command("zrangebylex", -4, "readonly", keys="RO access")(partial(_list, by=b"LEX", reverse=False))
+command("zrevrangebylex", -4, "readonly", keys="RO access")(partial(_list, by=b"LEX", reverse=True))
 
 
+@command(
+    "zrangestore",
+    -5,
+    "write denyoom",
+    keys="OW update; RO access at 2",
+    cost=costs.walk(members_in_step=1, key_position=2),
+    cost_use="upper limit",
+    replaces=True,
+)
 def zrangestore(db: Database, argv: list[bytes]) -> Reply:
     options = _read_options(argv[5:], None, None, stores=True)
     find = _finder(db, options, argv[3], argv[4])
@@ -224,11 +236,13 @@ def store_sorted_set(db: Database, key_name: bytes, members: dict[bytes, float])
 # Count
 
 
+@command("zcount", 4, "readonly fast", keys="RO access", script_steps=5)
 def zcount(db: Database, argv: list[bytes]) -> Reply:
     scores = score_range(argv[2], argv[3])
     return _count(db, argv[1], lambda found: found.places_by_score(scores))
 
 
+@command("zlexcount", 4, "readonly fast", keys="RO access")
 def zlexcount(db: Database, argv: list[bytes]) -> Reply:
     return _count(db, argv[1], _by_name(db, argv[2], argv[3]))
 
@@ -244,16 +258,19 @@ def _count(db: Database, key_name: bytes, places: Places) -> int:
 # Remove
 
 
+@command("zremrangebyrank", 4, "write", keys="RW delete", script_steps=10)
 def zremrangebyrank(db: Database, argv: list[bytes]) -> Reply:
     by_place = _by_place(argv[2], argv[3])
     return _remove_range(db, argv[1], lambda found: by_place(found, False))
 
 
+@command("zremrangebyscore", 4, "write", keys="RW delete", script_steps=10)
 def zremrangebyscore(db: Database, argv: list[bytes]) -> Reply:
     scores = score_range(argv[2], argv[3])
     return _remove_range(db, argv[1], lambda found: found.places_by_score(scores))
 
 
+@command("zremrangebylex", 4, "write", keys="RW delete")
 def zremrangebylex(db: Database, argv: list[bytes]) -> Reply:
     return _remove_range(db, argv[1], _by_name(db, argv[2], argv[3]))
 
@@ -277,253 +294,3 @@ def remove_places(db: Database, key_name: bytes, target: SortedSet, first: int, 
     if pairs:
         db.touch(key_name)
     return pairs
-
-
-_ZSET: Final[dict[str, Any]] = {"acl": "sortedset", "group": "sorted-set"}
-_LIMIT_ARGUMENT: Final = argument(
-    "offset_count",
-    "block",
-    token="LIMIT",
-    flags=OPTIONAL,
-    arguments=[argument("offset", "integer"), argument("count", "integer")],
-)
-
-ROWS: Final = (
-    row(
-        "zcount",
-        4,
-        zcount,
-        "readonly fast",
-        keys=(key_spec("RO access"),),
-        since="2.0.0",
-        summary="Counts the members in a range of scores",
-        complexity="O(log(N)), N being the size of the sorted set",
-        arguments=(
-            key(),
-            argument("min", "double"),
-            argument("max", "double"),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zlexcount",
-        4,
-        zlexcount,
-        "readonly fast",
-        keys=(key_spec("RO access"),),
-        since="2.8.9",
-        summary="Counts the members in a range of names",
-        complexity="O(log(N)), N being the size of the sorted set",
-        arguments=(
-            key(),
-            argument("min", "string"),
-            argument("max", "string"),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zremrangebyrank",
-        4,
-        zremrangebyrank,
-        "write",
-        keys=(key_spec("RW delete"),),
-        since="2.0.0",
-        summary="Removes the members in a range of places",
-        complexity="O(log(N)+M), N being the size of the sorted set and M the number of members removed",
-        arguments=(
-            key(),
-            argument("start", "integer"),
-            argument("stop", "integer"),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zremrangebyscore",
-        4,
-        zremrangebyscore,
-        "write",
-        keys=(key_spec("RW delete"),),
-        since="1.2.0",
-        summary="Removes the members in a range of scores",
-        complexity="O(log(N)+M), N being the size of the sorted set and M the number of members removed",
-        arguments=(
-            key(),
-            argument("min", "double"),
-            argument("max", "double"),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zremrangebylex",
-        4,
-        zremrangebylex,
-        "write",
-        keys=(key_spec("RW delete"),),
-        since="2.8.9",
-        summary="Removes the members in a range of names",
-        complexity="O(log(N)+M), N being the size of the sorted set and M the number of members removed",
-        arguments=(
-            key(),
-            argument("min", "string"),
-            argument("max", "string"),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zrange",
-        -4,
-        zrange,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="1.2.0",
-        summary="Lists a range of members, by places, scores or names",
-        complexity="O(log(N)+M), N being the size of the sorted set and M the length of the range",
-        arguments=(
-            key(),
-            argument("start", "string"),
-            argument("stop", "string"),
-            argument("sortby", "oneof", since="6.2.0", flags=OPTIONAL, arguments=[flag("BYSCORE"), flag("BYLEX")]),
-            flag("REV", since="6.2.0", flags=OPTIONAL),
-            argument(
-                "offset_count",
-                "block",
-                token="LIMIT",
-                since="6.2.0",
-                flags=OPTIONAL,
-                arguments=[argument("offset", "integer"), argument("count", "integer")],
-            ),
-            flag("WITHSCORES", flags=OPTIONAL),
-        ),
-        history=(("6.2.0", "REV, BYSCORE, BYLEX and LIMIT"),),
-        **_ZSET,
-    ),
-    row(
-        "zrangestore",
-        -5,
-        zrangestore,
-        "write denyoom",
-        keys=(
-            key_spec("OW update"),
-            key_spec("RO access", index=2),
-        ),
-        since="6.2.0",
-        summary="Stores a range of members of a sorted set",
-        cost=costs.walk(members_in_step=1, key_position=2),
-        cost_use="upper limit",
-        complexity="O(log(N)+M), N being the size of the sorted set and M the length of the range",
-        arguments=(
-            key("dst"),
-            key("src", spec=1),
-            argument("min", "string"),
-            argument("max", "string"),
-            argument("sortby", "oneof", flags=OPTIONAL, arguments=[flag("BYSCORE"), flag("BYLEX")]),
-            flag("REV", flags=OPTIONAL),
-            _LIMIT_ARGUMENT,
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zrangebyscore",
-        -4,
-        zrangebyscore,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="1.0.5",
-        summary="Lists the members in a range of scores",
-        complexity="O(log(N)+M), N being the size of the sorted set and M the length of the range",
-        arguments=(
-            key(),
-            argument("min", "double"),
-            argument("max", "double"),
-            flag("WITHSCORES", since="2.0.0", flags=OPTIONAL),
-            _LIMIT_ARGUMENT,
-        ),
-        history=(("2.0.0", "WITHSCORES"),),
-        doc_flags=("deprecated",),
-        deprecated_since="6.2.0",
-        replaced_by="ZRANGE with BYSCORE",
-        **_ZSET,
-    ),
-    row(
-        "zrevrange",
-        -4,
-        zrevrange,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="1.2.0",
-        summary="Lists the members in a range of places, by descending scores",
-        complexity="O(log(N)+M), N being the size of the sorted set and M the length of the range",
-        arguments=(
-            key(),
-            argument("start", "integer"),
-            argument("stop", "integer"),
-            flag("WITHSCORES", flags=OPTIONAL),
-        ),
-        doc_flags=("deprecated",),
-        deprecated_since="6.2.0",
-        replaced_by="ZRANGE with REV",
-        **_ZSET,
-    ),
-    row(
-        "zrevrangebyscore",
-        -4,
-        zrevrangebyscore,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="2.2.0",
-        summary="Lists the members in a range of scores, by descending scores",
-        complexity="O(log(N)+M), N being the size of the sorted set and M the length of the range",
-        arguments=(
-            key(),
-            argument("max", "double"),
-            argument("min", "double"),
-            flag("WITHSCORES", flags=OPTIONAL),
-            _LIMIT_ARGUMENT,
-        ),
-        history=(("2.1.6", "Both limits may be excluded"),),
-        doc_flags=("deprecated",),
-        deprecated_since="6.2.0",
-        replaced_by="ZRANGE with REV and BYSCORE",
-        **_ZSET,
-    ),
-    row(
-        "zrangebylex",
-        -4,
-        zrangebylex,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="2.8.9",
-        summary="Lists the members in a range of names",
-        complexity="O(log(N)+M), N being the size of the sorted set and M the length of the range",
-        arguments=(
-            key(),
-            argument("min", "string"),
-            argument("max", "string"),
-            _LIMIT_ARGUMENT,
-        ),
-        doc_flags=("deprecated",),
-        deprecated_since="6.2.0",
-        replaced_by="ZRANGE with BYLEX",
-        **_ZSET,
-    ),
-    row(
-        "zrevrangebylex",
-        -4,
-        zrevrangebylex,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="2.8.9",
-        summary="Lists the members in a range of names, in reverse order",
-        complexity="O(log(N)+M), N being the size of the sorted set and M the length of the range",
-        arguments=(
-            key(),
-            argument("max", "string"),
-            argument("min", "string"),
-            _LIMIT_ARGUMENT,
-        ),
-        doc_flags=("deprecated",),
-        deprecated_since="6.2.0",
-        replaced_by="ZRANGE with REV and BYLEX",
-        **_ZSET,
-    ),
-)

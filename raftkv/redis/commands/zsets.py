@@ -6,19 +6,22 @@ Commands on ranges are in zset_ranges.py, and those that combine several sorted 
 from __future__ import annotations
 
 from math import isnan
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.refusals import NOT_A_FLOAT, NOT_POSITIVE, OUT_OF_RANGE, SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Pairs, Reply, as_replies
-from raftkv.commands.rows import MULTIPLE, OPTIONAL, argument, counted_keys, flag, key, key_spec, row
+from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer, signed_count
-from raftkv.redis.commands.scan import SCAN_MEMBERS_ARGUMENTS, scan_members
+from raftkv.redis.commands.scan import scan_members
 from raftkv.redis.commands.zset_ranges import pairs_reply, range_reply, remove_places
 from raftkv.redis.engine.database import Database
 from raftkv.redis.math.double import parse_double
 from raftkv.redis.types.sorted_set import Pair, SortedSet
+
+command: Final = Rows("sorted-set", acl="sortedset")
+
 
 _NOT_BOTH_XX_NX: Final = Error("ERR XX and NX options at the same time are not compatible")
 _NOT_BOTH_GT_LT: Final = Error("ERR GT, LT, and/or NX options at the same time are not compatible")
@@ -49,6 +52,7 @@ class _Outcome(NamedTuple):
     """The score of the last member; None if an option such as NX prevented the change."""
 
 
+@command("zadd", -4, "write denyoom fast", keys="RW update")
 def zadd(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) == 4 and argv[2].upper() not in _OPTIONS:
         return _add_one(db, argv[1], score_of(argv[2]), argv[3])
@@ -83,6 +87,7 @@ def _add_one(db: Database, key_name: bytes, score: float, name: bytes) -> int:
     return int(before is None)
 
 
+@command("zincrby", 4, "write denyoom fast", keys="RW access update", event="zincr")
 def zincrby(db: Database, argv: list[bytes]) -> Reply:
     return _add_all(db, argv[1], [(score_of(argv[2]), argv[3])], {b"INCR"}).score
 
@@ -142,6 +147,7 @@ def _new_score(before: float | None, number: float, words: set[bytes]) -> float 
 # Single members
 
 
+@command("zrem", -3, "write fast", keys="RW delete")
 def zrem(db: Database, argv: list[bytes]) -> Reply:
     target = db.fetch_as(argv[1], SortedSet)
     if target is None:
@@ -152,33 +158,39 @@ def zrem(db: Database, argv: list[bytes]) -> Reply:
     return removed
 
 
+@command("zscore", 3, "readonly fast", keys="RO access")
 def zscore(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], SortedSet)
     return None if found is None else found.members.get(argv[2])
 
 
+@command("zmscore", -3, "readonly fast", keys="RO access")
 def zmscore(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], SortedSet)
     return [None if found is None else found.members.get(name) for name in argv[2:]]
 
 
+@command("zcard", 2, "readonly fast", keys="RO")
 def zcard(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], SortedSet)
     return 0 if found is None else len(found)
 
 
+@command("zrank", 3, "readonly fast", keys="RO access")
 def zrank(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], SortedSet)
     score = None if found is None else found.members.get(argv[2])
     return None if found is None or score is None else found.place((score, argv[2]))
 
 
+@command("zrevrank", 3, "readonly fast", keys="RO access")
 def zrevrank(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], SortedSet)
     score = None if found is None else found.members.get(argv[2])
     return None if found is None or score is None else len(found) - 1 - found.place((score, argv[2]))
 
 
+@command("zscan", -3, "readonly", keys="RO access", cost=costs.scan_members)
 def zscan(db: Database, argv: list[bytes]) -> Reply:
     cursor, found, names = scan_members(db, argv, SortedSet)
     if found is None:
@@ -186,6 +198,7 @@ def zscan(db: Database, argv: list[bytes]) -> Reply:
     return [cursor, [word for name in names for word in (name, b"%.17g" % found.members[name])]]
 
 
+@command("zrandmember", -2, "readonly", keys="RO access", cost=costs.random_members)
 def zrandmember(db: Database, argv: list[bytes]) -> Reply:
     """With a positive count, the reply has each member at most once. With a negative count, it may repeat members."""
     if len(argv) == 2:
@@ -240,10 +253,12 @@ def _pop(db: Database, argv: list[bytes], *, lowest: bool) -> Reply:
     return pairs_reply(taken, with_scores=True)
 
 
+@command("zpopmin", -2, "write fast", keys="RW access delete")
 def zpopmin(db: Database, argv: list[bytes]) -> Reply:
     return _pop(db, argv, lowest=True)
 
 
+@command("zpopmax", -2, "write fast", keys="RW access delete")
 def zpopmax(db: Database, argv: list[bytes]) -> Reply:
     return _pop(db, argv, lowest=False)
 
@@ -267,6 +282,7 @@ def read_zmpop(words: list[bytes]) -> tuple[list[bytes], bool, int]:
     return names, where == b"MIN", count_max
 
 
+@command("zmpop", -4, "write", keys="RW access delete counted at 1")
 def zmpop(db: Database, argv: list[bytes]) -> Reply:
     """Use the first key that has a sorted set."""
     names, lowest, count_max = read_zmpop(argv[1:])
@@ -276,225 +292,3 @@ def zmpop(db: Database, argv: list[bytes]) -> Reply:
             taken = remove_from_end(db, name, target, count_max, lowest=lowest)
             return [name, [[member, score] for score, member in taken]]
     return NULL_ARRAY
-
-
-_ZSET: Final[dict[str, Any]] = {"acl": "sortedset", "group": "sorted-set"}
-
-ROWS: Final = (
-    row(
-        "zadd",
-        -4,
-        zadd,
-        "write denyoom fast",
-        keys=(key_spec("RW update"),),
-        since="1.2.0",
-        summary="Adds members with scores to a sorted set, or changes their scores",
-        complexity="O(log(N)) for each member, N being the size of the sorted set",
-        arguments=(
-            key(),
-            argument("condition", "oneof", since="3.0.2", flags=OPTIONAL, arguments=[flag("NX"), flag("XX")]),
-            argument("comparison", "oneof", since="6.2.0", flags=OPTIONAL, arguments=[flag("GT"), flag("LT")]),
-            argument("change", "pure-token", token="CH", since="3.0.2", flags=OPTIONAL),
-            argument("increment", "pure-token", token="INCR", since="3.0.2", flags=OPTIONAL),
-            argument(
-                "score_member",
-                "block",
-                flags=MULTIPLE,
-                arguments=[argument("score", "double"), argument("member", "string")],
-            ),
-        ),
-        history=(
-            ("2.4.0", "Several members"),
-            ("3.0.2", "NX, XX, CH and INCR"),
-            ("6.2.0", "GT and LT"),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zincrby",
-        4,
-        zincrby,
-        "write denyoom fast",
-        keys=(key_spec("RW access update"),),
-        since="1.2.0",
-        summary="Adds a number to the score of a member",
-        complexity="O(log(N)), N being the size of the sorted set",
-        arguments=(
-            key(),
-            argument("increment", "integer"),
-            argument("member", "string"),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zscore",
-        3,
-        zscore,
-        "readonly fast",
-        keys=(key_spec("RO access"),),
-        since="1.2.0",
-        summary="Tells the score of a member",
-        complexity="O(1)",
-        arguments=(
-            key(),
-            argument("member", "string"),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zmscore",
-        -3,
-        zmscore,
-        "readonly fast",
-        keys=(key_spec("RO access"),),
-        since="6.2.0",
-        summary="Tells the scores of several members",
-        complexity="O(N), N being the number of members asked for",
-        arguments=(
-            key(),
-            argument("member", "string", flags=MULTIPLE),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zcard",
-        2,
-        zcard,
-        "readonly fast",
-        keys=(key_spec("RO"),),
-        since="1.2.0",
-        summary="Counts the members of a sorted set",
-        complexity="O(1)",
-        arguments=(key(),),
-        **_ZSET,
-    ),
-    row(
-        "zrank",
-        3,
-        zrank,
-        "readonly fast",
-        keys=(key_spec("RO access"),),
-        since="2.0.0",
-        summary="Tells the place of a member, by ascending scores",
-        complexity="O(log(N)), N being the size of the sorted set",
-        arguments=(
-            key(),
-            argument("member", "string"),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zrevrank",
-        3,
-        zrevrank,
-        "readonly fast",
-        keys=(key_spec("RO access"),),
-        since="2.0.0",
-        summary="Tells the place of a member, by descending scores",
-        complexity="O(log(N)), N being the size of the sorted set",
-        arguments=(
-            key(),
-            argument("member", "string"),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zrem",
-        -3,
-        zrem,
-        "write fast",
-        keys=(key_spec("RW delete"),),
-        since="1.2.0",
-        summary="Removes members from a sorted set",
-        complexity="O(M*log(N)), N being the size of the sorted set and M the number of members given",
-        arguments=(
-            key(),
-            argument("member", "string", flags=MULTIPLE),
-        ),
-        history=(("2.4.0", "Several members"),),
-        **_ZSET,
-    ),
-    row(
-        "zpopmin",
-        -2,
-        zpopmin,
-        "write fast",
-        keys=(key_spec("RW access delete"),),
-        since="5.0.0",
-        summary="Removes the members with the lowest scores, and returns them",
-        complexity="O(M*log(N)), N being the size of the sorted set and M the number of members removed",
-        arguments=(
-            key(),
-            argument("count", "integer", flags=OPTIONAL),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zpopmax",
-        -2,
-        zpopmax,
-        "write fast",
-        keys=(key_spec("RW access delete"),),
-        since="5.0.0",
-        summary="Removes the members with the highest scores, and returns them",
-        complexity="O(M*log(N)), N being the size of the sorted set and M the number of members removed",
-        arguments=(
-            key(),
-            argument("count", "integer", flags=OPTIONAL),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zmpop",
-        -4,
-        zmpop,
-        "write movablekeys",
-        keys=(counted_keys("RW access delete"),),
-        since="7.0.0",
-        summary="Removes members from the first sorted set that is not empty, and returns them",
-        complexity="O(K+M*log(N)), K being the number of keys, N the size of the sorted set, M the number removed",
-        arguments=(
-            argument("numkeys", "integer"),
-            key(flags=MULTIPLE),
-            argument("where", "oneof", arguments=[flag("MIN"), flag("MAX")]),
-            argument("count", "integer", token="COUNT", flags=OPTIONAL),
-        ),
-        **_ZSET,
-    ),
-    row(
-        "zrandmember",
-        -2,
-        zrandmember,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="6.2.0",
-        summary="Returns random members of a sorted set",
-        cost=costs.random_members,
-        complexity="O(N), N being the number of members asked for; the first call on a large one orders it",
-        arguments=(
-            key(),
-            argument(
-                "options",
-                "block",
-                flags=OPTIONAL,
-                arguments=[argument("count", "integer"), flag("WITHSCORES", flags=OPTIONAL)],
-            ),
-        ),
-        tips=("nondeterministic_output",),
-        **_ZSET,
-    ),
-    row(
-        "zscan",
-        -3,
-        zscan,
-        "readonly",
-        keys=(key_spec("RO access"),),
-        since="2.8.0",
-        summary="Walks over the members of a sorted set in steps",
-        cost=costs.scan_members,
-        complexity="O(COUNT) for one call; the first call on a large one orders its N members in O(N)",
-        arguments=SCAN_MEMBERS_ARGUMENTS,
-        tips=("nondeterministic_output",),
-        **_ZSET,
-    ),
-)

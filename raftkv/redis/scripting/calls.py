@@ -17,6 +17,7 @@ from raftkv.commands.command import Command, Kind, command_table, fits
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, LazyItems, Reply, Simple
 from raftkv.commands.rights import Rights
+from raftkv.commands.rows import Row
 from raftkv.commands.users import user_of
 from raftkv.redis.commands import costs
 from raftkv.redis.engine.database import Database
@@ -41,41 +42,9 @@ _NAMES_NOT_ALLOWED: Final = (
 _DIFFERENT_ON_EACH_MEMBER: Final = "asking cluster command dirtyget info lastsave lolwut memory readonly readwrite"
 """Commands that Redis allows, but whose replies differ between members."""
 
-WORK: Final = {
-    "bitfield": 10,
-    "bitop": 5,
-    "copy": 5,
-    "dump": 10,
-    "geoadd": 20,
-    "georadius": 60,
-    "georadius_ro": 60,
-    "georadiusbymember": 60,
-    "georadiusbymember_ro": 60,
-    "geosearch": 60,
-    "geosearchstore": 60,
-    "hincrbyfloat": 16,
-    "incrbyfloat": 16,
-    "lcs": 10,
-    "lpos": 5,
-    "ltrim": 8,
-    "pfadd": 30,
-    "sort": 10,
-    "sort_ro": 10,
-    "zcount": 5,
-    "zremrangebyrank": 10,
-    "zremrangebyscore": 10,
-}
-"""Command -> how many steps of work each call takes, however little it has to do. For all others, the steps of the
-script are enough."""
-
-WALKS: Final = {"bitcount": 500, "copy": 2000, "lindex": 10_000, "lset": 10_000, "lrange": 10_000}
-"""Command -> for how many elements of a long list, or bytes of a string, it takes one more step. This is little, so
-outside of scripts nobody counts it. But a script can call a command a hundred thousand times."""
-
 DRAWS: Final = frozenset({"srandmember", "hrandfield", "zrandmember", "spop"})
 _DRAW_STEPS: Final = 12
-"""How many steps it takes to draw a random member of a large collection. This is not counted outside of scripts
-either."""
+"""How many steps it takes to draw a random member of a large collection. This is not counted outside of scripts."""
 
 _RANDOM_TRIES_MAX: Final = 100
 
@@ -88,7 +57,7 @@ class ScriptCommand(NamedTuple):
     writes: bool = False
 
 
-def script_commands(commands: Mapping[bytes, Command]) -> dict[bytes, ScriptCommand]:
+def script_commands(commands: Mapping[bytes, Row]) -> dict[bytes, ScriptCommand]:
     """Return the table for `redis.call`: name in lower and in upper case -> how to call the command."""
     found = {name: _known_since(row.version, _script_command(row)) for name, row in commands.items()}
     for name, each in _OWN.items():
@@ -98,7 +67,7 @@ def script_commands(commands: Mapping[bytes, Command]) -> dict[bytes, ScriptComm
     return found
 
 
-def _script_command(row: Command) -> ScriptCommand:
+def _script_command(row: Row) -> ScriptCommand:
     if "noscript" in row.flags or _is_for_scripts(row):
         return ScriptCommand(_refuse, row.arity)
     handler = _subcommand_handler(row) if row.subcommands else row.handler
@@ -110,10 +79,10 @@ def _script_command(row: Command) -> ScriptCommand:
         handler = _spending(row, handler)
     if row.name in DRAWS:
         handler = _drawing(handler)
-    if row.name in WALKS:
-        handler = _walking(handler, WALKS[row.name])
-    if row.name in WORK:
-        handler = _working(handler, WORK[row.name])
+    if row.script_walk:
+        handler = _walking(handler, row.script_walk)
+    if row.script_steps:
+        handler = _working(handler, row.script_steps)
     return ScriptCommand(handler, row.arity, row.kind is Kind.WRITE)
 
 
