@@ -30,23 +30,9 @@ from raftkv.settings import (
     SETTINGS,
     Setting,
     Settings,
-    join_address,
     split_address,
 )
 from raftkv.storage import text_files
-
-__all__ = [
-    "BY_NAME",
-    "SETTINGS",
-    "Setting",
-    "Settings",
-    "changed",
-    "join_address",
-    "load",
-    "overridden",
-    "split_address",
-    "with_values",
-]
 
 FILE_VARIABLE = "RAFTKV_CONFIG"  # names the settings file, if no flag does
 PURE_VARIABLE = "RAFTKV_PURE"  # turns off the compiled functions (compiled.py)
@@ -106,18 +92,11 @@ def load(path: Path | str | None, env: Mapping[str, str], flags: Mapping[str, st
 def with_values(values: Mapping[str, object], source: str, base: Settings | None = None) -> Settings:
     """A copy of `base` (None: the defaults) with other values, checked as in `load`. Raises ConfigError.
 
-    values: Python values by name, such as {"raft.heartbeat_interval_ms": 50}.
+    values: Python values or texts by name, such as {"raft.heartbeat_interval_ms": 50}.
     source: what errors name as the source of the values.
     """
     given = [_given(name, BY_NAME, source, value) for name, value in values.items()]
     return _build(base, {each.setting.name: each for each in given})
-
-
-def changed(settings: Settings, texts: Mapping[str, str], source: str = "CONFIG SET") -> Settings:
-    """A copy of `settings` with other values, checked as in `load`. `texts`: values as text, by name. Raises
-    ConfigError."""
-    given = [_given(name, BY_NAME, source, text) for name, text in texts.items()]
-    return _build(settings, {each.setting.name: each for each in given})
 
 
 def overridden(settings: Settings, texts: Mapping[str, str]) -> Settings:

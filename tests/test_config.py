@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.config import SETTINGS, changed, load, overridden
+from raftkv.config import load, overridden, with_values
 from raftkv.errors import ConfigError
-from raftkv.settings import BY_NAME, Setting, Settings, join_address, split_address
+from raftkv.settings import BY_NAME, SETTINGS, Setting, Settings, join_address, split_address
 
 THREE = "1=a:8001,2=b:8001,3=c:8001"
 ROOT = Path(__file__).parent.parent
@@ -299,19 +299,19 @@ def test_the_example_members_form_one_cluster() -> None:
 
 def test_changed_checks_like_load() -> None:
     before = load(None, {}, {})
-    after = changed(before, {"client.clients_max": "7"})
+    after = with_values({"client.clients_max": "7"}, "CONFIG SET", before)
     assert (before.client.clients_max, after.client.clients_max) == (10_000, 7)
     for name, text in (("client.clients_max", "0"), ("raft.heartbeat_interval_ms", "500"), ("nothing", "1")):
         with pytest.raises(ConfigError) as caught:
-            changed(before, {name: text})
+            with_values({name: text}, "CONFIG SET", before)
         assert caught.value.source == "CONFIG SET"
 
 
 def test_settings_that_depend_on_each_other_change_together() -> None:
     before = load(None, {}, {})
     with pytest.raises(ConfigError):
-        changed(before, {"session.ttl_ms": "100000000"})
-    after = changed(before, {"session.ttl_ms": "100000000", "session.ttl_ms_max": "100000000"})
+        with_values({"session.ttl_ms": "100000000"}, "CONFIG SET", before)
+    after = with_values({"session.ttl_ms": "100000000", "session.ttl_ms_max": "100000000"}, "CONFIG SET", before)
     assert after.session.ttl_ms == 100_000_000
 
 

@@ -121,7 +121,7 @@ class LocalCluster:
             self._stopping = True
             self._say(f"{signal.Signals(number).name}: stopping all members")
             for process in self._processes.values():
-                _send(process, signal.SIGTERM)
+                process.send_signal(signal.SIGTERM)
             nursery.start_soon(self._kill_late)
 
     async def _kill_late(self) -> None:
@@ -131,7 +131,7 @@ class LocalCluster:
 
     def _kill_all(self) -> None:
         for process in self._processes.values():
-            _send(process, signal.SIGKILL)
+            process.send_signal(signal.SIGKILL)
         for process in self._processes.values():
             process.wait()
 
@@ -240,11 +240,6 @@ def summary_of(members: Sequence[LocalMember], answers: Sequence[Status | Raftkv
 
 def count_of(members: Sequence[LocalMember]) -> str:
     return "1 member" if len(members) == 1 else f"{len(members)} members"
-
-
-def _send(process: subprocess.Popen[bytes], number: signal.Signals) -> None:
-    if process.poll() is None:
-        process.send_signal(number)
 
 
 def _die_with_parent() -> Callable[[], None] | None:

@@ -16,7 +16,7 @@ from rich.table import Table
 
 from raftkv.cli.backup import check_new, fetch_backup, progress_bar
 from raftkv.cli.options import full_address
-from raftkv.cli.tables import escape
+from raftkv.cli.tables import escape, print_line
 from raftkv.client.connection import background_tasks
 from raftkv.cluster.backup import OnBytes
 from raftkv.errors import NotDone, YourFault
@@ -56,7 +56,7 @@ def import_file(path: Path, at: str, password: str, replace: bool) -> bool:
         raise NotDone(f"the import was interrupted, and is incomplete. {go_on}") from None
     _show(report, time.monotonic() - began_s)
     if newer:
-        _tell(newer)
+        print_line(newer)
     if files.left_bytes:
         _warn(f"The last command of {paths[-1]} is incomplete, and was left out ({files.left_bytes} bytes)")
     if len(paths) == 1 and not files.commands and files.copy is not None and files.copy.newer == BESIDE:
@@ -130,8 +130,8 @@ def follow_redis(url: str, at: str, password: str, replace: bool, until_synced: 
     if follower.report.loaded or follower.report.skipped:  # an import that goes on from an earlier one loads no keys
         _show(follower.report, None)
     if follower.copied_again:
-        _tell(f"{follower.copied_again} keys were copied again, because the cluster has refused commands for them")
-    _tell(
+        print_line(f"{follower.copied_again} keys were copied again, because the cluster has refused commands for them")
+    print_line(
         f"The import is complete, with {follower.commands} commands that came after the copy. Your applications can use"
         " the cluster now"
     )
@@ -221,10 +221,6 @@ def _warn(text: str) -> None:
     PROGRESS.print(f"[yellow]{escape(text)}[/]")
 
 
-def _tell(text: str) -> None:
-    Console(soft_wrap=True, highlight=False).print(text)
-
-
 def export_file(path: Path, at: str, backup: Path | None, password: str, force: bool, only_functions: bool) -> None:
     """Write all data of a cluster, or of a backup, as an RDB file. ``-`` is the standard output. Raises YourFault,
     NotDone and StorageCorrupt."""
@@ -252,7 +248,7 @@ def export_file(path: Path, at: str, backup: Path | None, password: str, force: 
     finally:
         with contextlib.suppress(OSError):
             part.unlink()
-    _tell(f"{keys} keys are in {escape(str(path))}")
+    print_line(f"{keys} keys are in {path}")
 
 
 def _if_not_over(deadline_ms: int) -> int | None:

@@ -49,12 +49,10 @@ def explained(error: Exception) -> str:
 
 def full_address(text: str) -> str:
     """`text` as host:port. ``:7001`` is a port of this machine. Raises BadParameter if `text` is not an address."""
-    from raftkv.settings import split_address
+    from raftkv.client.protocol import complete_address
 
-    address = f"127.0.0.1{text}" if text.startswith(":") else text
     try:
-        split_address(address)
+        return complete_address(text)
     except ValueError as error:
         hint = "" if ":" in text else ", such as :7001 for a port of this machine"
         raise typer.BadParameter(f"{error}{hint}") from error
-    return address

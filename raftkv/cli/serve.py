@@ -21,8 +21,8 @@ import typer
 from typer.core import TyperCommand
 
 from raftkv import old_names
-from raftkv.config import FILE_VARIABLE, SETTINGS, load
-from raftkv.settings import Setting, Settings
+from raftkv.config import FILE_VARIABLE, load
+from raftkv.settings import SETTINGS, Setting, Settings
 
 ConfigOption = Annotated[
     Path | None,

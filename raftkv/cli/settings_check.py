@@ -7,13 +7,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from raftkv.cluster import secret
-from raftkv.config import HIDDEN, SETTINGS, load
+from raftkv.config import HIDDEN, load
 from raftkv.connections.access import is_open
 from raftkv.connections.command_table import LOCAL_COMMANDS
 from raftkv.member import users_file
 from raftkv.member.certificates import make_contexts
 from raftkv.server.file_modes import exposed_files, exposed_settings_file
 from raftkv.server.machine_loading import make_machine
+from raftkv.settings import SETTINGS
 
 
 def check(path: Path) -> Iterator[str]:

@@ -7,12 +7,10 @@ import ssl
 from collections.abc import Callable
 from typing import Any, Self
 
-from raftkv.client.protocol import ClientProtocol, NotSent, Unreachable, hello, user_of_variables
+from raftkv.client.protocol import ClientProtocol, NotSent, hello, user_of_variables
 from raftkv.client.tls import context_from_variables, why_refused
 from raftkv.errors import RaftkvError, YourFault
 from raftkv.settings import split_address
-
-__all__ = ["BlockingConnection", "Unreachable"]
 
 RECEIVE_BYTES = 1 << 20
 LOOK_S = 0.5

@@ -58,13 +58,12 @@ def mark_removed(files: Files, data_dir: str, removal: Removal) -> None:
 
 def check_not_removed(files: Files, data_dir: str) -> None:
     """Raises Removed when the directory has the file REMOVED, even if that file is damaged."""
-    if REMOVED not in files.list(data_dir):
-        return
     try:
-        removal = msgspec.json.decode(files.read_whole(f"{data_dir}/{REMOVED}"), type=Removal)
-    except msgspec.DecodeError:
+        removal = files.read_json(data_dir, REMOVED, Removal)
+    except ValueError:
         removal = Removal(0, "unknown", 0)
-    raise Removed(removal.member_id, removal.cluster_id)
+    if removal is not None:
+        raise Removed(removal.member_id, removal.cluster_id)
 
 
 def begin_joining(files: Files, settings: Settings) -> None:

@@ -46,13 +46,11 @@ def origin_from_settings(settings: Settings) -> ClusterOrigin:
 
 def load(files: Files, data_dir: str) -> ClusterOrigin | None:
     """Read the file CLUSTER. None: there is none. Raises StorageCorrupt."""
-    if FILE not in files.list(data_dir):
-        return None
-    path = f"{data_dir}/{FILE}"
     try:
-        return msgspec.json.decode(files.read_whole(path), type=ClusterOrigin)
-    except msgspec.DecodeError as error:
-        raise StorageCorrupt(f"{path}: unreadable ({error}). What to do: copy it from another member.") from error
+        return files.read_json(data_dir, FILE, ClusterOrigin)
+    except ValueError as error:
+        problem = f"{data_dir}/{FILE}: unreadable ({error})"
+        raise StorageCorrupt(f"{problem}. What to do: copy it from another member.") from error
 
 
 def store(files: Files, data_dir: str, origin: ClusterOrigin) -> None:

@@ -84,13 +84,13 @@ class SkippedEntries:
 
 
 def _load(files: Files, data_dir: str | None) -> list[SkippedEntry]:
-    if data_dir is None or FILE not in files.list(data_dir):
+    if data_dir is None:
         return []
-    path = f"{data_dir}/{FILE}"
     try:
-        return msgspec.json.decode(files.read_whole(path), type=list[SkippedEntry])
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise StorageCorrupt(f"{path}: unreadable ({error}). What to do: copy it from another member") from error
+        return files.read_json(data_dir, FILE, list[SkippedEntry]) or []
+    except ValueError as error:
+        problem = f"{data_dir}/{FILE}: unreadable ({error})"
+        raise StorageCorrupt(f"{problem}. What to do: copy it from another member") from error
 
 
 def _may_have(log: Log, index: int, term: int) -> bool:

@@ -175,7 +175,6 @@ def _whole_power(base: float, exponent: int) -> float:
 
 
 def hyperbolic_sine(number: float) -> float:
-    """Return the hyperbolic sine."""
     if abs(number) < _TINY or not isfinite(number):
         return number
     grown, shrunk = _exponentials(number)
@@ -183,7 +182,6 @@ def hyperbolic_sine(number: float) -> float:
 
 
 def hyperbolic_cosine(number: float) -> float:
-    """Return the hyperbolic cosine."""
     if not isfinite(number):
         return abs(number)
     grown, shrunk = _exponentials(number)
@@ -191,7 +189,6 @@ def hyperbolic_cosine(number: float) -> float:
 
 
 def hyperbolic_tangent(number: float) -> float:
-    """Return the hyperbolic tangent."""
     if abs(number) < _TINY or number != number:
         return number
     grown, shrunk = _exponentials(min(abs(number), 40.0))

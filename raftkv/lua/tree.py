@@ -6,35 +6,30 @@ several. So they have a node.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import msgspec
 
 
-@dataclass(slots=True)
-class Node:
+class Node(msgspec.Struct):
     line: int
 
 
 # ---- expressions
 
 
-@dataclass(slots=True)
 class Constant(Node):
     """nil, true, false, a number or a string: None, True, False, float or bytes."""
 
     value: bool | float | bytes | None
 
 
-@dataclass(slots=True)
 class Varargs(Node):
     """`...`"""
 
 
-@dataclass(slots=True)
 class Name(Node):
     name: str
 
 
-@dataclass(slots=True)
 class Index(Node):
     """`table[key]`, and `table.name` with a Constant as key."""
 
@@ -42,7 +37,6 @@ class Index(Node):
     key: Expression
 
 
-@dataclass(slots=True)
 class Call(Node):
     """A call. method: the name in `table:name(...)`, where `function` is the table."""
 
@@ -51,12 +45,10 @@ class Call(Node):
     method: bytes | None = None
 
 
-@dataclass(slots=True)
 class Parentheses(Node):
     inner: Expression
 
 
-@dataclass(slots=True)
 class Unary(Node):
     """operator: `-`, `not` or `#`."""
 
@@ -64,7 +56,6 @@ class Unary(Node):
     operand: Expression
 
 
-@dataclass(slots=True)
 class Binary(Node):
     """operator: + - * / % ^ .. == ~= < <= > >= and or"""
 
@@ -73,14 +64,12 @@ class Binary(Node):
     right: Expression
 
 
-@dataclass(slots=True)
 class TableConstructor(Node):
     """fields: (key, value). The key is None for a list item; the last item may have several values."""
 
     fields: list[tuple[Expression | None, Expression]]
 
 
-@dataclass(slots=True)
 class FunctionBody(Node):
     """name: for error messages. parameters: without `...`. end_line: of the word `end`."""
 
@@ -97,13 +86,11 @@ Expression = Constant | Varargs | Name | Index | Call | Parentheses | Unary | Bi
 # ---- statements
 
 
-@dataclass(slots=True)
 class Local(Node):
     names: list[str]
     values: list[Expression]
 
 
-@dataclass(slots=True)
 class LocalFunction(Node):
     """`local function name() ... end`: the function knows its own name."""
 
@@ -111,29 +98,24 @@ class LocalFunction(Node):
     body: FunctionBody
 
 
-@dataclass(slots=True)
 class Assign(Node):
     targets: list[Name | Index]
     values: list[Expression]
 
 
-@dataclass(slots=True)
 class CallStatement(Node):
     call: Call
 
 
-@dataclass(slots=True)
 class Do(Node):
     block: list[Statement]
 
 
-@dataclass(slots=True)
 class While(Node):
     condition: Expression
     block: list[Statement]
 
 
-@dataclass(slots=True)
 class Repeat(Node):
     """The condition sees the locals of the block."""
 
@@ -141,15 +123,13 @@ class Repeat(Node):
     condition: Expression
 
 
-@dataclass(slots=True)
 class If(Node):
     """branches: (condition, block) of `if` and each `elseif`. otherwise: the block of `else`."""
 
     branches: list[tuple[Expression, list[Statement]]]
-    otherwise: list[Statement] = field(default_factory=list)
+    otherwise: list[Statement] = []
 
 
-@dataclass(slots=True)
 class NumericFor(Node):
     name: str
     start: Expression
@@ -158,19 +138,16 @@ class NumericFor(Node):
     block: list[Statement]
 
 
-@dataclass(slots=True)
 class GenericFor(Node):
     names: list[str]
     values: list[Expression]
     block: list[Statement]
 
 
-@dataclass(slots=True)
 class Return(Node):
     values: list[Expression]
 
 
-@dataclass(slots=True)
 class Break(Node):
     pass
 

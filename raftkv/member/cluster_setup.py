@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+import msgspec
 import trio
 
 from raftkv.cluster import origin
@@ -27,13 +28,12 @@ DECIDED: Final = Error("TRYAGAIN Another RAFT.CLUSTER command has just told this
 LOOK_S: Final = 0.01
 
 
-class SetupRequest:
+class SetupRequest(msgspec.Struct, eq=False):
     """`addresses`: members of the cluster to join. Empty: this member begins a cluster."""
 
-    def __init__(self, addresses: list[str]) -> None:
-        self.addresses = addresses
-        self.reply: Simple | Error | None = None
-        """None: the answer is not known yet."""
+    addresses: list[str]
+    reply: Simple | Error | None = None
+    """None: the answer is not known yet."""
 
 
 class SetupRequests:
@@ -70,9 +70,7 @@ class ClusterSetup:
         self._log = log
 
     def on_init(self) -> SetupRequest:
-        request = SetupRequest([])
-        request.reply = Error(f"ERR this member already belongs to cluster {self._cluster_id}")
-        return request
+        return SetupRequest([], Error(f"ERR this member already belongs to cluster {self._cluster_id}"))
 
     def on_join(self, addresses: list[str]) -> SetupRequest:
         return self.requests.take(SetupRequest(addresses))

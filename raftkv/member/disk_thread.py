@@ -41,7 +41,6 @@ class PromiseLinks(Protocol):
 
     def send_promises(self, promises: Promises) -> Promises:
         """Send from the disk thread. Returns what only the event loop can send."""
-        ...
 
     def send_all(self, sends: Promises) -> None: ...
 

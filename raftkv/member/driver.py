@@ -37,7 +37,6 @@ class DriverOwner(Protocol):
     @property
     def pause_ms(self) -> int:
         """How long the owner lets the next tick wait. Never less than `TICK_INTERVAL_MS`."""
-        ...
 
     def on_tick(self) -> None: ...
 

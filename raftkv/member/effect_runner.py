@@ -16,6 +16,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
+import msgspec
 import trio
 
 from raftkv.group.parts.effects import Due
@@ -24,13 +25,12 @@ from raftkv.machine.interface import StateMachine
 from raftkv.settings import EffectSettings as EffectSettings
 
 
-class EffectStats:
+class EffectStats(msgspec.Struct):
     """Counters since the start of this member's life."""
 
-    def __init__(self) -> None:
-        self.run = 0
-        self.failed = 0
-        self.dropped = 0
+    run: int = 0
+    failed: int = 0
+    dropped: int = 0
 
 
 class EffectRunner:

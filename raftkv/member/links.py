@@ -45,7 +45,6 @@ class LinkUser(Protocol):
 
     def on_message(self, peer_id: int, message: Any) -> None:
         """Raises ProtocolError for a message that no member of this version sends. That closes the link."""
-        ...
 
 
 class Link(Transport):

@@ -161,7 +161,6 @@ class Peers:
         self._skipped = skipped
         self._history = history
         self._jitter = jitter
-        self._log = log
         self._tls = settings.tls.members
         self._certificates = certificates
         self._one_at_a_time = trio.CapacityLimiter(1)

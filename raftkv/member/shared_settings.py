@@ -87,16 +87,15 @@ class SharedSettings:
     def use_directory(self, data_dir: str, submit: Callable[[list[Job]], None]) -> None:
         """Store shared settings in `data_dir` from now on. `submit` runs work with files in a thread."""
         self._data_dir, self._submit = data_dir, submit
-        files = Files()
-        if FILE in files.list(data_dir):
-            try:
-                remembered = msgspec.json.decode(files.read_whole(f"{data_dir}/{FILE}"), type=Remembered)
-            except (OSError, msgspec.DecodeError) as error:
-                self._member.log.warning("shared_settings_unreadable", file=f"{data_dir}/{FILE}", reason=str(error))
-            else:
-                self._remembered_index = remembered.index
-                self.users = None if remembered.users is None else dict(remembered.users)
-                self._share(remembered.settings)
+        try:
+            remembered = Files().read_json(data_dir, FILE, Remembered)
+        except (OSError, ValueError) as error:
+            self._member.log.warning("shared_settings_unreadable", file=f"{data_dir}/{FILE}", reason=str(error))
+            return
+        if remembered is not None:
+            self._remembered_index = remembered.index
+            self.users = None if remembered.users is None else dict(remembered.users)
+            self._share(remembered.settings)
 
     # ---- changes
 

@@ -25,7 +25,6 @@ member reads nothing for so long. But a busy member reads nothing, too. So `wait
 class ByteStream(Protocol):
     async def send_all(self, data: bytes, /) -> None: ...
     async def receive_some(self, max_bytes: int, /) -> bytes | bytearray: ...
-    async def aclose(self) -> None: ...
 
 
 class TlsStream:
@@ -54,10 +53,6 @@ class TlsStream:
                 await trio.lowlevel.wait_readable(self.sock.fileno())
             except OSError as error:
                 raise _broken(error) from error
-
-    async def aclose(self) -> None:
-        self.sock.close()
-        await trio.lowlevel.checkpoint()
 
 
 def _broken(error: OSError) -> Exception:

@@ -62,22 +62,18 @@ _TIMES = struct.Struct("4l")
 class LoopDriver(Protocol):
     def read_clock(self) -> int:
         """Called before each pass. Return the time now, and remember it: the events of the pass happen at that time."""
-        ...
 
     def turn(self, quiet: bool, /) -> bool:
         """Process everything that the pass has brought. `quiet` is true when the event loop has waited and nothing has
         arrived. Returns whether there is more to do."""
-        ...
 
     @property
     def pause_ms(self) -> int:
         """Return after which time there must be another pass, even if no event comes."""
-        ...
 
     @property
     def somebody_waits(self) -> bool:
         """Return whether lingering is worth it, because somebody waits for something that will happen soon."""
-        ...
 
 
 class Handler(Protocol):
@@ -228,7 +224,6 @@ class SharedEventLoop(EventLoop):
     """
 
     async def run(self, driver: LoopDriver) -> None:
-        """See `EventLoop.run`."""
         self._read_clock = driver.read_clock
         worked = more = False
         while True:

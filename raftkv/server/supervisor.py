@@ -103,7 +103,7 @@ class Supervisor:
         self._plan = plan
         self._ports = ports
         self._make_machine = make_machine
-        self._make_hub = make_event_loop
+        self._make_event_loop = make_event_loop
         self._policy = RestartPolicy(plan.settings.supervision)
 
     @property
@@ -145,7 +145,7 @@ class Supervisor:
         plan, ports = self._plan, self._ports
         machine = self._make_machine()
         store, snapshots = await trio.to_thread.run_sync(open_stores, plan, machine.name)
-        event_loop = self._make_hub()
+        event_loop = self._make_event_loop()
         try:
             member = MemberLife(plan, machine, store, snapshots, event_loop)
         except BaseException:

@@ -94,12 +94,12 @@ class DirectoryLock:
 def load_identity(files: Files, directory: str) -> DirectoryIdentity | None:
     """Returns None if the directory is new. Raises StorageCorrupt if the file is damaged or has an unknown version."""
     path = f"{directory}/{IDENTITY}"
-    if IDENTITY not in files.list(directory):
-        return None
     try:
-        identity = msgspec.json.decode(files.read_whole(path), type=DirectoryIdentity)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        identity = files.read_json(directory, IDENTITY, DirectoryIdentity)
+    except ValueError as error:
         raise storage_corrupt(path, 0, f"the identity cannot be decoded ({error})") from error
+    if identity is None:
+        return None
     if identity.format_version != FORMAT_VERSION:
         raise storage_corrupt(path, 0, unknown_version(identity.format_version), "use the program that wrote it")
     is_sound = identity.oldest_segment == 1 if identity.crc is None else identity.crc == identity.checksum()

@@ -18,9 +18,13 @@ import re
 import stat
 import sys
 from collections.abc import Iterator, Sequence
+from typing import TypeVar
+
+import msgspec
 
 from raftkv.errors import StorageCorrupt, StorageFailed
 
+T = TypeVar("T")
 Buffer = bytes | bytearray | memoryview
 
 NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT})
@@ -279,6 +283,15 @@ class Files:
             return self.pread(fd, self.size(fd), 0)
         finally:
             self.close(fd)
+
+    def read_json(self, directory: str, name: str, kind: type[T]) -> T | None:
+        """Return the content of a small file, or None if there is none. Raises OSError, and ValueError for damage."""
+        if name not in self.list(directory):
+            return None
+        try:
+            return msgspec.json.decode(self.read_whole(f"{directory}/{name}"), type=kind)
+        except msgspec.DecodeError as error:  # old versions of msgspec do not make it a ValueError
+            raise ValueError(str(error)) from error
 
     @contextlib.contextmanager
     def nameless(self, data: bytes) -> Iterator[str]:

@@ -31,8 +31,6 @@ from raftkv.storage.interface import (
 
 
 class MemoryLogStore(LogStore):
-    """See `LogStore`."""
-
     recovered: RecoveredLog
 
     def __init__(self, writes: Iterable[Write] = ()) -> None:
@@ -52,7 +50,6 @@ class MemoryLogStore(LogStore):
         )
 
     def append(self, writes: Sequence[Write]) -> None:
-        """See `LogStore`."""
         if self._closed:
             raise StorageFailed("the log is closed")
         for write in writes:

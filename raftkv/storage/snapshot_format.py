@@ -78,7 +78,6 @@ class FrameEncoder:
         return header
 
     def encode_end(self) -> bytes:
-        """Returns the end frame."""
         data = _END.pack(self._frames, self._size + _END_FRAME_BYTES, self._digest.digest())
         return self._frame_header(_END_KIND, data) + data
 

@@ -24,9 +24,8 @@ import contextlib
 import errno
 import itertools
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import closing
-from typing import Any
 
 from raftkv.storage.directory import TEMPORARY, Owner, check_owner
 from raftkv.storage.files import Files, storage_corrupt, storage_failed
@@ -44,8 +43,6 @@ from raftkv.storage.unfinished_file import UnfinishedFile
 DIRECTORY = "snapshots"
 
 _NAME = re.compile(r"\d{16,}-\d{8,}\.snap")
-
-OnEvent = Callable[[str, dict[str, Any]], None]
 
 
 def snapshot_paths(files: Files, data_dir: str) -> list[str]:
@@ -66,7 +63,6 @@ class SnapshotFiles(SnapshotStore):
         fsync: bool = True,
         log_room_bytes: int = 0,
         files: Files | None = None,
-        on_event: OnEvent | None = None,
     ) -> None:
         """Open the snapshots in `data_dir`.
 
@@ -74,7 +70,6 @@ class SnapshotFiles(SnapshotStore):
         log_room_bytes: a new snapshot leaves this much free on the disk, or half of the free space if that is less. A
             member with a full disk takes a snapshot to make room. If the snapshot took all the space meanwhile, the log
             could not go on, and the member would stop.
-        on_event: gets the event "snapshot_leftover" {file}, for the program's log: an unfinished snapshot was removed.
 
         Raises StorageCorrupt if a snapshot must not be used: it is cut, damaged at its beginning or end, or belongs to
         another cluster or state machine. Raises StorageFailed if the operating system refuses a call.
@@ -86,21 +81,20 @@ class SnapshotFiles(SnapshotStore):
         self._infos: tuple[SnapshotInfo, ...] = ()
         self._file_numbers = itertools.count(1)
         try:
-            self._open(on_event or (lambda _name, _fields: None))
+            self._open()
             if self.fsync:  # the previous process may have ended between a rename and the sync of the directory
                 self.files.fsync_directory(data_dir)
                 self.files.fsync_directory(self.directory)
         except OSError as error:
             raise storage_failed(str(error.filename or self.directory), 0, "opening the snapshots", error) from error
 
-    def _open(self, on_event: OnEvent) -> None:
+    def _open(self) -> None:
         self.files.make_directory(self.directory)
         found = []
         for name in self.files.list(self.directory):
             path = f"{self.directory}/{name}"
             if name.endswith(TEMPORARY):
                 self.files.unlink(path)
-                on_event("snapshot_leftover", {"file": path})
             elif _NAME.fullmatch(name):
                 found.append(self._check_quickly(path))
         self._infos = _newest_first(found)
@@ -144,11 +138,6 @@ class SnapshotFiles(SnapshotStore):
             with contextlib.suppress(FileNotFoundError):
                 self.files.unlink(self.path(_position(info)))
             self._infos = tuple(each for each in self._infos if each != info)
-
-    def verify(self, info: SnapshotInfo) -> None:
-        """Read a whole snapshot. Raises StorageCorrupt if it is damaged."""
-        with closing(self.open(info)) as file:
-            file.verify()
 
     # ---- for unfinished snapshots
 

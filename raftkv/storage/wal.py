@@ -424,7 +424,6 @@ class Wal(LogStore):
     # ---- read
 
     def read(self, first: int, last: int, bytes_max: int) -> list[Entry]:
-        """See `LogStore`."""
         with self._index_guard:
             locations = self._index.locations(first, last, bytes_max)
             self._readers += 1

@@ -1,7 +1,6 @@
 """Limits for the bytes that a client or a member may send. They bound the memory that a stranger can take.
 
-The limits for clients are the defaults of the settings with the same names. They are the limits of Redis, so a client
-that Redis accepts is accepted here.
+The limits for clients are those of Redis, so a client that Redis accepts is accepted here.
 """
 
 from __future__ import annotations

@@ -356,9 +356,6 @@ PeerMessage = (
     | UsersKnown
 )
 
-HANDSHAKE: Final[frozenset[type]] = frozenset({Knock, Challenge, Proof, Hello, HelloReply})
-"""The messages that come before all others on a connection. Later they are not allowed."""
-
 FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publications, PublicationsDelivered})
 """The messages that are not for the Raft group, but for `connections/broadcast.py`."""
 

@@ -35,11 +35,11 @@ authentication, `parse` returns one command at a time, because AUTH changes the 
 
 from __future__ import annotations
 
-import re
 from collections import deque
 from itertools import chain
 from typing import Final
 
+from raftkv.commands.numbers import parse_integer
 from raftkv.compiled import has_compiled
 from raftkv.errors import ProtocolError
 from raftkv.wire.inline import split_arguments
@@ -71,7 +71,6 @@ the wire, and take far more memory than their lengths say."""
 _PORTION_BYTES: Final = 256 * 1024
 """Waiting bytes are kept in portions of at least this size. Many small portions would take too much memory."""
 
-_INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}").fullmatch
 _STAR: Final = ord("*")
 _CR: Final = ord("\r")
 
@@ -116,8 +115,6 @@ class RequestParser:
     """Parses the bytes of one client. Call `feed` with new bytes, then `parse` until nothing is `pending`.
 
     command_bytes_max: the size of the largest command that is kept. Each word counts WORD_BYTES more than its length.
-    bulk_bytes_max: the size of the longest argument.
-    multibulk_count_max: the largest number of arguments of one command, its name included.
     """
 
     __slots__ = (
@@ -125,7 +122,6 @@ class RequestParser:
         "_argv_bytes",
         "_bulk",
         "_bulk_bytes",
-        "_bulk_bytes_max",
         "_bulk_taken",
         "_command_bytes",
         "_command_bytes_max",
@@ -136,7 +132,6 @@ class RequestParser:
         "_fresh",
         "_more",
         "_more_bytes",
-        "_multibulk_count_max",
         "_position",
         "_ready",
         "_room_bytes",
@@ -146,22 +141,10 @@ class RequestParser:
         "size_bytes",
     )
 
-    def __init__(
-        self,
-        *,
-        command_bytes_max: int = FRAME_BYTES_MAX,
-        bulk_bytes_max: int = BULK_BYTES_MAX,
-        multibulk_count_max: int = MULTIBULK_COUNT_MAX,
-    ) -> None:
+    def __init__(self, *, command_bytes_max: int = FRAME_BYTES_MAX) -> None:
         self._command_bytes_max = command_bytes_max
-        self._bulk_bytes_max = bulk_bytes_max
-        self._multibulk_count_max = multibulk_count_max
-        # The fast way checks no limits. So it is used only if the limits allow every command that fits into a window.
-        self._fast = (
-            command_bytes_max >= _WINDOW_BYTES + _COUNT_FAST_MAX * WORD_BYTES
-            and bulk_bytes_max >= _WINDOW_BYTES
-            and multibulk_count_max >= _COUNT_FAST_MAX
-        )
+        # The fast way checks no limits. So it is used only if the limit allows every command that fits into a window.
+        self._fast = command_bytes_max >= _WINDOW_BYTES + _COUNT_FAST_MAX * WORD_BYTES
         self.authenticated = True
         """While this is False, the limits for strangers apply, and `parse` returns one command at a time."""
 
@@ -383,8 +366,8 @@ class RequestParser:
         header = self._read_line("too big mbulk count string")
         if header is None:
             return False
-        count = _parse_integer(header[1:])
-        if count is None or count > self._multibulk_count_max:
+        count = parse_integer(header[1:])
+        if count is None or count > MULTIBULK_COUNT_MAX:
             raise ProtocolError("invalid multibulk length")
         if count > UNAUTHENTICATED_COUNT_MAX and not self.authenticated:
             raise ProtocolError("unauthenticated multibulk length")
@@ -430,8 +413,8 @@ class RequestParser:
         if header[:1] != b"$":
             got = self._data[start : start + 1].replace(b"\r", b" ").replace(b"\n", b" ")
             raise ProtocolError(f"expected '$', got '{got.decode('utf-8', 'surrogateescape')}'")
-        length = _parse_integer(header[1:])
-        if length is None or length < 0 or length > self._bulk_bytes_max:
+        length = parse_integer(header[1:])
+        if length is None or length < 0 or length > BULK_BYTES_MAX:
             raise ProtocolError("invalid bulk length")
         if length > UNAUTHENTICATED_BULK_BYTES_MAX and not self.authenticated:
             raise ProtocolError("unauthenticated bulk length")
@@ -458,14 +441,6 @@ class RequestParser:
             return None
         self._position = end + 2
         return header
-
-
-def _parse_integer(text: bytes) -> int | None:
-    """A 64-bit integer. None if it has a plus sign, leading zeros or blanks, as in Redis."""
-    if not _INTEGER(text):
-        return None
-    value = int(text)
-    return value if -(2**63) <= value < 2**63 else None
 
 
 @has_compiled

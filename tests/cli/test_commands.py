@@ -21,9 +21,9 @@ from raftkv.cli import settings as manual
 from raftkv.cli.commands import app
 from raftkv.cli.main import main
 from raftkv.cli.serve import command as serve_command
-from raftkv.config import SETTINGS, load
+from raftkv.config import load
 from raftkv.errors import StorageCorrupt
-from raftkv.settings import Settings
+from raftkv.settings import SETTINGS, Settings
 
 ROOT = Path(__file__).parent.parent.parent
 

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.cluster import data_directory, origin
 from raftkv.cluster.data_directory import check_has_log, content, set_aside
-from raftkv.errors import StorageCorrupt
+from raftkv.errors import Removed, StorageCorrupt
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshots import SnapshotFiles
@@ -65,3 +66,12 @@ def test_a_linked_directory_stays_on_its_disk(tmp_path: Path) -> None:
     assert set_aside(Files(), str(link), 1) == f"{link}/rebuilt-1"
     assert link.is_symlink()
     assert (disk / "rebuilt-1" / "IDENTITY").read_text() == "old"
+
+
+def test_a_file_that_is_no_text_counts_as_damaged(tmp_path: Path) -> None:
+    for name in (origin.FILE, data_directory.REMOVED):
+        (tmp_path / name).write_bytes(b'{"cluster_id": "\xff"}')
+    with pytest.raises(StorageCorrupt, match="copy it from another member"):
+        origin.load(Files(), str(tmp_path))
+    with pytest.raises(Removed):
+        data_directory.check_not_removed(Files(), str(tmp_path))

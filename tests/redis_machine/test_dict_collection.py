@@ -19,9 +19,6 @@ class Names(DictCollection[None]):
     type_name = "names"
     encoding = "plain"
 
-    def copy(self) -> Self:
-        return type(self)(dict(self.members), is_compact=self.is_compact)
-
     def digest_parts(self) -> list[bytes]:
         return sorted(self.members)
 

@@ -6,6 +6,7 @@ import errno
 import itertools
 import os
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -30,6 +31,11 @@ def slices_of(index: int) -> Slices:
 
 def open_store(directory: Path, **settings: Any) -> SnapshotFiles:
     return SnapshotFiles(str(directory), **{"cluster_id": CLUSTER, "machine": "redis", "fsync": False, **settings})
+
+
+def verify(store: SnapshotFiles, info: SnapshotInfo) -> None:
+    with closing(store.open(info)) as file:
+        file.verify()
 
 
 def take(store: SnapshotStore, index: int, term: int = 1, slices: Slices | None = None) -> SnapshotInfo:

@@ -12,7 +12,7 @@ from raftkv.errors import StorageFailed
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotStore
 from raftkv.storage.memory import MemorySnapshotStore
-from tests.storage.snapshots import content, meta, names, open_store, raw, receive, slices_of, take
+from tests.storage.snapshots import content, meta, names, open_store, raw, receive, slices_of, take, verify
 
 
 @pytest.fixture(params=["disk", "memory"])
@@ -111,11 +111,8 @@ def test_opening_deletes_unfinished_snapshots(tmp_path: Path) -> None:
     open_store(tmp_path).create(meta(13))
     (tmp_path / "snapshots/notes.txt").write_text("by hand")
     assert len(names(tmp_path)) == 3
-    events = list[tuple[str, Any]]()
-    assert positions(open_store(tmp_path, on_event=lambda *event: events.append(event))) == [(12, 3)]
+    assert positions(open_store(tmp_path)) == [(12, 3)]
     assert names(tmp_path) == ["0000000000000012-00000003.snap", "notes.txt"]
-    assert [name for name, _ in events] == ["snapshot_leftover"]
-    assert events[0][1]["file"].endswith("0000000000000013-00000001.snap.1.tmp")
 
 
 def test_entries_with_very_large_numbers(tmp_path: Path) -> None:
@@ -221,7 +218,7 @@ def test_no_file_descriptor_is_left_open(tmp_path: Path) -> None:
     receive(store, 10, 1, data)
     store.create(meta(11)).abandon()
     store.receive(11, 1, 5).abandon()
-    store.verify(store.list()[0])
+    verify(store, store.list()[0])
     open_store(tmp_path)
     assert len(os.listdir("/proc/self/fd")) == before
 

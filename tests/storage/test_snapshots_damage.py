@@ -14,7 +14,7 @@ from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotInfo
 from raftkv.storage.snapshot_format import FrameEncoder, SnapshotFile
 from raftkv.storage.snapshots import SnapshotFiles
-from tests.storage.snapshots import Slices, meta, names, open_store, raw, receive, take
+from tests.storage.snapshots import Slices, meta, names, open_store, raw, receive, take, verify
 
 SLICES = [(1, b"ledger"), (2, b"first"), (2, b""), (2, b"second" * 5)]
 
@@ -48,11 +48,11 @@ def test_every_damaged_byte_and_every_cut_is_found(
     for data in damaged(path.read_bytes()):
         path.write_bytes(data)
         with pytest.raises(StorageCorrupt, match=rf"{path} at byte \d+: .*What to do"):
-            open_store(tmp_path).verify(info)
+            verify(open_store(tmp_path), info)
         with pytest.raises(StorageCorrupt):
             list(scrub.check_snapshots(Files(), str(tmp_path)))
         with pytest.raises(StorageCorrupt):  # this store was opened before the damage
-            store.verify(info)
+            verify(store, info)
 
 
 def test_a_reader_never_returns_damaged_data(path: Path) -> None:
@@ -117,7 +117,7 @@ def test_frames_in_another_order_are_found(tmp_path: Path, info: SnapshotInfo, p
     parts = frames(path.read_bytes())
     path.write_bytes(b"".join(parts[number] for number in order))
     with pytest.raises(StorageCorrupt):
-        open_store(tmp_path).verify(info)
+        verify(open_store(tmp_path), info)
 
 
 def test_swapped_frames_of_the_same_size_are_found(tmp_path: Path, info: SnapshotInfo, path: Path) -> None:
@@ -125,7 +125,7 @@ def test_swapped_frames_of_the_same_size_are_found(tmp_path: Path, info: Snapsho
     parts = frames(path.read_bytes())
     path.write_bytes(b"".join(parts[number] for number in (0, 2, 1, 3, 4, 5)))
     with pytest.raises(StorageCorrupt, match="frames are missing or in another order"):
-        open_store(tmp_path).verify(info)
+        verify(open_store(tmp_path), info)
 
 
 def test_a_frame_of_another_snapshot_is_found(
@@ -138,7 +138,7 @@ def test_a_frame_of_another_snapshot_is_found(
     parts = frames(path.read_bytes())
     path.write_bytes(b"".join([*parts[:4], other[4], parts[5]]))
     with pytest.raises(StorageCorrupt, match="checksum of frame 4 is wrong"):
-        open_store(tmp_path).verify(info)
+        verify(open_store(tmp_path), info)
 
 
 @pytest.mark.parametrize(

@@ -202,8 +202,6 @@ def test_any_byte_replaced() -> None:
 def test_more_arguments_than_redis_ever_takes_are_refused_by_the_count_alone() -> None:
     assert run(RequestParser(), [b"*2147483648\r\n"]) == ([], "invalid multibulk length")
     assert run(RequestParser(), [b"*2147483647\r\n"]) == ([], None)
-    assert run(RequestParser(multibulk_count_max=2), [GET, SET]) == ([[b"GET", b"k"]], "invalid multibulk length")
-    assert run(RequestParser(bulk_bytes_max=4), [GET, SET]) == ([[b"GET", b"k"]], "invalid bulk length")
 
 
 def test_an_error_is_final() -> None:

@@ -96,7 +96,7 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if change.unused.get(APPENDFSYNC.unused, "no") != "no" and client.server.settings.storage.fsync != "always":
         return _failed(APPENDFSYNC, "this member does not wait for its disk: start it with storage.fsync = always")
     try:
-        wanted = config.changed(client.server.settings, change.here | change.shared)
+        wanted = config.with_values(change.here | change.shared, "CONFIG SET", client.server.settings)
         if any(name.startswith("tls.") for name in change.here):
             client.server.certificates.check(wanted)
     except ConfigError as error:

@@ -315,7 +315,6 @@ class Database:
         self._reset()
 
     def clear(self) -> None:
-        """Remove all keys."""
         for key in self.watched:
             if key in self.values:
                 self.touch(key)

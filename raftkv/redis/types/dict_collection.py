@@ -55,6 +55,9 @@ class DictCollection(Collection, Generic[V]):
     def __len__(self) -> int:
         return len(self.members)
 
+    def copy(self) -> Self:
+        return type(self)(dict(self.members), is_compact=self.is_compact)
+
     def __del__(self, free_later: Callable[[dict[Any, Any]], None] = free_later) -> None:
         # The function is bound as a default, because the module's names may be gone when the process ends.
         if type(self.members) is dict:

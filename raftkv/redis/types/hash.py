@@ -34,9 +34,6 @@ class Hash(DictCollection[bytes]):
             self.is_compact = not is_full and len(field) <= longest and len(value) <= longest
         return is_new
 
-    def copy(self) -> Self:
-        return type(self)(dict(self.members), is_compact=self.is_compact)
-
     def digest_parts(self) -> Iterator[bytes]:
         yield self.encoding.encode()
         for field, value in self.sorted_members():

@@ -39,9 +39,6 @@ class Set(DictCollection[None]):
     def page(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         return (0, self.listed()) if self.is_compact else super().page(cursor, count)
 
-    def copy(self) -> Self:
-        return type(self)(dict(self.members), is_compact=self.is_compact)
-
     def digest_parts(self) -> Iterator[bytes]:
         yield self.encoding.encode()
         yield from sorted(self.members)

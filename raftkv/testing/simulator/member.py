@@ -52,7 +52,6 @@ class Observer(Protocol):
 
     def committed_up_to(self, index: int) -> list[Entry]:
         """Return the committed entries up to `index`."""
-        ...
 
     def on_start(self, member: SimulatedMember) -> None: ...
 

@@ -26,7 +26,6 @@ from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.schedule import Schedule
 
 LISTS: Final = (b"q1", b"q2")
-RETRY_US: Final = (1000, 30_000)
 
 
 class JobClients(SpecialClients):
