@@ -30,6 +30,7 @@ from __future__ import annotations
 import pkgutil
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from functools import cache
 from typing import Any, Final
 
@@ -85,9 +86,13 @@ def facts(name: str) -> Mapping[str, Any]:
 
 
 def arguments_in(syntax: str) -> tuple[dict[str, Any], ...]:
-    """Return the arguments in the form of COMMAND DOCS."""
+    """Return the arguments in the form of COMMAND DOCS. Raises ValueError."""
     pieces = [")", *reversed(_PIECE.findall(syntax))]
-    return tuple(_group(pieces)["arguments"])
+    with suppress(IndexError):  # a bracket is missing
+        found = _group(pieces)
+        if not pieces and found["type"] == "block":
+            return tuple(found["arguments"])
+    raise ValueError(f"the brackets do not fit in this syntax: {syntax}")
 
 
 def _group(pieces: list[str]) -> dict[str, Any]:
@@ -111,9 +116,11 @@ def _argument(pieces: list[str]) -> dict[str, Any]:
         found = _argument(pieces)
         found["flags"] = ["optional", *found.get("flags", ())]
         if pieces.pop() != "]":
-            raise ValueError(f"square brackets hold one argument. Put parentheses around {found['name']} and the rest")
+            raise ValueError(f"square brackets in a syntax hold one argument, but do not close after {found['name']}")
     elif piece == "(":
         found = _group(pieces)
+    elif piece in ("]", ")", "|", "..."):
+        raise ValueError(f"an argument is missing before {piece} in a syntax")
     elif piece[0].islower() and piece.endswith("="):
         found = _argument(pieces) | {"name": piece[:-1]}
     elif piece[0].islower():

@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 
-from raftkv.commands.command import Command, Kind, fits
+from raftkv.commands.command import Kind, fits
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
@@ -42,7 +42,7 @@ from raftkv.redis.engine.thresholds import changed
 from raftkv.redis.engine.values import Value, type_name
 from raftkv.redis.engine.versions import NEWEST, SCRIPTS_SINCE, STREAMS_SINCE, WAITING_SINCE
 from raftkv.redis.eviction import KeyEvictor, evict
-from raftkv.redis.notifications import MISSING, notifying, telling_misses
+from raftkv.redis.notifications import MISSING, notifying
 from raftkv.redis.registry import COMMANDS, ROWS
 from raftkv.redis.scripting.calls import ScriptCommand, rights_reader, script_commands
 from raftkv.redis.scripting.growth import script_growth
@@ -50,9 +50,9 @@ from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.serving import Serving, first_ready_key
 from raftkv.redis.snapshot import digests_of, keyspace_from, slices_of
 from raftkv.redis.types.rope import String
+from raftkv.redis.wrappers import Handler, Use, wrapped
 
-_Handler = Callable[[Database, list[bytes]], Reply]
-_Handlers = dict[bytes, tuple[_Handler, int]]
+_Handlers = dict[bytes, tuple[Handler, int]]
 
 DATABASES: Final = 16
 SCRIPT_STEPS: Final = b"script_steps_max"
@@ -99,7 +99,7 @@ class RedisMachine(StateMachine):
         handlers = _WRITE_HANDLERS if context.wants_replies else _SILENT_HANDLERS
         if self.keyspace.notifier is not None:
             self.keyspace.notifier.entry = context
-            handlers = notifying_handlers(wants_replies=context.wants_replies)
+            handlers = _table(Use(is_entry=True, wants_replies=context.wants_replies, notifies=True))
         self.keyspace.advance(context)
         budget = self.keyspace.budget
         if budget.steps > budget.put_off_after:  # by an earlier part of this entry
@@ -128,7 +128,7 @@ class RedisMachine(StateMachine):
         handlers = _READ_HANDLERS
         if self.keyspace.notifier is not None and self.keyspace.notifier.wants(MISSING):
             self.keyspace.notifier.entry = None
-            handlers = missing_key_handlers()
+            handlers = _table(Use(is_entry=False, notifies=True))
         replies = _run(handlers, self.keyspace, commands, context.databases)
         if not all(replies):
             lookups.count_missing(self.keyspace, commands, replies, context.databases)
@@ -340,85 +340,24 @@ def _run_and_serve(
     return replies
 
 
-# The tables of handlers. There is one for reads, one for entries whose clients wait for replies here, and one for all
-# other entries.
+# The tables of handlers. `wrappers.py` makes those of the commands, and the internal commands are added here.
 
 
-def _spending(row: Command) -> _Handler:
-    """Return the row's handler. If the command may be much work, count its steps first."""
-    handler: _Handler = lookups.counting(row, row.handler)
-    cost = row.cost
-    if cost is None or row.cost_use != "spent first":
-        return handler
-
-    def spend(db: Database, argv: list[bytes]) -> Reply:
-        needed = cost(db, argv)
-        db.keyspace.budget.spend(needed.steps, needed.repeated)
-        return handler(db, argv)
-
-    return spend
+@cache
+def _commands_for(use: Use) -> _Handlers:
+    """Return the table of what a transaction may have."""
+    rows = {name: row for name, row in COMMANDS.items() if use.is_entry or row.kind is not Kind.WRITE}
+    return _with_limits({name: (wrapped(row, use), row.arity) for name, row in rows.items()})
 
 
-_MEASURED_STEPS_MIN: Final = 250
-"""A command with fewer steps takes less than a quarter of a millisecond, and is measured together with the others."""
+@cache
+def _table(use: Use) -> _Handlers:
+    """Return the whole table. An internal command may have those inside it that were added before it."""
+    handlers = _with_exec(_commands_for(use), is_read=not use.is_entry)
+    return _with_origins(_LOG_ONLY | handlers) if use.is_entry else handlers
 
 
-def _measured(row: Command) -> _Handler:
-    """Like `_spending`. The time of a command that is much work is also measured. This takes a microsecond, so members
-    do it only for their own clients."""
-    cost = row.cost
-    if cost is None or row.cost_use == "spent by handler":
-        return _spending(row)
-    handler = lookups.counting(row, row.handler)
-    spends = row.cost_use == "spent first"
-
-    def measure(db: Database, argv: list[bytes]) -> Reply:
-        keyspace = db.keyspace
-        if spends:
-            needed = cost(db, argv)
-            keyspace.budget.spend(needed.steps, needed.repeated)
-            if needed.steps < _MEASURED_STEPS_MIN:
-                return handler(db, argv)
-        meter = keyspace.meter
-        began_ns = meter.begin_long()
-        try:
-            return handler(db, argv)
-        finally:
-            meter.end_long(began_ns, argv)
-
-    return measure
-
-
-def _among_writes(row: Command) -> _Handler:
-    """Like `_measured`, for reads inside a log entry. Only the member that sends the replies carries them out, so they
-    have their own budget."""
-    handler = _measured(row)
-    if row.cost is None:
-        return handler
-
-    def read(db: Database, argv: list[bytes]) -> Reply:
-        keyspace = db.keyspace
-        writing, keyspace.budget = keyspace.budget, keyspace.reading_budget
-        try:
-            return handler(db, argv)
-        finally:
-            keyspace.budget = writing
-
-    return read
-
-
-def _skip(db: Database, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    """Carry out a read that nobody waits for: do nothing."""
-    return None
-
-
-def _handlers(choose: Callable[[Command], _Handler | None]) -> _Handlers:
-    """Return the table of all handlers that `choose` returns."""
-    chosen = {name: (choose(row), row.arity) for name, row in COMMANDS.items()}
-    return _with_limits({name: (handler, arity) for name, (handler, arity) in chosen.items() if handler is not None})
-
-
-def _internal(name: bytes, handler: _Handler, arity: int) -> _Handlers:
+def _internal(name: bytes, handler: Handler, arity: int) -> _Handlers:
     """Return the table for one internal command."""
     return {name: (handler, arity), name.lower(): (handler, arity)}
 
@@ -516,45 +455,16 @@ _LOG_ONLY: Final = (
     | _internal(CONFIGURE, _configure, -3)
 )
 
-# DIRTY commands are allowed inside a log entry, too. No command whatever may stop a member.
-_PLAIN_WRITE_HANDLERS: Final = _handlers(lambda row: (_measured if row.kind is Kind.WRITE else _among_writes)(row))
-_WRITE_HANDLERS: Final = _with_origins(_LOG_ONLY | _with_exec(_PLAIN_WRITE_HANDLERS, is_read=False))
-_SILENT_HANDLERS: Final = _with_origins(
-    _LOG_ONLY | _with_exec(_handlers(lambda row: _spending(row) if row.kind is Kind.WRITE else _skip), is_read=False)
-)
-_READ_HANDLERS: Final = _with_exec(
-    _handlers(lambda row: None if row.kind is Kind.WRITE else _measured(row)), is_read=True
-)
-
-
-@cache
-def notifying_handlers(*, wants_replies: bool) -> _Handlers:
-    """Return the table for entries while somebody listens to notifications (`notifications.py`)."""
-
-    def choose(row: Command) -> _Handler:
-        if row.kind is Kind.WRITE:
-            return notifying(row, (_measured if wants_replies else _spending)(row))
-        return telling_misses(row, _among_writes(row)) if wants_replies else _skip
-
-    plain = _handlers(choose)
-    return _with_origins(_LOG_ONLY | _with_exec(plain, is_read=False))
-
-
-@cache
-def missing_key_handlers() -> _Handlers:
-    """Return the table for reads while somebody wants to hear of missing keys."""
-    return _with_exec(
-        _handlers(lambda row: None if row.kind is Kind.WRITE else telling_misses(row, _measured(row))), is_read=True
-    )
+_WRITE_HANDLERS: Final = _table(Use(is_entry=True))
+_SILENT_HANDLERS: Final = _table(Use(is_entry=True, wants_replies=False))
+_READ_HANDLERS: Final = _table(Use(is_entry=False))
 
 
 @cache
 def notifying_script_commands() -> Mapping[bytes, ScriptCommand]:
     """Return what scripts may call while somebody listens to notifications."""
     return {
-        name: each._replace(handler=(notifying if each.writes else telling_misses)(COMMANDS[name], each.handler))
-        if name in COMMANDS
-        else each
+        name: each._replace(handler=notifying(COMMANDS[name], each.handler)) if name in COMMANDS else each
         for name, each in _SCRIPT_COMMANDS.items()
     }
 

@@ -61,10 +61,10 @@ Events = Callable[[list[bytes], list[Change]], Iterator[Event]]
 
 
 def notifying(row: Command, handler: Handler) -> Handler:
-    """Return the handler of a writing command that also publishes its events."""
+    """Return the handler of a command that also publishes its events, and which of its keys are missing."""
+    carry_out = _telling_misses(row, handler)
     if row.name not in EVENTS:
-        return handler
-    carry_out = telling_misses(row, handler)
+        return carry_out
     return lambda db, argv: publishing_events(db.keyspace, argv, lambda: carry_out(db, argv))
 
 
@@ -97,7 +97,7 @@ def _publish(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None:
         notifier.publish("t", *told)
 
 
-def telling_misses(row: Command, handler: Handler) -> Handler:
+def _telling_misses(row: Command, handler: Handler) -> Handler:
     """Return the handler of a command that also publishes which of its keys are missing. Only those keys count that the
     command reads without changing them. Scripts have commands for this."""
     if not row.key_specs or row.group == "scripting":

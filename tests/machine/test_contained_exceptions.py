@@ -32,7 +32,7 @@ def broken(db: Database, argv: list[bytes]) -> Reply:
 
 @pytest.fixture(autouse=True)
 def getex_is_broken(monkeypatch: pytest.MonkeyPatch) -> None:
-    for handlers in (module._WRITE_HANDLERS, module._PLAIN_WRITE_HANDLERS, module._READ_HANDLERS):
+    for handlers in (module._WRITE_HANDLERS, module._commands_for(module.Use(is_entry=True)), module._READ_HANDLERS):
         monkeypatch.setitem(handlers, b"GETEX", (broken, 2))
 
 

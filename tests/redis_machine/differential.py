@@ -1,9 +1,11 @@
 """Random command lines for every command, to compare any two servers (or machines) with each other.
 
 Each data type has a file in lines/. Its `LINES` has a strategy for the lines of each command, and its `FILLING` has
-lines that create keys of the type. A sequence has mostly commands of one type, because otherwise they would seldom meet
-a key of this type. Some lines of all other types are among them, because commands must refuse keys of a wrong type.
-Lines that are wrong on purpose are rare.
+lines that create keys of the type. A command without a strategy there gets one from its documented syntax.
+
+A sequence has mostly commands of one type, because otherwise they would seldom meet a key of this type. Some lines of
+all other types are among them, because commands must refuse keys of a wrong type. Lines that are wrong on purpose are
+rare.
 
 `same_reply` compares two replies. It allows another order where differences.py says so, and remaining times may differ
 a little. side_by_side.py sends the sequences to two servers.
@@ -15,12 +17,14 @@ from typing import Any
 
 from hypothesis import strategies as st
 
+from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, SetReply
 from raftkv.redis.differences import ENCODINGS_HERE, REENCODED, REENCODING, STORED_DISTANCES, UNORDERED
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.rdb.payload import value_of
 from raftkv.redis.rdb.type_numbers import HASH, LIST_QUICKLIST_2, SET, SET_INTSET, STREAM_2, ZSET_2, ZSET_LISTPACK
+from raftkv.redis.registry import ROWS
 from raftkv.redis.types.stream import Stream
 from tests.redis_machine.lines import (
     bitmaps,
@@ -39,7 +43,7 @@ from tests.redis_machine.lines import (
     strings,
     zsets,
 )
-from tests.redis_machine.words import DATABASES, KEYS, Argv, value
+from tests.redis_machine.words import DATABASES, KEYS, Argv, line_of_syntax, value
 
 __all__ = ["DATABASES", "FAMILIES", "KEYS", "LINES", "Argv", "same_reply", "sequences"]
 
@@ -64,6 +68,11 @@ NOT_NUMBERS = Error("ERR One or more scores can't be converted into double")
 LINES: dict[str, st.SearchStrategy[Argv]] = {
     name: each for module in (*TYPES, generic, objects) for name, each in module.LINES.items()
 }
+_MODULES = {"string": strings, "hash": hashes, "set": sets, "list": lists, "sorted-set": zsets, "bitmap": bitmaps}
+_MODULES |= {"hyperloglog": hyperloglog, "geo": geo, "stream": streams, "scripting": scripting}
+for _row in ROWS:
+    if _row.name not in LINES and _row.kind is not Kind.DIRTY:
+        LINES[_row.name] = _MODULES.get(_row.group, generic).LINES[_row.name] = line_of_syntax(_row)
 
 _EVERY = st.one_of(list(LINES.values()))
 _GENERIC = st.one_of(

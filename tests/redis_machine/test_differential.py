@@ -9,9 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftkv.redis.registry import ONLY_HERE, ROWS
 from tests.redis_machine.changed_cases import differences
-from tests.redis_machine.differential import FAMILIES, LINES
+from tests.redis_machine.differential import FAMILIES
 from tests.redis_machine.long_differential import play_random
 from tests.redis_machine.side_by_side import MODES, Mode
 from tests.redis_machine.words import DATABASES
@@ -24,11 +23,6 @@ pytestmark = pytest.mark.redis
 def redis_port() -> Iterator[int]:
     with start_redis_server("--databases", str(DATABASES), "--hz", "500") as port:
         yield port
-
-
-def test_every_row_has_a_strategy() -> None:
-    missing = {row.name for row in ROWS} - ONLY_HERE - set(LINES)
-    assert not missing, "add a line for each of these commands in tests/redis_machine/lines/"
 
 
 def test_changed_cases_have_the_same_replies(redis_port: int) -> None:

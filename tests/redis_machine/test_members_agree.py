@@ -18,7 +18,6 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from raftkv.commands.command import Kind
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.machine.interface import changes_of
 from raftkv.machine.internal_commands import WatchStamp, configure_command, exec_command, watch_command
@@ -27,7 +26,6 @@ from raftkv.redis.engine import database, watches
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Value
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.registry import ROWS
 from raftkv.redis.types.dict_collection import DictCollection
 from raftkv.redis.types.list import List
 from raftkv.redis.types.stream import ID_MAX, Stream
@@ -186,11 +184,6 @@ def restored(slices: list[bytes], *, has_index: bool) -> RedisMachine:
     if has_index:
         machine.keyspace.databases[0].key_index()
     return machine
-
-
-def test_every_writing_command_is_used() -> None:
-    missing = {row.name for row in ROWS if row.kind is Kind.WRITE} - set(LINES)
-    assert not missing, "add a line for each of these commands in tests/redis_machine/lines/"
 
 
 LOTS = st.lists(

@@ -74,6 +74,9 @@ COMMANDS_OF_VERSION: Final = {
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 
+RELEASED: Final = 10
+"""The version of the last release. Whoever makes a release raises it, and lists the new commands above."""
+
 PINNED: Final = {
     name: (version, kind)
     for version, kinds in COMMANDS_OF_VERSION.items()
@@ -107,11 +110,13 @@ STOP_ALL_MEMBERS: Final = (
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.name)
 def test_a_new_command_has_a_new_version(row: Command) -> None:
-    assert row.name in PINNED, (
-        f"The command {row.name!r} is new, and members of version {NEWEST} do not know it: their states would differ."
-        f" Raise NEWEST in raftkv/redis/engine/versions.py to {NEWEST + 1}, give the new row `version={NEWEST + 1}`,"
-        f" and add the name to COMMANDS_OF_VERSION[{NEWEST + 1}] in this test."
-    )
+    if row.name not in PINNED:
+        assert RELEASED < row.version <= RedisMachine.version, (
+            f"The command {row.name!r} is new, and members of version {RELEASED} do not know it: their states would"
+            f" differ. Give its row `version={RELEASED + 1}`, and raise NEWEST in raftkv/redis/engine/versions.py"
+            " to that."
+        )
+        return
     assert (row.version, row.kind) == PINNED[row.name], (
         f"The command {row.name!r} was released with another version or kind, and older members treat it as they did"
         " then: leave both as they were."

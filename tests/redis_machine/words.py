@@ -7,9 +7,12 @@ either long past or far away, because two servers never have the same clock.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from hypothesis import strategies as st
+
+from raftkv.commands.command import Command
 
 Argv = list[bytes]
 
@@ -58,6 +61,31 @@ def line(name: str, *parts: Any) -> st.SearchStrategy[Argv]:
     """Return a strategy for a command line. Each part is a word, or a strategy for a word or a list of words."""
     strategies = [part if isinstance(part, st.SearchStrategy) else st.just(part) for part in parts]
     return st.tuples(*strategies).map(lambda drawn: [name.encode(), *_flat(drawn)])
+
+
+def line_of_syntax(row: Command) -> st.SearchStrategy[Argv]:
+    """Return a strategy for the lines that the documented syntax of a command allows."""
+    if row.subcommands:
+        return st.one_of([line_of_syntax(each) for each in row.subcommands if not each.name.endswith("|help")])
+    name, _, word = row.name.partition("|")
+    return line(name, word.encode().split(), *map(_argument, row.arguments))
+
+
+def _argument(argument: Mapping[str, Any]) -> st.SearchStrategy[Argv]:
+    inner = [_argument(each) for each in argument.get("arguments", ())]
+    by_type = {"key": key, "integer": small_integer_text, "double": float_text, "pattern": pattern}
+    match argument["type"]:
+        case "oneof":
+            once = st.one_of(inner)
+        case "block" | "pure-token":
+            once = st.tuples(*inner).map(_flat)
+        case type_:
+            once = _option(by_type.get(type_, value))
+    flags, token = argument.get("flags", ()), argument.get("token", "").encode().split()
+    between = token if "multiple_token" in flags else []
+    some = st.lists(once, min_size=1, max_size=3 if "multiple" in flags else 1)
+    given = some.map(lambda drawn: [*token, *drawn[0], *(word for each in drawn[1:] for word in (*between, *each))])
+    return st.just([]) | given if "optional" in flags else given
 
 
 def _flat(drawn: tuple[Any, ...]) -> Argv:

@@ -22,7 +22,9 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.command import Command
 from raftkv.commands.numbers import INT64_MAX, parse_integer
+from raftkv.commands.replies import Reply
 from raftkv.redis.commands.arguments import remembering
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import NEW_BYTES_IN_STEP, edit_steps
@@ -75,6 +77,22 @@ _DIGITS_IN_STEP: Final = 64
 
 _PATTERN_BYTE_STEPS: Final = 16
 """The steps to translate one byte of a pattern such as ``user:*``."""
+
+
+def spending(
+    row: Command, handler: Callable[[Database, list[bytes]], Reply]
+) -> Callable[[Database, list[bytes]], Reply]:
+    """Return a handler that first takes the steps of the command from the budget, if the row asks for that."""
+    cost = row.cost
+    if cost is None or row.cost_use != "spent first":
+        return handler
+
+    def spend(db: Database, argv: list[bytes]) -> Reply:
+        needed = cost(db, argv)
+        db.keyspace.budget.spend(needed.steps, needed.repeated)
+        return handler(db, argv)
+
+    return spend
 
 
 def add_bytes(db: Database, elements: Iterable[bytes], times: int = 1, copies: int = 0) -> None:

@@ -75,8 +75,7 @@ def _script_command(row: Row) -> ScriptCommand:
         handler = _sorted(handler)
     if row.name in ("xread", "xreadgroup"):
         handler = partial(row.handler, in_script=True)
-    if row.cost is not None and row.cost_use == "spent first":
-        handler = _spending(row, handler)
+    handler = costs.spending(row, handler)
     if row.name in DRAWS:
         handler = _drawing(handler)
     if row.script_walk:
@@ -104,18 +103,6 @@ def _known_since(version: int, command: ScriptCommand) -> ScriptCommand:
 def _is_for_scripts(row: Command) -> bool:
     """Whether this is SCRIPT or FUNCTION. Only their subcommands have the flag "noscript"."""
     return row.group == "scripting"
-
-
-def _spending(row: Command, handler: Handler) -> Handler:
-    cost = row.cost
-    assert cost is not None
-
-    def spend(db: Database, argv: list[bytes]) -> Reply:
-        needed = cost(db, argv)
-        db.keyspace.budget.spend(needed.steps, needed.repeated)
-        return handler(db, argv)
-
-    return spend
 
 
 def _working(handler: Handler, steps: int) -> Handler:

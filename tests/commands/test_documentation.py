@@ -1,0 +1,36 @@
+"""The data files that document the built-in commands."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from raftkv.commands import documentation
+from raftkv.connections.command_table import LOCAL_COMMANDS
+from raftkv.group.system.commands import SYSTEM_COMMANDS
+from raftkv.redis.registry import COMMANDS
+
+
+def test_commands_and_blocks_belong_together() -> None:
+    tables = (COMMANDS, LOCAL_COMMANDS, SYSTEM_COMMANDS)
+    names = {each.name for table in tables for row in table.values() for each in (row, *row.subcommands)}
+    assert names == documentation.blocks().keys(), "each command has a block in raftkv/commands/docs/"
+    assert all(documentation.facts(name)["since"] for name in names)
+
+
+def test_every_file_is_read() -> None:
+    files = Path(documentation.__file__).with_name("docs").iterdir()
+    assert sorted(path.stem for path in files) == documentation._FILES.split()
+
+
+def test_documentation_that_is_given_wins() -> None:
+    row = msgspec.structs.replace(COMMANDS[b"get"], summary="My own")
+    assert (row.summary, row.complexity) == ("My own", "O(1)")
+
+
+@pytest.mark.parametrize("syntax", ["key [a b]", "key [NX", "(a b", "a) b", "a | b", "... key"])
+def test_a_wrong_syntax_is_refused(syntax: str) -> None:
+    with pytest.raises(ValueError, match="syntax"):
+        documentation.arguments_in(syntax)
