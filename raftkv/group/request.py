@@ -374,7 +374,7 @@ class RequestBatch:
             self.add_all(request for request in requests if request.size_bytes > LONG_BYTES)
             self.expected = self.expected if taken else self.clients + 1
             return taken
-        return self._take(bytes_max)
+        return self.take_all() if len(self._requests) == 1 else self._take(bytes_max)
 
     def _take(self, bytes_max: int) -> list[Request]:
         if sum([request.size_bytes for request in self._requests]) <= bytes_max:

@@ -74,7 +74,9 @@ class DiskThread:
 
         self._waker = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._is_awaited = is_awaited
-        self._done = self._told = 0
+        self.done = self.told = 0
+        """The number of the last durable write, and the last one that `on_synced` was told."""
+
         self._error: BaseException | None = None
         self._stopping = threading.Event()
         self._event_loop = event_loop
@@ -95,17 +97,12 @@ class DiskThread:
             self._links.send_all(unsent)
         self.tell()
 
-    @property
-    def has_news(self) -> bool:
-        """Whether more writes are durable than `on_synced` was told."""
-        return self._done != self._told
-
     def tell(self) -> None:
         """Tell the event loop which writes are durable, and how long they took."""
         while self._durations_ns:
             self._on_duration(self._durations_ns.popleft())
-        self._told = self._done
-        self._on_synced(self._told)
+        self.told = self.done
+        self._on_synced(self.told)
 
     def _run(self) -> None:
         queue = self._queue
@@ -128,7 +125,7 @@ class DiskThread:
                     began_ns = now_ns()
                     self._append(writes)
                     self._durations_ns.append(now_ns() - began_ns)
-                    self._done = sequence
+                    self.done = sequence
                 if promises:
                     self._unsent += self._links.send_promises(promises)
             except BaseException as error:

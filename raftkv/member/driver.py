@@ -118,7 +118,7 @@ class Driver:
         """Run turns until the replica has nothing more to do at once. `quiet`: nothing has arrived for a moment.
         Returns whether the replica has more to do after the next pass."""
         replica, now = self.replica, self.turned_ms
-        if self.disk.has_news:
+        if self.disk.done != self.disk.told:
             self.disk.tell()
         if quiet:
             replica.on_quiet()

@@ -177,7 +177,7 @@ class EventLoop:
                 more = driver.turn(quiet)
                 if self._sends:
                     self.send_all()
-                is_busy = more or self.has_more
+                is_busy = more or bool(self._ready or self._queue)
                 if (quiet and not is_busy) or self.pass_ms - started_ms > HOLD_MS:
                     break
                 if not (is_busy or (worked and is_lively) or driver.somebody_waits):
@@ -196,7 +196,7 @@ class EventLoop:
             on_event = handlers.get(fd)  # an earlier event of this pass may have closed it
             if on_event is not None:
                 on_event(mask)
-        if not self.has_more:
+        if not (self._ready or self._queue):
             return bool(events) and events != self._alarm.alone
         ready, self._ready = self._ready, []
         for resumable in ready:

@@ -48,7 +48,7 @@ class WritingReplica:
 def driver_of(replica: Any, done: list[str]) -> Driver:
     owner: Any = SimpleNamespace(pause_ms=1 << 62)
     driver = Driver(replica, owner)
-    disk: Any = SimpleNamespace(submit=lambda *_: done.append("write"), has_news=False)
+    disk: Any = SimpleNamespace(submit=lambda *_: done.append("write"), done=0, told=0)
     driver.disk = disk
     return driver
 
