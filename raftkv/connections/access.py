@@ -46,7 +46,7 @@ def refusal(client: ClientState, row: Command | None, argv: list[bytes]) -> Erro
     """Why `client` may not send `argv` now. None: it may. `row` is None for an unknown command."""
     if row is None:
         if isinstance(argv, TooLarge):
-            return too_large(client.server.command_bytes_max)
+            return too_large(client.server.commands.bytes_max)
         name = printable(argv[0]).lower()
         return Error(f"ERR unknown command '{name}': {LEFT_OUT[name]}") if name in LEFT_OUT else unknown_command(argv)
     if len(argv) != row.arity and not row.takes(len(argv)):
@@ -60,7 +60,7 @@ def refusal(client: ClientState, row: Command | None, argv: list[bytes]) -> Erro
     if not client.authenticated and not row.before_login:
         return NOAUTH
     if row.is_system and row.name == "raft.once":
-        inner = client.server.lookup(argv[3])
+        inner = client.server.commands.lookup(argv[3])
         if inner is None or inner.is_system:  # a thousand nested RAFT.ONCE would be too deep for the checks below
             return unknown_command(argv[3:])
     if client.account.rights is not None and (denied := _denial(client, client.account.rights, row, argv)) is not None:
@@ -70,7 +70,7 @@ def refusal(client: ClientState, row: Command | None, argv: list[bytes]) -> Erro
             f"ERR Can't execute '{row.meant(argv).name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT /"
             " RESET are allowed in this context"
         )
-    if client.server.monitors and client in client.server.monitors and row.kind is not LOCAL:
+    if row.kind is not LOCAL and client in client.server.monitors.clients:
         return MONITOR_READS_NOTHING
     if row.kind is DIRTY and not client.server.settings.client.dirty_reads:
         return DIRTY_READS_DISABLED
@@ -112,10 +112,10 @@ def note_refusal(client: ClientState, denial: Denial, user: bytes | None = None)
     """Remember for ACL LOG what was refused. `user`: whom the client has claimed to be, if that was wrong."""
     context = "toplevel" if client.transaction is None else "multi"
     server, name = client.server, client.account.name if user is None else user
-    server.accounts.note(name, denial, context, lambda: line(client).rstrip())
+    server.users.note(name, denial, context, lambda: line(client).rstrip())
     if server.audit is not None:
         fields = {"reason": denial.reason, "what": printable(denial.what)}
-        if server.accounts.get(name) is None:  # a line for each name would let strangers fill the disk
+        if server.users.get(name) is None:  # a line for each name would let strangers fill the disk
             server.audit.count("refused", "", client.address, unknown_user=printable(name), **fields)
         else:
             server.audit.count("refused", printable(name), client.address, **fields)
@@ -160,7 +160,7 @@ def moved(server: Server, argv: list[bytes], leader_id: int) -> Error:
 def _slot(server: Server, argv: list[bytes]) -> int:
     """The Redis Cluster hash slot of the first key in `argv`; 0 without a key. EXEC has the keys of its transaction."""
     for part in server.replica.machine.commands_in(argv):
-        row = server.lookup(part[0])
+        row = server.commands.lookup(part[0])
         first = row.meant(part).keys[0] if row is not None else 0
         if 0 < first < len(part):
             return hash_slot(part[first])

@@ -19,10 +19,10 @@ from raftkv.commands.command import Kind
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply, unknown_command, wrong_arity
 from raftkv.connections.access import too_large
-from raftkv.connections.blocked_clients import BlockedClient
 from raftkv.connections.context import Server
 from raftkv.connections.no_reply import NO_REPLY, NoReply
-from raftkv.connections.staleness import max_lag_ms
+from raftkv.connections.parts.staleness import max_lag_ms
+from raftkv.connections.parts.waiting.clients import WaitingClient
 from raftkv.errors import (
     CommandError,
     DirtyReadDisabled,
@@ -89,19 +89,19 @@ class Call:
 
 
 class WaitingCall(Call):
-    """A call whose command waits for a key, such as BLPOP. For `BlockedClients` it is a client like any other."""
+    """A call whose command waits for a key, such as BLPOP. For `Waiting` it is a client like any other."""
 
     may_wait = True
     ending = False
 
-    __slots__ = ("blocked", "db")
+    __slots__ = ("db", "waiting")
 
     def __init__(self) -> None:
         super().__init__(Kind.WRITE, 1)
-        self.blocked: BlockedClient | None = None
+        self.waiting: WaitingClient | None = None
         self.db = 0
 
-    def wait_for_answer(self) -> NoReply:
+    def answer_later(self) -> NoReply:
         return NO_REPLY
 
     def answer(self, reply: Reply, resp3: bool) -> None:
@@ -131,7 +131,7 @@ class Calls:
     async def carry_out(self, kind: Kind, commands: list[list[bytes]]) -> Outcome:
         """Carry out `commands`. Returns one value or error for each. A list that is too long for one turn goes in
         parts, one after another. If a part fails as a whole, the rest is not sent."""
-        row = self._server.lookup(commands[0][0]) if len(commands) == 1 else None
+        row = self._server.commands.lookup(commands[0][0]) if len(commands) == 1 else None
         if row is not None and row.wait_ms is not None:
             return await self._carry_out_waiting(row.wait_ms, commands[0])
         outcome: Outcome = []
@@ -144,7 +144,7 @@ class Calls:
         return outcome
 
     async def _carry_out_waiting(self, wait_ms: Callable[[list[bytes]], int | None], argv: list[bytes]) -> Outcome:
-        """Carry out a command that may have to wait. See `blocking.py`, which does the same for connections."""
+        """Carry out a command that may have to wait. See `first_try.py`, which does the same for connections."""
         server = self._server
         try:
             timeout_ms = wait_ms(argv)
@@ -155,8 +155,8 @@ class Calls:
             if timeout_ms is None or outcome != [None]:
                 return outcome
         call = WaitingCall()
-        server.blocked.begin(call, argv, timeout_ms)
-        return await self._outcome_of(call, on_end=lambda: server.blocked.on_closed(call))
+        server.waiting.begin(call, argv, timeout_ms)
+        return await self._outcome_of(call, on_end=lambda: server.waiting.on_closed(call))
 
     def _parts(self, commands: list[list[bytes]]) -> Iterator[list[list[bytes]]]:
         settings = self._server.settings
@@ -180,7 +180,7 @@ class Calls:
         size_bytes = sum(map(len, map(b"".join, commands)))
         self._server.stats.commands += len(commands)
         replica = self._server.replica
-        rows = [self._server.lookup(argv[0]) for argv in commands]
+        rows = [self._server.commands.lookup(argv[0]) for argv in commands]
         system = any(row is not None and row.is_system for row in rows)
         replica.submit(kind, commands, IN_DATABASE_0, size_bytes, call, system)
         return await self._outcome_of(call)
@@ -202,7 +202,7 @@ class Calls:
         server = self._server
         if not server.settings.client.dirty_reads:
             raise DirtyReadDisabled("dirty reads are disabled on this member (client.dirty_reads)")
-        row = server.lookup(argv[0])
+        row = server.commands.lookup(argv[0])
         lag_ms = max_lag_ms(row, argv) if row is not None else None
         if lag_ms is not None:
             server.staleness.want()
@@ -216,15 +216,15 @@ class Calls:
     def kind_of(self, argv: list[bytes]) -> Kind:
         """The kind of the machine's command `argv`. Raises CommandError if there is no such command, or if it is
         malformed."""
-        row = self._server.row_of(argv) if argv else None
+        row = self._server.commands.row_of(argv) if argv else None
         if row is None:
             raise CommandError(unknown_command(argv).text)
         if row.kind is Kind.LOCAL:
             raise CommandError(f"ERR '{row.name}' is a connection's own command: it has no meaning here")
         if not row.takes(len(argv)):
             raise CommandError(wrong_arity(row.name).text)
-        if command_bytes(argv) > self._server.command_bytes_max:
-            raise CommandError(too_large(self._server.command_bytes_max).text)
+        if command_bytes(argv) > self._server.commands.bytes_max:
+            raise CommandError(too_large(self._server.commands.bytes_max).text)
         return row.kind
 
     def check(self, argv: list[bytes], *allowed: Kind) -> None:

@@ -90,7 +90,7 @@ def when_led(client: ClientState, answer: Callable[[int], Reply], *, otherwise: 
             return answer(leader_id)
         return otherwise if server.is_stopping or server.now_ms() >= due_ms else NO_REPLY
 
-    return client.park(poll)
+    return client.answer_when(poll)
 
 
 def is_cluster(server: Server) -> bool:

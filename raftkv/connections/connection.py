@@ -23,69 +23,39 @@ it takes (`client.query_buffer_bytes_max` for one client, `client.memory_max` fo
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftkv.commands.command import DIRTY, KINDS, Kind
-from raftkv.commands.replies import Encoded, Error, Excerpt, Reply
+from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.connections.access import ADDRESS_UNKNOWN, moved
-from raftkv.connections.auditing import AuditedCommand
-from raftkv.connections.context import LONG_KIND, Server, lowest_kind
-from raftkv.connections.dispatcher import PIPELINE_STEPS_MAX, STEP_BYTES, Dispatcher, ReplySlots
+from raftkv.connections.context import HEAVY_BYTES, Server
+from raftkv.connections.dispatcher import STEP_BYTES, Dispatcher, ReplySlots, cut_pipeline
 from raftkv.connections.fast_path import RECEIVE_BYTES, FastPath, FastPathClient
-from raftkv.connections.huge_replies import HugeReplySender
-from raftkv.connections.subscriptions import NameKind
+from raftkv.connections.parts.audit import AuditedCommand
+from raftkv.connections.table import lowest_kind
 from raftkv.connections.transaction import outcome_unknown
 from raftkv.errors import ProtocolError
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import DATA, ROOM
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
-from raftkv.wire.resp_encode import HugeReply, encode, encode_in_pieces, encode_together
-
-FastPaths = Mapping[tuple[bool, bool], FastPath]
-"""(RESP3, READONLY) -> the fast path for such clients."""
+from raftkv.wire.resp_encode import encode
 
 ENCODED_BYTES_AT_ONCE: Final = 1024 * 1024
-
-HEAVY_BYTES: Final = 64 * 1024
-"""A pipeline of this size or more is counted in the memory that clients take up."""
-
-FAILOVER_ERRORS: Final = ("UNKNOWN ", "TRYAGAIN ", "CLUSTERDOWN ")
-"""How the replies begin that say: the group could not carry out the command, or nobody knows whether it did."""
-
-_ITEM_BYTES: Final = 64
-"""The memory that an item of a long array is taken to need."""
 
 
 class ClientConnection(FastPathClient):
     remote = False
 
-    __slots__ = (
-        "_fast_path",
-        "_fast_paths",
-        "_huge_reply",
-        "_messages",
-        "_queued",
-        "_receive",
-        "_receive_bytes",
-        "_reply_bytes",
-        "_scheduled",
-        "_slots",
-        "_unread",
-    )
+    __slots__ = ("_fast_path", "_receive", "_receive_bytes", "_scheduled", "_slots", "_unread")
 
     def __init__(
-        self,
-        server: Server,
-        fast_paths: FastPaths,
-        sock: socket.socket | TlsSocket,
-        client_id: int,
-        address: str,
-        local_address: str,
+        self, server: Server, sock: socket.socket | TlsSocket, client_id: int, address: str, local_address: str
     ) -> None:
         super().__init__(server, sock, client_id, address, local_address)
-        self._fast_paths = fast_paths
-        self._fast_path = fast_paths[False, False]
+        self._fast_path: FastPath
+        """Chosen whenever `can_take_fast_path` becomes true."""
+
         self._receive: Callable[[int], bytes] = sock.recv if isinstance(sock, TlsSocket) else self._receive_first
         self._receive_bytes = RECEIVE_BYTES
         self._unread = False
@@ -94,16 +64,7 @@ class ClientConnection(FastPathClient):
         self._scheduled = False
         """Whether the event loop is about to call `go_on`."""
 
-        self._queued: list[list[bytes]] = []
-        """Parsed commands that belong to the next pipeline."""
-
         self._slots: ReplySlots | None = None
-        self._huge_reply: HugeReplySender | None = None
-        self._reply_bytes = 0
-        """The memory of the reply that `_huge_reply` is sending."""
-
-        self._messages = bytearray()
-        """Messages that wait until `_huge_reply` is complete."""
 
     # ---- bytes in
 
@@ -129,7 +90,7 @@ class ClientConnection(FastPathClient):
             self.can_take_fast_path = self.can_take_fast_path and events == ROOM
             self.last_active_ms = self.event_loop.pass_ms
             super().on_event(events)
-            if self.ending and (self.blocked is not None or self in self.server.pause.held):
+            if self.ending and (self.waiting is not None or self in self.server.pause.clients):
                 self.close("closed by client")  # as in Redis, a client that has closed its sending side does not wait
             if self.memory_bytes:
                 self.weigh()
@@ -150,7 +111,7 @@ class ClientConnection(FastPathClient):
 
     def on_readable(self) -> None:
         # While replies are stuck, receiving goes on; but a client that has not logged in must not fill our memory.
-        has_work = self.busy or bool(self._queued) or self.parser.pending
+        has_work = self.busy or bool(self.queued) or self.parser.pending
         must_wait = not self.authenticated if self.has_kept else has_work
         if must_wait:
             self._unread = True
@@ -160,13 +121,9 @@ class ClientConnection(FastPathClient):
         try:
             data = self._receive(self._receive_bytes)
         except OSError as error:
-            return self._on_receive_failed(error)
+            self._unread = False
+            return None if isinstance(error, BlockingIOError) else self.close(f"receive failed: {error.strerror}")
         return self._on_received(data, self._receive_bytes)
-
-    def _on_receive_failed(self, error: OSError) -> None:
-        self._unread = False
-        if not isinstance(error, BlockingIOError):
-            self.close(f"receive failed: {error.strerror}")
 
     def _on_received(self, data: bytes, wanted_bytes: int) -> None:
         if not data:
@@ -182,7 +139,7 @@ class ClientConnection(FastPathClient):
         try:
             self.parser.feed(data)
             if self.has_kept:
-                self._hold()
+                self._keep_input()
             return self._look_for_more()
         except Exception as error:
             return self.fail(error)
@@ -191,7 +148,7 @@ class ClientConnection(FastPathClient):
         """The client has closed its sending side. It still gets all its replies."""
         self.ending = True
         self._unread = False
-        if self.busy or self._queued or self.parser.pending:
+        if self.busy or self.queued or self.parser.pending:
             return  # this method is called again when they are done
         if self.has_unsent:
             self.close_when_sent = True
@@ -208,7 +165,7 @@ class ClientConnection(FastPathClient):
                 self.on_readable()
         elif self.busy:
             return
-        elif self._queued or self.parser.pending:
+        elif self.queued or self.parser.pending:
             try:
                 self._take_pipeline()
             except Exception as error:
@@ -217,29 +174,31 @@ class ClientConnection(FastPathClient):
             self.on_readable()
 
     def _take_pipeline(self) -> None:
-        if self._queued:
-            commands, self._queued = self._queued, []
+        if self.queued:
+            commands, self.queued = self.queued, []
         else:
             try:
                 commands = self.parser.parse(self.server.settings.client.turn_commands_max)
             except ProtocolError as error:
-                return self._on_protocol_error(error)
+                self.server.complain("protocol_error", self.address, reason=str(error))
+                self.close_when_sent = True
+                return self.send_soon(encode(Error(f"ERR Protocol error: {error}"), self.resp3))
             self.pipeline_bytes = self.parser.size_bytes
         if commands:
             self.last_active_ms = self.event_loop.pass_ms
             size_bytes = self.pipeline_bytes
             if self.transaction is not None:  # its EXEC may be in this pipeline
                 size_bytes += self.transaction.size_bytes
-            if size_bytes > self.server.command_bytes_max and len(commands) > 1:
-                commands, self._queued = commands[:1], commands[1:]  # together they would not fit into one frame
+            if size_bytes > self.server.commands.bytes_max and len(commands) > 1:
+                commands, self.queued = commands[:1], commands[1:]  # together they would not fit into one frame
             self._run(commands)
         else:
-            self._hold()
+            self._keep_input()
         if not self.busy:
             self._look_for_more()
         return None
 
-    def _hold(self) -> None:
+    def _keep_input(self) -> None:
         """Keep received data: the rest of its command is missing, or the client has to take its replies first."""
         self.weigh()
         if self.parser.buffered_bytes > self.server.settings.client.query_buffer_bytes_max:
@@ -255,57 +214,32 @@ class ClientConnection(FastPathClient):
             return
         has_more = self._unread
         if not self.has_kept:
-            has_more = not self.busy and bool(has_more or self._queued or self.parser.pending or self.ending)
+            has_more = not self.busy and bool(has_more or self.queued or self.parser.pending or self.ending)
         if has_more:
             self._scheduled = True
             self.event_loop.call_in_turn(self)
-
-    def _on_protocol_error(self, error: ProtocolError) -> None:
-        self.server.complain("protocol_error", self.address, reason=str(error))
-        self.close_when_sent = True
-        self.send_soon(encode(Error(f"ERR Protocol error: {error}"), self.resp3))
 
     # ---- commands out
 
     def _run(self, commands: list[list[bytes]]) -> None:
         """Carry out one pipeline. Hot: when all its commands are the machine's, this loop is the only look at them."""
         server = self.server
-        lowest = lowest_kind(commands, server.machine_commands)
+        lowest = None if server.watching else lowest_kind(commands, server.commands.kinds)
         if (
             lowest is not None
-            and self.authenticated
-            and not self.replies_off
-            and not self.reply_skip
-            and not self.subscriptions
-            and self.transaction is None
+            and self.special in ("", "tracking")
             and (self.account.rights is None or all(map(self.account.rights.passes, commands)))
             and (self.tracking is None or self.tracking.on_pipeline(commands, server.commands))
         ):
             self._slots = None
             steps = 0
             if lowest < 0:
-                commands, lowest, steps = self._cut(commands)
+                count, lowest, steps = cut_pipeline(self, commands)
+                commands, self.queued = commands[:count], commands[count:] + self.queued
             self.last_command = commands[-1][0]
             databases = dict.fromkeys(range(len(commands)), self.db) if self.db else IN_DATABASE_0
             return self._submit(KINDS[lowest], commands, databases, steps=steps)
         return self._dispatch(commands)
-
-    def _cut(self, commands: list[list[bytes]]) -> tuple[list[list[bytes]], int, int]:
-        """End a pipeline with long commands after `PIPELINE_STEPS_MAX`; the rest waits. Returns the commands that may
-        go together, their lowest kind, and their steps."""
-        find, steps_of = self.server.machine_commands, self.server.replica.machine.steps_of
-        lowest, steps = int(DIRTY), 0
-        for position, argv in enumerate(commands):
-            kind = find[argv[0]][1]
-            if kind < 0:
-                kind += LONG_KIND
-                more = steps_of(argv, self.db)
-                if steps and steps + more > PIPELINE_STEPS_MAX:
-                    self._queued = commands[position:] + self._queued
-                    return commands[:position], lowest, steps
-                steps += more
-            lowest = min(lowest, kind)
-        return commands, lowest, steps
 
     def _dispatch(self, commands: list[list[bytes]]) -> None:
         """Carry out a pipeline in which not all commands are the machine's."""
@@ -316,7 +250,7 @@ class ClientConnection(FastPathClient):
         meter.end(mark, dispatcher.own_commands, dispatcher.own_replies)
         if self.closed:
             return
-        self._queued = commands[taken:] + self._queued
+        self.queued = commands[taken:] + self.queued
         self.server.stats.commands += taken - len(dispatcher.commands)
         if self.busy:  # the last command is answered later
             self.pipeline = []
@@ -328,7 +262,7 @@ class ClientConnection(FastPathClient):
                 dispatcher.kind, dispatcher.commands, dispatcher.databases, dispatcher.system, dispatcher.steps
             )
         else:
-            self._show(dispatcher.slots, self.resp3)
+            self.show(dispatcher.slots, self.resp3)
 
     def _submit(
         self,
@@ -342,7 +276,7 @@ class ClientConnection(FastPathClient):
         server.stats.commands += len(commands)
         self.pipeline = commands
         if kind is DIRTY:
-            return self._show_in_slots(server.read_dirty(commands, databases))
+            return self.on_replies(server.read_dirty(commands, databases), 0, len(commands))
         self.busy = True
         if self.pipeline_bytes >= HEAVY_BYTES:
             self.weigh()
@@ -351,12 +285,14 @@ class ClientConnection(FastPathClient):
     # ---- replies back, from the Raft group (`Responder`)
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        self._show_in_slots(replies[start:stop])
+        """Send the machine's replies, and between them the replies that were known before."""
+        replies = replies[start:stop]
+        self.show(replies if self._slots is None else self._slots.filled(replies), self.resp3)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         if self._slots is None and sum(map(len, replies)) < ENCODED_BYTES_AT_ONCE:
-            return self._finish(b"".join(replies))
-        return self._show_in_slots([Encoded(reply) for reply in replies])
+            return self.finish(b"".join(replies))
+        return self.on_replies([Encoded(reply) for reply in replies], 0, len(replies))
 
     def on_redirect(self, leader_id: int) -> None:
         if self.server.client_address_of(leader_id) is None:
@@ -371,21 +307,11 @@ class ClientConnection(FastPathClient):
         self.server.stats.commands_unknown += len(self.pipeline)
         self._on_failure([outcome_unknown(argv, error) for argv in self.pipeline])
 
-    def _disconnects_at(self, error: Error) -> bool:
-        """Whether the connection ends, and the client does not get `error` (`client.failover_reply`)."""
-        return self.server.settings.client.failover_reply == "disconnect" and error.text.startswith(FAILOVER_ERRORS)
-
-    def _disconnect(self) -> None:
-        """End the connection when all earlier replies are sent. Later commands are not carried out."""
-        self._queued = []
-        self.close_when_sent = True
-        self._finish(b"")
-
     def _on_failure(self, errors: list[Error]) -> None:
         """The machine has replied to nothing. `errors` are the client's replies, and need no translation."""
         self.server.meter.count_error(errors[0], len(errors))
-        if self._disconnects_at(errors[0]):
-            return self._disconnect()
+        if self.disconnects_at(errors[0]):
+            return None
         if self._slots is not None:
             for position, translate in self._slots.translations.items():
                 if isinstance(translate, AuditedCommand):
@@ -395,26 +321,11 @@ class ClientConnection(FastPathClient):
 
     # ---- all replies to a pipeline, in order, and out
 
-    def _show_in_slots(self, replies: Sequence[Reply]) -> None:
-        """Send the machine's `replies`, and between them the replies that were known before."""
-        return self._show(replies if self._slots is None else self._slots.filled(replies), self.resp3)
-
-    def _show(self, replies: Sequence[Reply], resp3: bool) -> None:
-        """Send all replies to a pipeline."""
-        try:
-            data = encode_together(replies, resp3)
-        except HugeReply:
-            return self._send_in_pieces(encode_in_pieces(replies, resp3), sum(map(_held_bytes, replies)))
-        except Exception as error:
-            return self.fail(error)
-        return self._finish(data)
-
-    def _finish(self, data: bytes) -> None:
-        """The pipeline is answered with `data`. Be ready for the next one."""
+    def finish(self, data: bytes) -> None:
         self.busy = False
         self._slots = None
         self.pipeline = []  # an idle client must not keep a value of 60 MB in memory
-        if not self._queued:
+        if not self.queued:
             self.pipeline_bytes = 0
         if self.closed:
             return
@@ -422,94 +333,25 @@ class ClientConnection(FastPathClient):
             self.send_soon(data)
         if self.tracking is not None:
             self.tracking.on_answered()
-        self.can_take_fast_path = self.parser.is_fresh and not (
-            self._queued
-            or self._unread
-            or self.has_kept
-            or self.ending
-            or self.close_when_sent
-            or self.replies_off
-            or self.reply_skip
-            or self.subscriptions
-            or self.tracking is not None
-            or self.transaction is not None
-        )
+        has_input = self.queued or self._unread or not self.parser.is_fresh
+        is_ending = self.ending or self.close_when_sent
+        self.can_take_fast_path = not (has_input or is_ending or self.has_kept or self.special)
         if self.can_take_fast_path:
-            self._fast_path = (
-                self._fast_paths[self.resp3, self.readonly]
-                if self.account.rights is None
-                else self._guarded_fast_path()
-            )
+            account = None if self.account.rights is None else self.account
+            paths, kind = (account or self.server).fast_paths, (self.resp3, self.readonly)
+            if kind not in paths:
+                paths[kind] = FastPath(self.server, self.resp3, self.readonly, account)
+            self._fast_path = paths[kind]
         else:
             self._look_for_more()
         if self.memory_bytes or self.transaction is not None:
             self.weigh()
 
-    def _guarded_fast_path(self) -> FastPath:
-        """The fast path of a user with restrictions. It looks at each command."""
-        kind = (self.resp3, self.readonly)
-        found: FastPath | None = self.account.fast_paths.get(kind)
-        if found is None:
-            found = FastPath(self.server, resp3=self.resp3, readonly=self.readonly, account=self.account)
-            self.account.fast_paths[kind] = found
-        return found
-
-    def resume(self) -> None:
-        self._finish(b"")
-
-    def answer(self, reply: Reply, resp3: bool) -> None:
-        if self.audited is not None:
-            self.audited(reply)
-            self.audited = None
-        self._show([reply] if self.shows_next_reply() else [], resp3)
-
-    def end_wait(self, reply: Reply) -> None:
-        if isinstance(reply, Error) and self._disconnects_at(reply):
-            return self._disconnect()
-        return self.answer(reply, self.resp3)
-
-    # ---- replies that are too long to be encoded at once
-
-    def answer_in_pieces(self, pieces: Iterator[bytes], reply_bytes: int) -> None:
-        if self.audited is not None:
-            self.audited.end("done")
-            self.audited = None
-        self._send_in_pieces(pieces if self.shows_next_reply() else iter(()), reply_bytes)
-
-    def _send_in_pieces(self, pieces: Iterator[bytes], reply_bytes: int) -> None:
-        """Send the replies to a pipeline piece by piece. The client's next commands wait until all pieces are sent."""
-        if self.closed:
-            return None
-        self.can_take_fast_path = False
-        self.busy = True
-        self._huge_reply = HugeReplySender(self, self._contained(pieces), self._on_pieces_sent)
-        self._reply_bytes = reply_bytes
-        self.weigh()
-        return self._huge_reply.go_on()
-
-    def _contained(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
-        try:
-            yield from pieces
-        except Exception as error:
-            self.fail(error)
-
-    def _on_pieces_sent(self) -> None:
-        self._huge_reply = None
-        if self._messages:
-            self.send_soon(bytes(self._messages))
-            self._messages = bytearray()
-        self._reply_bytes = 0
-        self._finish(b"")
-
     # ---- a socket that is full
 
-    @property
-    def has_more(self) -> bool:
-        return self._huge_reply is not None
-
     def on_drained(self) -> None:
-        if self._huge_reply is not None:
-            self._huge_reply.schedule()
+        if self.huge_reply is not None:
+            self.huge_reply.schedule()
         else:
             self._look_for_more()
 
@@ -518,75 +360,31 @@ class ClientConnection(FastPathClient):
         self.can_take_fast_path = False
         self.weigh()
         if self.gets_messages:
-            self.server.slow_readers.look_at(self)
+            self.server.limits.on_unread(self)
         self._look_for_more()
-
-    @property
-    def kept_bytes(self) -> int:
-        pipeline_bytes = self.pipeline_bytes if self.busy or self._queued else 0
-        return self.parser.buffered_bytes + self.unread_bytes + self._reply_bytes + pipeline_bytes
-
-    # ---- messages that are no replies
-
-    def send_message(self, data: bytes) -> None:
-        self.can_take_fast_path = False
-        if self._huge_reply is None:
-            self.send_soon(data)
-            if len(data) >= HEAVY_BYTES:
-                self.send_what_is_due()  # a client with ten thousand patterns gets as many copies in one pass
-        else:
-            self._messages += data  # between two pieces, it would destroy the reply
-            self.server.slow_readers.look_at(self)
-
-    @property
-    def unread_bytes(self) -> int:
-        return self.out_bytes + len(self._messages)
-
-    def cut_off(self) -> None:
-        """Close the connection, because the client does not read its messages."""
-        self.server.stats.output_buffer_limit_disconnections += 1
-        self.close("output buffer limit reached: the client does not read the messages that it has subscribed to")
 
     # ---- changes and the end
 
-    def move_to(self, server: Server, fast_paths: FastPaths) -> None:
+    def move_to(self, server: Server) -> None:
         """Be served by `server` from now on, with everything that was received and is still to be answered."""
-        if self in self.server.monitors:
-            server.monitors[self] = None
-            server.choose_way()
+        before = self.server
         self.server, self.event_loop, self.traffic = server, server.event_loop, server.stats.traffic
-        account = server.accounts.get(self.account.name)
+        for part, old_part in zip(server.parts, before.parts, strict=True):
+            part.adopt(self, old_part)
+        account = server.users.get(self.account.name)
         if account is None:  # the user was deleted between two lives of this member
             return self.close("the user was deleted")
         self.account = account
-        self._fast_paths = fast_paths
-        self.can_take_fast_path = self._scheduled = False
-        if self._poll is not None:
-            server.parked.add(self)
-        server.tracking.adopt(self)
-        if self.subscriptions is not None:
-            for kind in NameKind:
-                for name in self.subscriptions.of(kind):
-                    server.publishing.audiences.add(self, kind, name)
-        if self._huge_reply is not None:
-            self._huge_reply.on_moved()
+        self.can_take_fast_path = self._scheduled = False  # the old event loop makes no more calls
+        if self.huge_reply is not None:
+            self.huge_reply.is_scheduled = False
+            self.huge_reply.schedule()
         if not self.busy:
             self._look_for_more()
         return None
 
     def on_closed(self, reason: str) -> None:
         self.can_take_fast_path = False
-        self._huge_reply = None
-        self._queued = []
+        self.huge_reply = None
+        self.queued = []
         self.server.on_client_closed(self, reason)
-
-
-def _held_bytes(reply: Reply) -> int:
-    """About how much memory a long reply keeps until it has been sent."""
-    if isinstance(reply, bytes):
-        return len(reply)
-    if isinstance(reply, Encoded):
-        return len(reply.data)
-    if isinstance(reply, Excerpt):
-        return reply.held_bytes
-    return len(reply) * _ITEM_BYTES if isinstance(reply, Sized) else _ITEM_BYTES

@@ -48,22 +48,23 @@ def line(client: ClientState) -> bytes:
         "user": client.account.name.decode("utf-8", "surrogateescape"),
         "redir": -1 if client.tracking is None else client.tracking.redirect,
         "resp": 3 if client.resp3 else 2,
-        "lib-name": client.library_name.decode(),
-        "lib-ver": client.library_version.decode(),
+        "lib-name": client.library[0].decode(),
+        "lib-ver": client.library[1].decode(),
     }
     text = " ".join(f"{name}={value}" for name, value in fields.items())
     return text.encode("utf-8", "surrogateescape") + b"\n"
 
 
 def _flags(client: ClientState) -> str:
+    server = client.server
     marks = {
         "P": client.subscriptions is not None,
         "x": client.transaction is not None,
-        "O": client in client.server.monitors,
-        "b": client in client.server.parked or client.blocked is not None or client in client.server.pause.held,
+        "O": client in server.monitors.clients,
+        "b": client in server.polling.clients or client.waiting is not None or client in server.pause.clients,
         "t": client.tracking is not None,
         "R": client.tracking is not None and client.tracking.is_broken,
         "B": client.tracking is not None and client.tracking.mode == "bcast",
-        "e": client.no_evict,
+        "e": client in server.limits.spared,
     }
     return "".join(mark for mark, is_so in marks.items() if is_so) or "N"

@@ -22,12 +22,15 @@ from abc import abstractmethod
 from collections.abc import Iterator, Sequence
 from typing import Final, TypeVar
 
+import msgspec
+
 from raftkv.commands.command import DIRTY, KINDS, LOCAL
 from raftkv.commands.replies import Error, Reply
-from raftkv.connections.accounts import Account
-from raftkv.connections.context import LONG_KIND, ClientState, Server, lowest_kind
+from raftkv.connections.context import ClientState, Server
 from raftkv.connections.dispatcher import PIPELINE_STEPS_MAX, STEP_BYTES
-from raftkv.connections.subscriptions import CHANNEL
+from raftkv.connections.parts.publishing.subscriptions import CHANNEL
+from raftkv.connections.parts.users import Account
+from raftkv.connections.table import LONG_KIND, lowest_kind
 from raftkv.group.request import Responder
 from raftkv.net.event_loop import End, EventLoop, receive_each, send_each
 from raftkv.wire.resp_encode import encode_separately, encode_shares
@@ -62,7 +65,7 @@ class FastPath:
 
     __slots__ = ("_account", "_readonly", "_resp3", "_server", "clients")
 
-    def __init__(self, server: Server, *, resp3: bool, readonly: bool, account: Account | None = None) -> None:
+    def __init__(self, server: Server, resp3: bool, readonly: bool, account: Account | None) -> None:
         """`account`: the user of all these clients, if it has restrictions."""
         self._server = server
         self._account = account
@@ -95,7 +98,7 @@ class FastPath:
                 kind, may_be_long = self._kind_of(commands)
                 batch = None if kind is None else batches.get(kind)
                 if batch is None and kind is not None:
-                    batch = batches[kind] = ClientBatch(server.event_loop, resp3=self._resp3, readonly=self._readonly)
+                    batch = batches[kind] = ClientBatch(server.event_loop, self._resp3, self._readonly)
                 name, count = argv[0] if len(commands) == 1 else None, len(argv)
             if batch is None:
                 client.on_request(request)
@@ -117,15 +120,17 @@ class FastPath:
     def _kind_of(self, commands: list[list[bytes]]) -> tuple[int | None, bool]:
         """The kind of the batch to which a client's commands belong, and whether they may take long. None: they have to
         take the usual way, because they are not all for the machine, or because a pipeline may take long."""
-        if len(commands) > 1:
-            lowest = lowest_kind(commands, self._server.machine_commands)
-            return None if lowest is None or lowest < 0 else lowest, False
-        arity, kind = self._server.lone_commands.get(commands[0][0], (0, 0))
-        length = len(commands[0])
-        if length != arity and (arity >= 0 or length < -arity):
+        server, argv = self._server, commands[0]
+        if server.watching:
             return None, False
-        if kind == LOCAL and (self._server.is_joining or not self._server.publishing.takes_many):
-            return None, False  # each client may have to wait
+        if len(commands) > 1:
+            lowest = lowest_kind(commands, server.commands.kinds)
+            return None if lowest is None or lowest < 0 else lowest, False
+        arity, kind = server.commands.kinds.get(argv[0], (0, 0))
+        length = len(argv)
+        if length != arity and (arity >= 0 or length < -arity):
+            is_publish = length == 3 and argv[0] in (b"PUBLISH", b"publish")
+            return LOCAL if is_publish and server.publishing.takes_many else None, False
         return (kind + LONG_KIND, True) if kind < 0 else (kind, False)
 
     def _permitted_commands(self, request: bytes) -> list[list[bytes]] | None:
@@ -143,9 +148,10 @@ class FastPath:
             commands = batch.commands
             if not commands:  # its only command was too long to join
                 continue
-            server.stats.commands += len(commands)
-            server.stats.reads += len(batch.clients)
-            server.stats.traffic.received_bytes += batch.size_bytes
+            stats, clients = server.stats, len(batch.clients)
+            stats.commands += len(commands)
+            stats.reads += clients
+            stats.traffic.received_bytes += batch.size_bytes
             if kind == DIRTY:
                 batch.on_replies(server.read_dirty(commands, batch.databases), 0, len(commands))
             elif kind == LOCAL:
@@ -155,48 +161,32 @@ class FastPath:
                 batch.on_replies(replies, 0, len(commands))
             else:
                 size_bytes = batch.size_bytes + batch.steps * STEP_BYTES
-                clients = len(batch.clients)
                 server.replica.submit(KINDS[kind], commands, batch.databases, size_bytes, batch, clients=clients)
 
 
-class ClientBatch:
+class ClientBatch(msgspec.Struct, eq=False):
     """Clients that have sent commands, and the `Responder` for all of them. The commands have the clients' order.
 
     While the batch is under way, a client may close its connection, send more, or get a message. It then no longer
-    `can_take_fast_path`, and gets its replies the usual way."""
+    `can_take_fast_path`, and gets its replies the usual way.
 
-    __slots__ = (
-        "_counts",
-        "_encoded",
-        "_event_loop",
-        "_prepared",
-        "clients",
-        "commands",
-        "databases",
-        "readonly",
-        "resp3",
-        "size_bytes",
-        "steps",
-    )
+    counts: how many of the commands each client has sent.
+    encoded: what to send to each client. None: the client has got its replies already.
+    prepared: the replies that `encoded` was made from, before anybody knew whether they may be sent.
+    """
 
-    remote = False
-
-    def __init__(self, event_loop: EventLoop, *, resp3: bool, readonly: bool) -> None:
-        self.resp3 = resp3
-        self.readonly = readonly
-        self.clients: list[FastPathClient] = []
-        self.commands: list[list[bytes]] = []
-        self.databases: dict[int, int] = {}
-        self.size_bytes = self.steps = 0
-        self._counts: list[int] = []
-        """How many of the commands each client has sent."""
-
-        self._event_loop = event_loop
-        self._encoded: list[bytes | None] = []
-        """What to send to each client. None: the client has got its replies already."""
-
-        self._prepared: list[Reply] | None = None
-        """The replies that `_encoded` was made from, before anybody knew whether they may be sent."""
+    event_loop: EventLoop
+    resp3: bool
+    readonly: bool
+    remote: bool = False
+    clients: list[FastPathClient] = []
+    commands: list[list[bytes]] = []
+    databases: dict[int, int] = {}
+    size_bytes: int = 0
+    steps: int = 0
+    counts: list[int] = []
+    encoded: list[bytes | None] = []
+    prepared: list[Reply] | None = None
 
     def add(self, client: FastPathClient, commands: list[list[bytes]]) -> None:
         """Add the commands of one more client. Hot."""
@@ -206,13 +196,13 @@ class ClientBatch:
             start = len(self.commands)
             self.databases.update(dict.fromkeys(range(start, start + count), client.db))
         self.clients.append(client)
-        self._counts.append(count)
+        self.counts.append(count)
         self.commands += commands
 
     def _shares(self, items: Sequence[T]) -> Iterator[Sequence[T]]:
         """Divide `items`, of which there is one for each command, among the clients."""
         start = 0
-        for count in self._counts:
+        for count in self.counts:
             yield items[start : start + count]
             start += count
 
@@ -220,29 +210,29 @@ class ClientBatch:
         """Encode the replies while the read round is still under way: this process would only wait. See
         `SharedResponder`."""
         self._encode(replies[start:stop])
-        self._prepared = replies
+        self.prepared = replies
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        if replies is not self._prepared:
+        if replies is not self.prepared:
             self._encode(replies[start:stop])
-        if None in self._encoded:
-            for client, share, data in zip(self.clients, self._shares(replies[start:stop]), self._encoded, strict=True):
+        if None in self.encoded:
+            for client, share, data in zip(self.clients, self._shares(replies[start:stop]), self.encoded, strict=True):
                 if data is None:
                     client.on_replies(list(share), 0, len(share))
-        self._event_loop.send_at_end(self)
+        self.event_loop.send_at_end(self)
 
     def _encode(self, replies: list[Reply]) -> None:
         try:
             if len(replies) == len(self.clients):
-                self._encoded = encode_separately(replies, self.resp3)
+                self.encoded = encode_separately(replies, self.resp3)
             else:
-                self._encoded = encode_shares(replies, self._counts, self.resp3)
+                self.encoded = encode_shares(replies, self.counts, self.resp3)
         except Exception:  # one of them cannot be encoded: each client encodes its own, and only one has to pay
-            self._encoded = [None] * len(self.clients)
+            self.encoded = [None] * len(self.clients)
 
     def send_what_is_due(self) -> None:
         """Send the replies at the end of the pass. Hot."""
-        clients, encoded = self.clients, self._encoded
+        clients, encoded = self.clients, self.encoded
         ends: list[End | None] = []
         for client, data in zip(clients, encoded, strict=True):
             if data is not None and client.can_take_fast_path:

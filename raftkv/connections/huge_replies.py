@@ -6,44 +6,60 @@ the client has taken the last. So only one piece of the reply is copied at any t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sized
+from typing import Final
 
+import msgspec
+
+from raftkv.commands.replies import Encoded, Excerpt, Reply
 from raftkv.net.event_loop import Transport
 
+_ITEM_BYTES: Final = 64
+"""The memory that an item of a long array is taken to need."""
 
-class HugeReplySender:
-    """Sends `pieces` to `connection`, and then calls `on_sent`, unless the connection is closed before."""
 
-    __slots__ = ("_connection", "_huge_reply", "_is_scheduled", "_on_sent")
+class HugeReplySender(msgspec.Struct, eq=False):
+    """Sends `pieces` to `connection`, and then calls `on_sent`, unless the connection is closed before.
 
-    def __init__(self, connection: Transport, pieces: Iterator[bytes], on_sent: Callable[[], None]) -> None:
-        self._connection = connection
-        self._huge_reply = pieces
-        self._on_sent = on_sent
-        self._is_scheduled = False
+    size_bytes: the memory that the reply takes until then.
+    on_sent: gets `messages`. They have to wait, because between two pieces they would destroy the reply.
+    """
+
+    connection: Transport
+    pieces: Iterator[bytes]
+    size_bytes: int
+    on_sent: Callable[[bytes], None]
+    on_error: Callable[[Exception], None]
+    messages: bytearray = bytearray()
+    is_scheduled: bool = False
 
     def go_on(self) -> None:
         """Send the next piece, if the client has taken the last one. Called at the beginning, and by the event loop."""
-        connection = self._connection
-        self._is_scheduled = False
-        if connection.closed:
-            return
-        if connection.has_kept:
-            return  # until the client has taken it, and `schedule` is called
-        piece = next(self._huge_reply, None)
+        self.is_scheduled = False
+        if self.connection.closed or self.connection.has_kept:
+            return None  # when the client has taken the last piece, `schedule` is called
+        try:
+            piece = next(self.pieces, None)
+        except Exception as error:
+            return self.on_error(error)
         if piece is None:
-            self._on_sent()
-            return
-        connection.send_soon(piece)
-        self.schedule()
+            return self.on_sent(bytes(self.messages))
+        self.connection.send_soon(piece)
+        return self.schedule()
 
     def schedule(self) -> None:
         """Go on when it is this connection's turn."""
-        if not self._is_scheduled:
-            self._is_scheduled = True
-            self._connection.event_loop.call_in_turn(self)
+        if not self.is_scheduled:
+            self.is_scheduled = True
+            self.connection.event_loop.call_in_turn(self)
 
-    def on_moved(self) -> None:
-        """The connection has another event loop now. The old one makes no more calls."""
-        self._is_scheduled = False
-        self.schedule()
+
+def kept_bytes(reply: Reply) -> int:
+    """About how much memory a long reply keeps until it has been sent."""
+    if isinstance(reply, bytes):
+        return len(reply)
+    if isinstance(reply, Encoded):
+        return len(reply.data)
+    if isinstance(reply, Excerpt):
+        return reply.held_bytes
+    return len(reply) * _ITEM_BYTES if isinstance(reply, Sized) else _ITEM_BYTES

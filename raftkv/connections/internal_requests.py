@@ -32,7 +32,7 @@ class InternalRequest(ABC):
         client = self.client
         databases = {0: client.db} if client.db else IN_DATABASE_0
         client.server.replica.submit(kind, [client.signed(kind, argv)], databases, size_bytes, self)
-        return client.wait_for_answer()
+        return client.answer_later()
 
     @abstractmethod
     def argv(self) -> list[bytes]:

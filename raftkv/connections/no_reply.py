@@ -1,5 +1,5 @@
 """What a handler of the connection's own commands returns if it has no reply: none will be sent, or it comes later
-(`ClientState.park`, `ClientState.wait_for_answer`)."""
+(`ClientState.answer_when`, `ClientState.answer_later`)."""
 
 from __future__ import annotations
 

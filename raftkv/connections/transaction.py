@@ -14,15 +14,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
+from operator import itemgetter
 from typing import Final
 
 from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.connections.access import is_quick, too_large, transaction_refusal
-from raftkv.connections.context import ClientState, Server, Transaction, lowest_kind
+from raftkv.connections.context import ClientState, Server, Transaction
 from raftkv.connections.internal_requests import InternalRequest
 from raftkv.connections.no_reply import ForMachine, NoReply
+from raftkv.connections.table import lowest_kind
 from raftkv.group.request import LEADERSHIP_LOST, OUT_OF_MEMORY, REPLY_TOO_LARGE
 from raftkv.machine.internal_commands import WATCH, exec_command, watch_command
 from raftkv.wire.limits import command_bytes
@@ -72,7 +74,7 @@ def _limit_refusal(server: Server, transaction: Transaction, size_bytes: int, *,
         return OUT_OF_MEMORY
     if len(transaction.queue) >= server.settings.client.transaction_commands_max:
         return TOO_MANY
-    return TOO_LARGE if transaction.size_bytes + size_bytes > server.command_bytes_max else None
+    return TOO_LARGE if transaction.size_bytes + size_bytes > server.commands.bytes_max else None
 
 
 _ENDS: Final = {b"MULTI": [b"EXEC"], b"multi": [b"exec"]}
@@ -90,23 +92,20 @@ def whole_transaction(client: ClientState, commands: list[list[bytes]], start: i
         queued = commands[start + 1 : commands.index(_ENDS[commands[start][0]], start)]
     except (KeyError, ValueError):
         return None
-    lowest = lowest_kind(queued, server.queued_commands)
+    lowest = None if server.watching or client.special else lowest_kind(queued, server.commands.kinds)
     if (
-        lowest is None
-        or lowest < 0
-        or not 0 < len(queued) <= settings.transaction_commands_max
-        or client.transaction is not None
-        or client.watched
-        or client.account.rights is not None
-        or client.tracking is not None
-        or client.replies_off
-        or client.reply_skip
-        or server.replica.memory_is_full
-        or settings.routing == "redirect"
+        lowest is None  # the client is special, or the dispatcher has to see a command
+        or lowest < 0  # a command may take long
+        or not server.commands.checked_in_multi.isdisjoint(map(itemgetter(0), queued))  # MULTI may refuse one
+        or not 0 < len(queued) <= settings.transaction_commands_max  # nothing for the machine, or too much
+        or client.watched  # EXEC needs the stamps
+        or client.account.rights is not None  # a command may be forbidden
+        or server.replica.memory_is_full  # nothing may be queued
+        or settings.routing == "redirect"  # a command may get MOVED
     ):
         return None
     argv = exec_command(queued, dict.fromkeys(range(len(queued)), client.db) if client.db else {}, [])
-    if len(argv[1]) > server.command_bytes_max:
+    if len(argv[1]) > server.commands.bytes_max:
         return None
     server.stats.commands += len(queued)
     return len(queued), ForMachine(KINDS[lowest], argv, _exec_reply)
@@ -187,9 +186,9 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
         client.end_transaction()
         return replies
     argv = exec_command(list(map(client.account.limited, commands)), databases, watched)
-    if len(argv[1]) > server.command_bytes_max:
+    if len(argv[1]) > server.commands.bytes_max:
         client.end_transaction()
-        return exec_abort(too_large(server.command_bytes_max))
+        return exec_abort(too_large(server.commands.bytes_max))
     if transaction.own_commands:
         return TransactionRequest(client, transaction).submit(kind, argv, len(argv[1]))
     client.end_transaction()

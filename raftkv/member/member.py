@@ -5,8 +5,8 @@ A `Member` knows no clients. `connections/context.py` adds them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Mapping
+from typing import Any
 
 from raftkv.group.replica import Replica
 from raftkv.member import clock
@@ -19,9 +19,6 @@ from raftkv.member.memory import PROGRAM, MemoryGauge, resident_bytes
 from raftkv.member.scrub import Scrub
 from raftkv.net.event_loop import EventLoop
 from raftkv.settings import Settings
-
-JOINING_MS: Final = 2000
-"""How long the first message for subscribers waits for members that are down."""
 
 
 class Member:
@@ -54,9 +51,13 @@ class Member:
         self.log = log
         self.audit = AuditTrail(settings.audit.file, settings.node.id, log) if settings.audit.file else None
         self.started_ms, self.started_date_ms = clock.now_ms(), clock.wall_ms()
-        self._is_joining = True
-        self._joining_until_ms = 0
         self.is_stopping = False
+        self.awake: set[object] = set()
+        """The parts that want a tick every few milliseconds."""
+
+        self.watching: set[object] = set()
+        """The parts that have to see every command."""
+
         self.cluster_setup = (
             ClusterSetup(settings, cluster_id, replica.machine.name, replica.node, log)
             if cluster_id
@@ -75,18 +76,6 @@ class Member:
         """The Unix time in microseconds, by this member's clock. When the other members show that this clock is wrong,
         the date is corrected."""
         return clock.wall_us() + 1000 * self.replica.health.clocks.correction_ms
-
-    @property
-    def is_joining(self) -> bool:
-        """Whether a message for subscribers has to wait, because this member has just started, and is not connected to
-        all others yet. Clients send all that they have kept as soon as their member is back."""
-        if self._is_joining:
-            now_ms = self.now_ms()
-            self._joining_until_ms = self._joining_until_ms or now_ms + JOINING_MS
-            others = self.replica.status().membership.members - {self.settings.node.id}
-            is_connected = all(self.links.get(member_id) is not None for member_id in others)
-            self._is_joining = not is_connected and now_ms < self._joining_until_ms
-        return self._is_joining
 
     def client_address_of(self, member_id: int) -> str | None:
         """host:port where clients reach a member. None until the first handshake with that member."""
@@ -118,10 +107,3 @@ class Member:
                     eviction.forget()
         admission.memory_is_full = self.memory.is_full and not eviction.makes_room
         admission.look_at_memory = self.look_at_memory if limit_bytes else None
-
-    def settings_hooks(self) -> Sequence[Callable[[], object]]:
-        """Return what has to be called when other settings or other users are in force. See `Server`."""
-        return ()
-
-    def on_password_changed(self) -> None:
-        """Called when clients have logged in with a password that the cluster had already replaced. See `Server`."""

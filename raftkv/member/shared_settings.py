@@ -62,6 +62,10 @@ class SharedSettings:
     def __init__(self, member: Member) -> None:
         self.own = member.settings
         self.passwords = PasswordCheck()
+        self.hooks: Sequence[Callable[[], object]] = ()
+        """What has to be called when other settings or other users are in force."""
+
+        self.on_password_changed: Callable[[], None] = lambda: None
         self._member = member
         self.users: Mapping[bytes, bytes] | None = None
         """Name -> rules of each user that ACL has made or changed (`group/system/users.py`). None: nobody has ever
@@ -130,7 +134,7 @@ class SharedSettings:
         is_late = replica.state.time.now_ms - replica.system_machine.settings_time_ms > LATE_MS
         if is_late and password != self._member.settings.client.requirepass:
             # Clients have logged in with a password that the cluster had already replaced.
-            self._member.on_password_changed()
+            self.on_password_changed()
         if self._data_dir is not None:
             listed = None if users is None else list(users.items())
             data = msgspec.json.encode(Remembered(replica.applied, dict(decided), listed))
@@ -174,7 +178,7 @@ class SharedSettings:
         hooks: Sequence[Callable[[], object]] = (
             lambda: member.replica.follow_settings(group_settings(settings)),
             member.look_at_memory,
-            *member.settings_hooks(),
+            *self.hooks,
             lambda: set_level(settings.log.level),
         )
         for hook in hooks:

@@ -36,7 +36,7 @@ from raftkv.member import clock as clock
 from raftkv.member.certificates import Certificates
 from raftkv.member.cluster_setup import SetupRequest, UnassignedMember
 from raftkv.member.disk_thread import DiskThread
-from raftkv.member.driver import TICK_INTERVAL_MS, Driver
+from raftkv.member.driver import IDLE_TICK_INTERVAL_MS, TICK_INTERVAL_MS, Driver
 from raftkv.member.effect_runner import EffectRunner
 from raftkv.member.job_thread import JobThread
 from raftkv.member.joining import addresses_in, ask_to_be_added, blamed_on_settings, check_same_cluster
@@ -444,10 +444,16 @@ class MemberLife:
 
     @property
     def pause_ms(self) -> int:
-        return self.client_port.pause_ms
+        """How long the next tick may wait: a moment while a part is awake, or until a waiting client's time limit."""
+        server = self.server
+        if server.awake:
+            return TICK_INTERVAL_MS
+        if not server.waiting.deadlines:
+            return IDLE_TICK_INTERVAL_MS
+        return max(TICK_INTERVAL_MS, min(IDLE_TICK_INTERVAL_MS, server.waiting.deadlines[0][0] - server.now_ms()))
 
     def on_tick(self) -> None:
-        self.client_port.on_tick()
+        self.server.on_tick()
         if self._peers is not None:
             self._peers.on_tick()
         if self.replica.node.has_forgotten and not (self._said_forgotten or self._plan.identity.began_empty):

@@ -177,7 +177,7 @@ class Console:
     def _check_protected_mode(self, headers: Mapping[str, str], address: str) -> None:
         """All visitors of a proxy on this machine come from 127.0.0.1, so the address alone does not tell enough."""
         settings = self._server.settings
-        if not (settings.client.protected_mode and self._server.accounts.default.admits_all):
+        if not (settings.client.protected_mode and self._server.users.default.admits_all):
             return
         if protects_from(settings, address):
             raise Refusal(403, DENIED.text.removeprefix("DENIED "))
@@ -212,7 +212,7 @@ class Console:
 
     def _passwords_of(self, user: bytes) -> tuple[bytes, ...] | None:
         """None: this user cannot log in."""
-        account = self._server.accounts.get(user)
+        account = self._server.users.get(user)
         if account is None or not account.user.is_on:
             return None
         return (b"nopass",) if account.user.needs_no_password else account.user.passwords
@@ -317,7 +317,7 @@ class Console:
 
     def _may(self, session: DashboardSession, command: Command) -> bool:
         """Whether the page should offer what needs this command."""
-        account = self._server.accounts.get(session.user)
+        account = self._server.users.get(session.user)
         return account is not None and account.refusal([str(word).encode() for word in command]) is None
 
     async def _transfer(self, session: DashboardSession, to: int, address: str) -> dict[str, Any]:

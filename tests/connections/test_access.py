@@ -12,7 +12,7 @@ import pytest
 from raftkv.commands.replies import Error, Simple
 from raftkv.connections.access import DENIED, is_denied
 from raftkv.connections.commands.login import WRONG_PASSWORD
-from raftkv.connections.limits import RESERVED_DESCRIPTORS, SHARE_BYTES_MIN, clients_bytes_max, clients_max
+from raftkv.connections.parts.limits import RESERVED_DESCRIPTORS, SHARE_BYTES_MIN, clients_bytes_max, clients_max
 from raftkv.net.rate_limit import SELDOM_MS, RateLimit
 from raftkv.settings import ClientSettings as ClientSettings
 from raftkv.settings import RedisSettings, Settings
@@ -67,7 +67,7 @@ def test_a_client_that_does_not_log_in_is_disconnected_after_a_while(make_cluste
     assert not known.connection.closed
     cluster.advance(200)
     assert [known.connection.closed, later.connection.closed] == [True, False]
-    assert not cluster.server.strangers
+    assert not cluster.server.limits.strangers
 
 
 def test_clients_that_have_not_logged_in_take_at_most_half_of_the_connections(make_cluster: MakeCluster) -> None:
@@ -75,7 +75,7 @@ def test_clients_that_have_not_logged_in_take_at_most_half_of_the_connections(ma
     cluster = make_cluster(client_requirepass="secret", client_clients_max="10")
     clients = [cluster.connect() for _ in range(9)]
     assert clients[0].ask("auth secret") == Simple("OK")
-    cluster.client_port.on_tick()
+    cluster.server.on_tick()
     assert [client.connection.closed for client in clients] == [False, True, True, True] + [False] * 5
 
 
@@ -183,7 +183,7 @@ def test_after_a_new_password_subscribers_are_disconnected(make_cluster: Callabl
     for client, line in zip(clients, ("SUBSCRIBE a", "MONITOR", "BLPOP q 0", "PING"), strict=True):
         client.ask("AUTH secret")
         client.send(line.encode().split())
-    cluster.server.on_password_changed()
+    cluster.server.users.on_password_changed()
     assert [client.connection.closed for client in clients] == [True, True, True, False]
     assert clients[3].receive() == Simple("PONG")
     assert clients[3].ask("GET a") == Error("NOAUTH Authentication required.")

@@ -596,7 +596,7 @@ def test_scripts_wait_until_the_users_of_the_file_are_in_the_log(make_cluster: M
     shared = cluster.server.shared
     shared.may_found_users = False
     shared.users_of_file = {b"default": b"on nopass ~a* -@all +@all"}
-    cluster.server.accounts.follow()
+    cluster.server.users.on_settings()
     client = cluster.connect()
     line = line.replace("SESSION", str(client.ask("raft.session open")))
     assert client.ask(line).text.startswith("TRYAGAIN The users in client.users_file are not yet")
@@ -689,7 +689,7 @@ def test_the_rules_of_a_user_are_read_when_somebody_needs_them(cluster: Cluster)
     """Once, each member read the rules of all users when it started. With 10,000 of them, this took many seconds."""
     client = cluster.connect()
     assert client.ask("acl setuser app on >secret ~app:* +get") == OK
-    accounts = cluster.server.accounts
+    accounts = cluster.server.users
     assert list(accounts.texts) == [b"app", b"default"]
     assert list(accounts._used) == [b"default"]
     other = cluster.connect()

@@ -12,7 +12,7 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.commands.replies import OK, Error, NullArray, Simple
-from raftkv.connections import blocked_clients
+from raftkv.connections.parts.waiting import clients as waiting_clients
 from raftkv.group.events import ClientServed, WaitLost
 from raftkv.group.request import OUTCOME_UNKNOWN
 from tests.support.cluster import Client, Cluster
@@ -303,16 +303,16 @@ def test_when_the_leader_is_lost_waiting_clients_can_be_disconnected(make_cluste
 
 def test_a_member_keeps_few_long_commands_of_lost_clients(make_cluster: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     """It keeps them to put back an element, if it turns out that such a client was served."""
-    monkeypatch.setattr(blocked_clients, "LOST_BYTES_MAX", 25_000)
+    monkeypatch.setattr(waiting_clients, "LOST_BYTES_MAX", 25_000)
     cluster = make_cluster(newest=True)
     tickets = []
     for _ in range(5):
         client = cluster.connect()
         begin(client, f"BLPOP {'q' * 10_000} 0")
-        assert client.connection.blocked is not None
-        tickets.append(client.connection.blocked.ticket)
+        assert client.connection.waiting is not None
+        tickets.append(client.connection.waiting.ticket)
         lose(cluster, client)
-    kept = cluster.server.blocked._lost
+    kept = cluster.server.waiting._lost
     assert list(kept) == tickets[-2:]
     cluster.server.on_event(ClientServed(tickets[-1], [b"q", b"a"]))
     assert list(kept) == tickets[-2:-1]
@@ -320,6 +320,6 @@ def test_a_member_keeps_few_long_commands_of_lost_clients(make_cluster: Make, mo
 
 def lose(cluster: Cluster, client: Client) -> None:
     """Tell the member that nobody knows whether the client was served."""
-    assert client.connection.blocked is not None
-    cluster.server.on_event(WaitLost(client.connection.blocked.ticket, OUTCOME_UNKNOWN))
+    assert client.connection.waiting is not None
+    cluster.server.on_event(WaitLost(client.connection.waiting.ticket, OUTCOME_UNKNOWN))
     cluster.run()

@@ -21,7 +21,7 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Push
-from raftkv.connections.tracking import Tracking
+from raftkv.connections.parts.tracking import Tracking
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.wire.peer import PeerMessage
 from tests.support.cluster import Client, Cluster

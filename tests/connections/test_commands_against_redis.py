@@ -384,7 +384,7 @@ WORDS = b"a b 0 1 2 -1 STORE STOREDIST GET SET BY WEIGHTS COUNT u8 INCRBY OVERFL
 
 def test_the_same_keys_are_found_in_any_arguments(redis_port: int, cluster: Cluster) -> None:
     random = Random(1)
-    names = [row.name for top in cluster.server.rows for row in top.subcommands or [top]]
+    names = [row.name for top in cluster.server.commands.rows for row in top.subcommands or [top]]
     lines = [line.encode().split() for line in KEYS_OF.strip().splitlines()]
     for name in names:
         lines += [name.encode().split(b"|") + random.choices(WORDS, k=random.randrange(9)) for _ in range(15)]

@@ -10,7 +10,7 @@ import pytest
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.connections.commands.config_names import NAMES
 from raftkv.connections.commands.config_values import BadValue, memory_size
-from raftkv.connections.latency import SlowLog
+from raftkv.connections.parts.latency import Latency
 from raftkv.group.replica import Replica
 from raftkv.member import logs
 from raftkv.settings import SETTINGS, LogSettings
@@ -106,7 +106,7 @@ def test_if_one_part_of_a_member_cannot_follow_a_setting_the_others_do(
 ) -> None:
     client = cluster.connect()
     monkeypatch.setattr(Replica, "follow_settings", lambda *_: {}["a bug"])
-    monkeypatch.setattr(SlowLog, "on_slow", lambda *_: {}["a bug"])
+    monkeypatch.setattr(Latency, "on_slow", lambda *_: {}["a bug"])
     assert client.ask("config set slowlog-log-slower-than 0 maxmemory-policy allkeys-lfu requirepass secret") == OK
     assert client.ask("set a 1") == OK
     assert cluster.connect().ask("get a") == Error("NOAUTH Authentication required.")

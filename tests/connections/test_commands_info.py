@@ -288,7 +288,7 @@ def test_a_client_that_waits_may_leave(three: Cluster) -> None:
     client = three.connect()
     client.send([b"WAIT", b"3", b"0"])
     client.connection.close("gone")
-    assert not three.server.parked
+    assert not three.server.polling.clients
 
 
 @pytest.mark.parametrize(

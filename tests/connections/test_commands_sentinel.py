@@ -232,7 +232,7 @@ def test_subscribers_hear_of_a_new_leader(three: Cluster, shown: Callable[[Any],
     three.advance(300)
     assert client.is_silent, "there is no new leader yet"
     three.advance(2500)
-    new = three.server.leader_watch.address
+    new = three.server.publishing.leader_watch.address
     assert new in ("127.0.0.1:7002", "127.0.0.1:7003")
     text = f"kv 127.0.0.1 7001 {new.replace(':', ' ')}".encode()
     assert client.receive() == shown([b"message", b"+switch-master", text])
@@ -243,9 +243,9 @@ def test_subscribers_hear_of_a_new_leader(three: Cluster, shown: Callable[[Any],
 def test_subscribing_notes_the_present_leader(three: Cluster) -> None:
     """If this leader is lost before the next tick, the subscriber must still hear of the next leader."""
     client = three.connect()
-    three.server.leader_watch.address = None  # as in a member that has just started
+    three.server.publishing.leader_watch.address = None  # as in a member that has just started
     client.ask("subscribe +switch-master")
-    assert three.server.leader_watch.address == "127.0.0.1:7001"
+    assert three.server.publishing.leader_watch.address == "127.0.0.1:7001"
 
 
 def test_a_resp3_subscriber_may_send_other_commands(three: Cluster) -> None:

@@ -199,7 +199,7 @@ def test_a_client_disconnects_in_the_middle_of_a_huge_reply(desk: Desk, client: 
     client.connection.close("test")
     cluster.run()
     assert not cluster.event_loop.has_more
-    assert not cluster.server.parked
+    assert not cluster.server.polling.clients
 
 
 def test_pieces_wait_for_a_client_that_reads_slowly(
@@ -268,7 +268,7 @@ def test_commands_sent_before_reading_a_huge_reply_are_carried_out_later(
     client._socket.settimeout(10)
     assert desk.submitted == []
     assert client.connection.memory_bytes > 10_000_000
-    assert cluster.server.clients_bytes == client.connection.memory_bytes
+    assert cluster.server.limits.clients_bytes == client.connection.memory_bytes
     assert len(client.receive_bytes(len(value) + 13)) == len(value) + 13
     cluster.run()
     request = desk.take()
@@ -277,7 +277,7 @@ def test_commands_sent_before_reading_a_huge_reply_are_carried_out_later(
     cluster.run()
     assert [client.receive() for _ in range(3001)] == [OK, *[Simple("PONG")] * 3000]
     cluster.run()
-    assert cluster.server.clients_bytes == 0
+    assert cluster.server.limits.clients_bytes == 0
 
 
 def test_commands_before_the_end_of_the_stream_are_carried_out(
@@ -578,23 +578,23 @@ def test_a_client_that_never_reads_is_closed_when_it_takes_too_much_memory(
     assert client.connection.closed
     assert cluster.server.stats.query_buffer_limit_disconnections == 1
     assert cluster.server.stats.commands < 1000
-    assert cluster.server.clients_bytes == 0
+    assert cluster.server.limits.clients_bytes == 0
 
 
 def test_the_memory_of_a_command_is_released_with_its_reply(desk: Desk, client: Client, cluster: Cluster) -> None:
     """The next small command must not count the memory of the large one again."""
     client.send([b"set", b"a", b"x" * 200_000])
-    assert cluster.server.clients_bytes > 200_000
+    assert cluster.server.limits.clients_bytes > 200_000
     desk.take().answer(OK)
     assert replies(client, 1) == [OK]
-    assert cluster.server.clients_bytes == 0
+    assert cluster.server.limits.clients_bytes == 0
     cluster.run()
     assert client.connection.can_take_fast_path
     send(client, "get a")
     client.connection.weigh()
     desk.take().answer(b"1")
     assert replies(client, 1) == [b"1"]
-    assert cluster.server.clients_bytes == 0
+    assert cluster.server.limits.clients_bytes == 0
 
 
 def test_a_subscriber_that_never_reads_is_closed(make_cluster: Callable[..., Cluster]) -> None:
@@ -617,11 +617,11 @@ def test_the_largest_clients_are_closed_when_all_together_take_too_much(make_clu
         for part in range(count):
             client._socket.sendall((b"*9\r\n$60000\r\n" if not part else b"\r\n$60000\r\n") + b"x" * 60_000)
             cluster.run()
-    assert cluster.server.clients_bytes > 1_400_000
-    cluster.client_port.on_tick()
+    assert cluster.server.limits.clients_bytes > 1_400_000
+    cluster.server.on_tick()
     assert [client.connection.closed for client in (small, large, spared, larger)] == [False, False, False, True]
     assert cluster.server.stats.evicted_clients == 1
-    assert cluster.server.clients_bytes < 1_000_000
+    assert cluster.server.limits.clients_bytes < 1_000_000
 
 
 def test_one_spared_client_with_too_much_memory_costs_no_idle_client_its_connection(
@@ -634,8 +634,8 @@ def test_one_spared_client_with_too_much_memory_costs_no_idle_client_its_connect
     assert spared.ask("client no-evict on") == OK
     spared._socket.sendall(b"*9\r\n$60000\r\n" + b"x" * 55_000)
     cluster.run()
-    assert cluster.server.clients_bytes > 50_000
-    cluster.client_port.on_tick()
+    assert cluster.server.limits.clients_bytes > 50_000
+    cluster.server.on_tick()
     assert idle.ask("ping") == Simple("PONG")
 
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK, Error, Simple
-from raftkv.connections import monitors
-from raftkv.connections.monitors import quoted
+from raftkv.connections.parts import monitors
+from raftkv.connections.parts.monitors import quoted
 from tests.support.cluster import Client, Cluster
 
 
@@ -48,7 +48,7 @@ def test_a_monitor_sees_all_commands(cluster: Cluster) -> None:
         '"EXEC"',
     ]
     monitor.connection.close("gone")
-    assert cluster.server.machine_commands
+    assert not cluster.server.watching
     assert client.ask("GET b") == b"1"
 
 
@@ -137,7 +137,7 @@ def test_a_pause_holds_writes(cluster: Cluster) -> None:
     cluster.advance(200)
     assert [writer.receive(), writer.receive()] == [OK, b"1"]
     assert reader.ask("GET a") == b"1"
-    assert cluster.server.machine_commands
+    assert not cluster.server.watching
 
 
 def test_a_pause_holds_transactions_that_write_and_messages(cluster: Cluster) -> None:

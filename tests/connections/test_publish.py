@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK, Error, Push, Reply, Simple
-from raftkv.connections import broadcast, publishing
 from raftkv.connections.commands import subscribe
-from raftkv.connections.subscriptions import NAME_TOO_LONG
-from raftkv.member.member import JOINING_MS
+from raftkv.connections.parts.publishing import broadcast, publishing
+from raftkv.connections.parts.publishing.publishing import JOINING_MS
+from raftkv.connections.parts.publishing.subscriptions import NAME_TOO_LONG
 from raftkv.wire.peer import Publications, PublicationsDelivered, SubscriberCounts
 from raftkv.wire.resp_encode import encode
 from tests.support.cluster import Client, Cluster
@@ -289,10 +289,10 @@ def test_a_long_list_of_names_is_carried_out_in_parts(cluster: Cluster) -> None:
 def test_subscriptions_count_as_memory_of_the_client(cluster: Cluster) -> None:
     client = cluster.connect()
     client.send([b"SUBSCRIBE", *(b"%d" % number for number in range(1000))])
-    assert cluster.server.clients_bytes > 500_000
+    assert cluster.server.limits.clients_bytes > 500_000
     everything(client)
     client.send([b"UNSUBSCRIBE"])
-    assert cluster.server.clients_bytes == 0
+    assert cluster.server.limits.clients_bytes == 0
 
 
 def test_a_message_waits_for_the_end_of_a_long_reply(cluster: Cluster) -> None:
@@ -380,7 +380,7 @@ def test_a_client_with_many_patterns_is_closed_before_a_long_message_fills_the_m
         copies += 1
         return encode(reply, resp3)
 
-    monkeypatch.setattr("raftkv.connections.subscriptions.encode", count)
+    monkeypatch.setattr("raftkv.connections.parts.publishing.subscriptions.encode", count)
     publisher.call(b"PUBLISH", b"a", b"x" * 100_000)
     assert greedy.connection.closed
     assert copies < 40

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK, Push, Simple
-from raftkv.connections import tracking
+from raftkv.connections.parts import tracking
 from tests.support.cluster import Client, Cluster
 
 
@@ -196,7 +196,7 @@ def test_a_transaction_that_changes_the_mode_loses_no_message(members: Cluster) 
 
 def test_a_client_of_the_previous_life_drops_everything(cluster: Cluster) -> None:
     reader, writer = caching(cluster), cluster.connect()
-    cluster.server.tracking.adopt(reader.connection)
+    cluster.server.tracking.adopt(reader.connection, cluster.server.tracking)
     assert received(cluster, reader) == [EVERYTHING]
     reader.ask("get a")
     writer.ask("set a 1")

@@ -540,7 +540,7 @@ def test_no_command_waits_inside_a_transaction(
     assert client.pipeline("MULTI", "SET a 1", "WAIT 5 0", "EXEC")[-1] == [OK, 0]
     monkeypatch.setattr(cluster.server, "reachable_leader", lambda: None)
     assert client.pipeline("MULTI", "SENTINEL MASTERS", "SET a 1", "EXEC")[-1] == [MUST_NOT_WAIT, OK]
-    assert cluster.server.parked == set()
+    assert cluster.server.polling.clients == {}
 
 
 def test_the_internal_commands_are_not_for_clients(cluster: Cluster, client: Client) -> None:

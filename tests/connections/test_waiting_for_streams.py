@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, Error
-from raftkv.connections import repeated_reads
+from raftkv.connections.parts.waiting import repeated_reads
 from raftkv.group import request
 from raftkv.group.parts.waiting.queue import SERVED_AFTERWARDS_MAX
 from raftkv.group.request import TOO_LONG_TO_WAIT, TOO_MANY_WAIT
@@ -155,13 +155,13 @@ def test_other_clients_are_served_while_many_readers_are_woken(
     readers = [wait_for(cluster, "XREAD BLOCK 0 STREAMS s $") for _ in range(20)]
     cluster.connect().post(b"XADD s 1-1 a b".split())
     waiting = []
-    while any(reader.connection.blocked for reader in readers):
+    while any(reader.connection.waiting for reader in readers):
         cluster.step()
-        waiting.append(sum(reader.connection.blocked is not None for reader in readers))
+        waiting.append(sum(reader.connection.waiting is not None for reader in readers))
     assert len(set(waiting)) > 3
     cluster.run()
     assert [reader.receive() for reader in readers] == [[[b"s", [[b"1-1", [b"a", b"b"]]]]]] * 20
-    assert not cluster.server.blocked.reads._awaited
+    assert not cluster.server.waiting.reads._awaited
 
 
 def test_waiting_reads_do_not_fill_the_memory(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

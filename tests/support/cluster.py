@@ -133,7 +133,7 @@ class Cluster:
         )
         server.now_ms = lambda: self.now_ms
         server.shared.passwords.run = lambda work: work()
-        server.started_ms = server.leader_watch.since_ms = self.now_ms
+        server.started_ms = server.publishing.leader_watch.since_ms = self.now_ms
         self.ports[member] = ClientPort(server)
         for other in self.ports.keys() - {member}:
             self.link(member, other)
@@ -241,7 +241,7 @@ class Cluster:
             for replica in self.replicas.values():
                 replica.on_tick(self.now_ms)
             for port in self.ports.values():
-                port.on_tick()
+                port._server.on_tick()
             self.run()
 
     def close(self) -> None:
@@ -300,7 +300,7 @@ class Client:
 
     @property
     def _waits(self) -> bool:
-        return self.connection in self.connection.server.parked or self.connection.blocked is not None
+        return self.connection in self.connection.server.polling.clients or self.connection.waiting is not None
 
     def receive_bytes(self, count: int) -> bytes:
         """Receive more bytes than a socket can hold. The member sends the next ones when there is room."""

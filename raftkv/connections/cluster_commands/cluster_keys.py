@@ -66,7 +66,7 @@ class KeyWalk:
         def poll() -> Reply | NoReply:
             return answer() if self._go_on() else NO_REPLY
 
-        reply = self.client.park(poll)
+        reply = self.client.answer_when(poll)
         if reply is MUST_NOT_WAIT and self.client.server.key_walker is self.client:
             # Nobody continues this walk, and the next one would wait until the client is gone.
             self.client.server.key_walker = None

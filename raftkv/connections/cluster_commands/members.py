@@ -60,7 +60,7 @@ def ask_leader(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     """Have the leader carry out a command of kind ADMIN."""
     asked = _Asked(client, argv)
     client.server.replica.submit(Kind.ADMIN, [argv], IN_DATABASE_0, sum(map(len, argv)), asked)
-    return client.park(lambda: asked.reply)
+    return client.answer_when(lambda: asked.reply)
 
 
 @command("raft.node|list", 2, "loading stale", acl="admin dangerous")

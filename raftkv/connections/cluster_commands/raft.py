@@ -23,7 +23,7 @@ def raft_status(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG00
 @command("raft.history", 1, "loading stale", acl="dangerous")
 def history(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """One array for each interval of two seconds, oldest first. `statistics.Moment` explains the numbers."""
-    return [list(moment) for moment in client.server.history.moments]
+    return [list(moment) for moment in client.server.stats.history]
 
 
 def status_of(server: Server) -> Reply:
@@ -98,7 +98,7 @@ def staleness(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noq
         is_known = fresh_ms is not None and fresh_ms >= now_ms
         return server.staleness.ms if is_known or server.is_stopping or server.now_ms() >= due_ms else NO_REPLY
 
-    return client.park(poll)
+    return client.answer_when(poll)
 
 
 command("raft.verify", 1, "admin noscript")(ask_leader)

@@ -63,7 +63,7 @@ def wait(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         copies.ask()
         return NO_REPLY
 
-    return client.park(poll, timeout_reply=copies.count)
+    return client.answer_when(poll, timeout_reply=copies.count)
 
 
 class Copies(OwnResponder):
@@ -106,8 +106,7 @@ class Copies(OwnResponder):
             commit, *matches = map(int, replies[0][1:].split())
             self._index = commit if self._index is None else self._index
             self._told = self._count_in(matches)
-            if self._client in self._server.parked:
-                self._client.poll_parked()
+            self._server.polling.poll(self._client)
 
     def on_failed(self, error: Error) -> None:  # noqa: ARG002
         self._ask_later()

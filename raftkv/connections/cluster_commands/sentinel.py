@@ -149,7 +149,7 @@ def _role(server: Server, role: str, silence_ms: int | None) -> Fields:
     return {
         "info-refresh": silence_ms or 0,
         "role-reported": role,
-        "role-reported-time": server.now_ms() - server.leader_watch.since_ms,
+        "role-reported-time": server.now_ms() - server.publishing.leader_watch.since_ms,
     }
 
 
@@ -187,7 +187,7 @@ def is_master_down(client: ClientState, argv: list[bytes]) -> Reply:
     if port is None or parse_integer(argv[4]) is None:
         return NOT_AN_INTEGER
     server = client.server
-    is_last_known = (printable(argv[2]), port) == host_and_port(server.leader_watch.address)
+    is_last_known = (printable(argv[2]), port) == host_and_port(server.publishing.leader_watch.address)
     return [int(is_last_known and server.reachable_leader() is None), "*", 0]
 
 

@@ -44,7 +44,7 @@ def join(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
 
 def _when_answered(client: ClientState, request: SetupRequest) -> Reply | NoReply:
-    return client.park(lambda: NO_REPLY if request.reply is None else request.reply)
+    return client.answer_when(lambda: NO_REPLY if request.reply is None else request.reply)
 
 
 NO_CLUSTER: Final = Error(

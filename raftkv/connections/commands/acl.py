@@ -24,11 +24,11 @@ from raftkv.commands.users import (
     user_of,
     with_all_channels,
 )
-from raftkv.connections.accounts import AclLogEntry
 from raftkv.connections.commands.unused_names import value_of
 from raftkv.connections.context import MUST_NOT_WAIT, ClientState
 from raftkv.connections.internal_requests import InternalRequest
 from raftkv.connections.no_reply import NO_REPLY, NoReply
+from raftkv.connections.parts.users import AclLogEntry
 from raftkv.connections.rows import NOT_AN_INTEGER, LocalRows
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import CHANGED_MEANWHILE, users_command
@@ -91,8 +91,8 @@ class ChangingUsers(InternalRequest):
             self._submit()
         except Refused as refused:
             return refused.reply
-        client.server.accounts.asking.add(client)
-        return client.park(self._poll)
+        client.server.users.asking.add(client)
+        return client.answer_when(self._poll)
 
     def _submit(self) -> None:
         """Raises Refused."""
@@ -147,7 +147,7 @@ class ChangingUsers(InternalRequest):
 
     def _end(self) -> Reply:
         client = self.client
-        client.server.accounts.asking.discard(client)
+        client.server.users.asking.discard(client)
         if client.account.is_deleted:
             client.close_when_sent = True
         return self._reply
@@ -172,7 +172,7 @@ class ChangingUsers(InternalRequest):
 
     def _look(self) -> None:
         if not self.client.closed:
-            self.client.poll_parked()
+            self.client.server.polling.poll(self.client)
 
     def argv(self) -> list[bytes]:
         return [b"acl"]
@@ -190,7 +190,7 @@ def set_user(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         user = user_of(texts.get(name, b""))
         try:
             meant = with_all_channels(rules, is_new=not texts.get(name)) if _gives_all_channels(client) else rules
-            return {name: user.changed(meant, client.server.lookup, _fits).text()}, OK
+            return {name: user.changed(meant, client.server.commands.lookup, _fits).text()}, OK
         except BadRule as error:
             raise Refused(
                 Error(f"ERR Error in ACL SETUSER modifier '{printable(error.rule)}': {error.reason}")
@@ -230,7 +230,7 @@ def load(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
     def read() -> dict[bytes, bytes] | users_file.BadUsersFile:
         try:
-            return users_file.read(path, client.server.lookup, all_channels=_gives_all_channels(client))
+            return users_file.read(path, client.server.commands.lookup, all_channels=_gives_all_channels(client))
         except users_file.BadUsersFile as error:
             return error
 
@@ -247,7 +247,7 @@ def save(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: AR
     path = client.server.settings.client.users_file
     if not path:
         return NO_FILE
-    users = dict(client.server.accounts.texts)
+    users = dict(client.server.users.texts)
     return _with_file(client, lambda: users_file.write(path, users), lambda _: OK)
 
 
@@ -264,7 +264,7 @@ def _with_file(client: ClientState, work: Callable[[], T], go_on: Callable[[T], 
             return Error(f"ERR There was an error with the ACL file: {errors[0]}. The file is unchanged")
         return go_on(results[0]) if results else NO_REPLY
 
-    return client.park(poll)
+    return client.answer_when(poll)
 
 
 # ---- questions
@@ -272,7 +272,7 @@ def _with_file(client: ClientState, work: Callable[[], T], go_on: Callable[[T], 
 
 @command("acl|getuser", 3, "admin noscript loading stale")
 def get_user(client: ClientState, argv: list[bytes]) -> Reply:
-    account = client.server.accounts.get(argv[2])
+    account = client.server.users.get(argv[2])
     if account is None:
         return None
     first, *others = account.user.selectors
@@ -294,12 +294,12 @@ def _described(selector: Selector) -> dict[bytes, Reply]:
 
 @command("acl|list", 2, "admin noscript loading stale")
 def list_(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return [b"user %b %b" % user for user in client.server.accounts.texts.items()]
+    return [b"user %b %b" % user for user in client.server.users.texts.items()]
 
 
 @command("acl|users", 2, "admin noscript loading stale")
 def names(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return list(client.server.accounts.texts)
+    return list(client.server.users.texts)
 
 
 @command("acl|whoami", 2, "noscript loading stale")
@@ -316,7 +316,7 @@ def categories(client: ClientState, argv: list[bytes]) -> Reply:
     wanted = argv[2].lower().decode(errors="replace")
     if wanted not in CATEGORIES:
         return Error(f"ERR Unknown category '{printable(argv[2])}'")
-    rows = (each for row in client.server.rows for each in (row, *row.subcommands))
+    rows = (each for row in client.server.commands.rows for each in (row, *row.subcommands))
     return [row.name.encode() for row in rows if f"@{wanted}" in row.categories]
 
 
@@ -343,10 +343,10 @@ def generate_password(client: ClientState, argv: list[bytes]) -> Reply:  # noqa:
 @command("acl|dryrun", -4, "admin noscript loading stale")
 def dry_run(client: ClientState, argv: list[bytes]) -> Reply:
     server, command = client.server, argv[3:]
-    account = server.accounts.get(argv[2])
+    account = server.users.get(argv[2])
     if account is None:
         return Error(f"ERR User '{printable(argv[2])}' not found")
-    row = server.lookup(command[0])
+    row = server.commands.lookup(command[0])
     if row is not None and row.subcommands and len(command) > 1:
         row = row.subcommand(command[1])
     if row is None:
@@ -359,7 +359,7 @@ def dry_run(client: ClientState, argv: list[bytes]) -> Reply:
 
 @command("acl|log", -2, "admin noscript loading stale")
 def log(client: ClientState, argv: list[bytes]) -> Reply:
-    accounts = client.server.accounts
+    accounts = client.server.users
     if len(argv) > 3:
         return _too_many_words(argv)
     if argv[2:] and argv[2].lower() == b"reset":

@@ -13,7 +13,7 @@ from raftkv.commands.replies import OK, Error, Reply, Verbatim, printable
 from raftkv.connections.commands import kill, pause, tracking, unblock
 from raftkv.connections.commands.kill import client_types
 from raftkv.connections.commands.login import NAME_REFUSED, is_printable_name
-from raftkv.connections.context import ClientState
+from raftkv.connections.context import ALL_REPLIES, ClientState
 from raftkv.connections.descriptions import line
 from raftkv.connections.no_reply import NO_REPLY, NoReply
 from raftkv.connections.rows import SYNTAX_ERROR, LocalRows
@@ -70,10 +70,8 @@ def set_info(client: ClientState, argv: list[bytes]) -> Reply:
         return Error(f"ERR Unrecognized option '{printable(argv[2])}'")
     if not is_printable_name(argv[3]):
         return Error(f"ERR {printable(argv[2])} cannot contain spaces, newlines or special characters.")
-    if attribute == b"lib-name":
-        client.library_name = argv[3]
-    else:
-        client.library_version = argv[3]
+    name, version = client.library
+    client.library = (argv[3], version) if attribute == b"lib-name" else (name, argv[3])
     return OK
 
 
@@ -82,12 +80,12 @@ def reply(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     """Switch replies off and on. After SKIP, only the next reply is hidden."""
     mode = argv[2].lower()
     if mode == b"on":
-        client.replies_off, client.reply_skip = False, 0
+        client.hidden_replies = 0
         return OK
     if mode == b"off":
-        client.replies_off = True
+        client.hidden_replies = ALL_REPLIES
     elif mode == b"skip":
-        client.reply_skip = 0 if client.replies_off else 1
+        client.hidden_replies = client.hidden_replies or 1
     else:
         return SYNTAX_ERROR
     return NO_REPLY
@@ -98,7 +96,8 @@ def no_evict(client: ClientState, argv: list[bytes]) -> Reply:
     """Choose whether this client is spared when all clients together take too much memory."""
     if argv[2].lower() not in (b"on", b"off"):
         return SYNTAX_ERROR
-    client.no_evict = argv[2].lower() == b"on"
+    spared = client.server.limits.spared
+    (spared.add if argv[2].lower() == b"on" else spared.discard)(client)
     return OK
 
 

@@ -29,7 +29,7 @@ UNCLEAR_KEYS: Final = Error("ERR Invalid arguments specified for command")
 
 def find(server: Server, argv: list[bytes]) -> Command | None:
     """The row that [name] or [container, subcommand, ...] means. Further words are arguments."""
-    row = server.lookup(argv[0])
+    row = server.commands.lookup(argv[0])
     if row is None or not row.subcommands or len(argv) == 1:
         return row
     return row.subcommand(argv[1])
@@ -49,12 +49,12 @@ def _is_subcommand(row: Command) -> bool:
 
 
 def everything(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return [command_info(row) for row in client.server.rows]
+    return [command_info(row) for row in client.server.commands.rows]
 
 
 @command("command|count", 2, "loading stale", is_quick=True)
 def count(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return len(client.server.rows)
+    return len(client.server.commands.rows)
 
 
 @command("command|info", -2, "loading stale", is_quick=True)
@@ -68,7 +68,7 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:
 @command("command|docs", -2, "loading stale")
 def docs(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) == 2:
-        rows = list(client.server.rows)
+        rows = list(client.server.commands.rows)
     else:
         found = (find_full_name(client.server, name) for name in argv[2:])
         rows = [row for row in found if row is not None]
@@ -84,7 +84,7 @@ def list_(client: ClientState, argv: list[bytes]) -> Reply:
         fits = _any
     if fits is None:
         return SYNTAX_ERROR
-    return [row.name.encode() for row in _with_subcommands(client.server.rows) if fits(row)]
+    return [row.name.encode() for row in _with_subcommands(client.server.commands.rows) if fits(row)]
 
 
 def _filter(kind: bytes, value: bytes) -> Callable[[Command], bool] | None:

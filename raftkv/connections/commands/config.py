@@ -182,7 +182,7 @@ class Configuring(InternalRequest):
         commands = self._change.commands()
         size_bytes = sum(map(len, chain(*commands)))
         client.server.replica.submit(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, self, system=True)
-        return client.wait_for_answer()
+        return client.answer_later()
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         self.on_encoded([encode(reply, self.resp3) for reply in replies[start:stop]])
@@ -203,7 +203,7 @@ class Configuring(InternalRequest):
             self._change.make_here(client.server)
             return OK
 
-        reply = client.park(when_followed)
+        reply = client.answer_when(when_followed)
         return None if isinstance(reply, NoReply) else client.answer(reply, self.resp3)
 
     def argv(self) -> list[bytes]:

@@ -23,7 +23,7 @@ from raftkv.connections.commands.config_values import (
     yes_or_no,
 )
 from raftkv.connections.commands.unused_names import FIXED, PROMISES, UNUSED
-from raftkv.connections.limits import command_bytes_max
+from raftkv.connections.table import command_bytes_max
 from raftkv.settings import BY_NAME, SETTINGS, SLOW_COMMANDS_MAX, Setting, Settings
 
 IMMUTABLE: Final = "can't set immutable config"

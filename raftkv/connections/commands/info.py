@@ -21,9 +21,9 @@ from raftkv.connections.cluster_view import forty_digits, host_and_port, is_clus
 from raftkv.connections.commands.snapshots import last_save
 from raftkv.connections.commands.unused_names import PERCENTILES, value_of
 from raftkv.connections.context import ClientState, Server
-from raftkv.connections.limits import clients_max
+from raftkv.connections.parts.limits import clients_max
+from raftkv.connections.parts.publishing.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.connections.rows import LocalRows
-from raftkv.connections.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.group.status import GroupStatus
 from raftkv.member.memory import PROGRAM, available_bytes, resident_bytes
 
@@ -116,7 +116,7 @@ def _clients(server: Server) -> Fields:
             (each.parser.buffered_bytes for each in server.clients.values()), default=0
         ),
         "client_recent_max_output_buffer": max((each.out_bytes for each in server.clients.values()), default=0),
-        "blocked_clients": len(server.parked) + len(server.blocked) + len(server.pause.held),
+        "blocked_clients": len(server.polling.clients) + len(server.waiting) + len(server.pause.clients),
         "tracking_clients": len(server.tracking.trackings),
     }
 
@@ -151,7 +151,7 @@ def _memory(server: Server) -> Fields:
         "mem_not_counted_for_evict": beside["replication.backlog"],
         "mem_replication_backlog": beside["replication.backlog"],
         "mem_clients_slaves": 0,
-        "mem_clients_normal": server.clients_bytes,
+        "mem_clients_normal": server.limits.clients_bytes,
         "mem_fragmentation_ratio": f"{in_ram_bytes / used_bytes:.2f}",
         "mem_fragmentation_bytes": in_ram_bytes - used_bytes,
         "mem_allocator": "python",
@@ -164,7 +164,7 @@ def overhead(server: Server) -> dict[str, int | Mapping[str, int]]:
         "startup.allocated": PROGRAM.size_bytes,
         "replication.backlog": server.replica.status().uncounted_bytes,
         "clients.slaves": 0,
-        "clients.normal": server.clients_bytes,
+        "clients.normal": server.limits.clients_bytes,
         "cluster.links": 0,
         "aof.buffer": 0,
         **server.replica.machine.overhead(),
@@ -277,7 +277,7 @@ def _replication(server: Server) -> Fields:
     if not leads(server):
         host, port = host_and_port(leader_address(server))
         silence_ms = next((peer.silence_ms for peer in peers(server) if peer.id == status.leader_id), None)
-        down_s = (server.now_ms() - server.leader_watch.seen_ms) // 1000
+        down_s = (server.now_ms() - server.publishing.leader_watch.seen_ms) // 1000
         followed = {
             "role": "slave",
             "master_host": host,

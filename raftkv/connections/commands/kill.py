@@ -43,7 +43,7 @@ def kill(client: ClientState, argv: list[bytes]) -> Reply:
         if option == b"skipme" and value.lower() in (b"yes", b"no"):
             spares_me = value.lower() == b"yes"
             continue
-        if option == b"user" and client.server.accounts.get(value) is None:
+        if option == b"user" and client.server.users.get(value) is None:
             return Error(f"ERR No such user '{printable(value)}'")
         made = _filter(option, value)
         if isinstance(made, Error):
@@ -79,6 +79,6 @@ def _filter(option: bytes, value: bytes) -> Filter | Error:
 def _close(client: ClientState, victims: list[ClientState]) -> None:
     for victim in victims:
         if victim is client:
-            client.close_when_sent = True  # it still gets the answer to its own wish
+            client.close_when_sent = True  # it still gets the answer to its own command
         else:
             victim.close("killed by another client")

@@ -8,7 +8,7 @@ from typing import Final
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, LazyItems, MapReply, Reply, Verbatim
 from raftkv.connections.context import ClientState
-from raftkv.connections.latency import COMMAND, Samples
+from raftkv.connections.parts.latency import COMMAND, Samples
 from raftkv.connections.rows import LocalRows
 from raftkv.machine.meter import COMMIT, DISK_SYNC, ELECTION, READ_ROUND, SNAPSHOT_SLICE
 
@@ -28,7 +28,7 @@ def slowlog_get(client: ClientState, argv: list[bytes]) -> Reply:
     count = parse_integer(argv[2]) if len(argv) > 2 else SLOWLOG_COUNT
     if count is None or count < -1:
         return BAD_COUNT
-    entries = list(client.server.slow_log.entries)
+    entries = list(client.server.latency.slow_log)
     return [
         [each.id, each.unix_s, each.duration_us, list(each.words), each.address.encode(), each.name]
         for each in (entries if count == -1 else entries[:count])
@@ -37,12 +37,12 @@ def slowlog_get(client: ClientState, argv: list[bytes]) -> Reply:
 
 @command("slowlog|len", 2, "admin loading stale")
 def slowlog_len(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return len(client.server.slow_log.entries)
+    return len(client.server.latency.slow_log)
 
 
 @command("slowlog|reset", 2, "admin loading stale")
 def slowlog_reset(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    client.server.slow_log.entries.clear()
+    client.server.latency.slow_log.clear()
     return OK
 
 
@@ -51,7 +51,7 @@ def slowlog_reset(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG
 
 @command("latency|latest", 2, "admin noscript loading stale")
 def latest(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return [[event, *each.all[-1], each.longest_ms] for event, each in client.server.latency.events.items()]
+    return [[event, *each.all[-1], each.longest_ms] for event, each in client.server.latency.samples.items()]
 
 
 @command("latency|history", 3, "admin noscript loading stale")
@@ -61,12 +61,12 @@ def history(client: ClientState, argv: list[bytes]) -> Reply:
 
 
 def _samples_of(client: ClientState, event: bytes) -> Samples | None:
-    return client.server.latency.events.get(event.decode("utf-8", "replace"))
+    return client.server.latency.samples.get(event.decode("utf-8", "replace"))
 
 
 @command("latency|reset", -2, "admin noscript loading stale")
 def reset(client: ClientState, argv: list[bytes]) -> Reply:
-    events = client.server.latency.events
+    events = client.server.latency.samples
     names = [name.decode("utf-8", "replace") for name in argv[2:]] or list(events)
     return sum(events.pop(name, None) is not None for name in names)
 
@@ -154,7 +154,7 @@ _ADVICE: Final = {
 
 @command("latency|doctor", 2, "admin noscript loading stale")
 def doctor(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    events, limit_ms = client.server.latency.events, client.server.settings.log.latency_ms_min
+    events, limit_ms = client.server.latency.samples, client.server.settings.log.latency_ms_min
     if not events:
         text = (
             f"Nothing has taken longer than {limit_ms} ms since the start or the last LATENCY RESET."

@@ -41,7 +41,7 @@ FAILED_LOGIN_MS: Final = 500
 def log_in(client: ClientState, user: bytes, password: bytes) -> bool | None:
     """Check a user and a password, and log the client in if both are right. None: a slow check is under way, ask again
     in a moment."""
-    accounts = client.server.accounts
+    accounts = client.server.users
     is_right = accounts.fits(user, password, client)
     account = accounts.get(user)
     if is_right and account is not None:
@@ -65,12 +65,13 @@ def _answer_login(client: ClientState, user: bytes | None, attempt: Callable[[],
             reply = attempt()
             if reply is not WRONG_PASSWORD:
                 return reply
-            client.server.report_failed_login(client)
+            client.server.stats.rejected_logins += 1
+            client.server.complain("login_failed", client.address)
             note_refusal(client, Denial("auth", client.last_command), user)
             refused_until_ms = began_ms + FAILED_LOGIN_MS
         return attempt() if client.server.now_ms() >= refused_until_ms else NO_REPLY
 
-    return client.park(poll)
+    return client.answer_when(poll)
 
 
 def is_printable_name(text: bytes) -> bool:
@@ -82,7 +83,7 @@ def is_printable_name(text: bytes) -> bool:
 def auth(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if len(argv) > 3:
         return SYNTAX_ERROR
-    if len(argv) == 2 and client.server.accounts.default.user.needs_no_password:
+    if len(argv) == 2 and client.server.users.default.user.needs_no_password:
         return NO_PASSWORD_SET
     user, password = argv[1:] if len(argv) == 3 else (DEFAULT_USER, argv[1])
 
@@ -163,10 +164,11 @@ def reset(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.db = 0
     client.resp3 = False
     client.readonly = False
-    client.end_messages()
+    for part in client.server.parts:
+        part.on_reset(client)
     client.end_transaction()
     client.name = b""
-    client.replies_off = False
-    client.account = client.server.accounts.default
-    client.set_authenticated(client.account.admits_all)
+    client.hidden_replies = max(client.hidden_replies, 0)  # CLIENT REPLY SKIP hides this reply, too
+    default = client.server.users.default
+    client.log_in(default, authenticated=default.admits_all)
     return Simple("RESET")

@@ -1,7 +1,7 @@
 """MEMORY: how much memory this member uses, for what, and what to do about it.
 
 The figures are those of INFO memory (`member/memory.py` explains how they are measured). MEMORY USAGE is about one key,
-so the machine answers it: see `Server.row_of`.
+so the machine answers it: see `CommandTable.row_of`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""MONITOR: shows the commands of the clients of this member (`connections/monitors.py`)."""
+"""MONITOR: shows the commands of the clients of this member (`connections/parts/monitors.py`)."""
 
 from __future__ import annotations
 
@@ -15,8 +15,7 @@ command: Final = LocalRows("server", in_transaction="refused")
 @command("monitor", 1, "admin noscript loading stale")
 def monitor(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     monitors = client.server.monitors
-    if client in monitors:
+    if client in monitors.clients:
         return NO_REPLY  # as in Redis
-    monitors[client] = None
-    client.server.choose_way()
+    monitors.add(client)
     return OK

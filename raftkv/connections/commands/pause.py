@@ -1,4 +1,4 @@
-"""CLIENT PAUSE and CLIENT UNPAUSE, for the clients of this member (`connections/pause.py`)."""
+"""CLIENT PAUSE and CLIENT UNPAUSE, for the clients of this member (`connections/parts/pause.py`)."""
 
 from __future__ import annotations
 
@@ -30,13 +30,11 @@ def pause(client: ClientState, argv: list[bytes]) -> Reply:
     if timeout_ms < 0:
         return Error("ERR timeout is negative")
     server = client.server
-    server.pause.begin(server.now_ms() + timeout_ms, holds_reads=mode == b"all")
-    server.choose_way()
+    server.pause.begin(server.now_ms() + timeout_ms, stops_reads=mode == b"all")
     return OK
 
 
 @command("client|unpause", 2, "admin noscript loading stale")
 def unpause(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.server.pause.end()
-    client.server.choose_way()
     return OK

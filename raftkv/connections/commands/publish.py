@@ -8,8 +8,8 @@ from raftkv.commands.glob import matching
 from raftkv.commands.replies import Error, Reply, as_replies, printable
 from raftkv.connections.context import ClientState
 from raftkv.connections.no_reply import NO_REPLY, UNFINISHED, NoReply
+from raftkv.connections.parts.publishing.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL, NameKind
 from raftkv.connections.rows import LocalRows
-from raftkv.connections.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL, NameKind
 
 command: Final = LocalRows("pubsub")
 
@@ -27,14 +27,14 @@ def publish_to_shard(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 def _publish(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply | NoReply:
     """Send a message, and reply how many copies the subscribers get. If they get more than members can deliver, the
     reply comes later, so that the client slows down."""
-    server, publishing = client.server, client.server.publishing
-    if client.may_wait and server.is_joining:
-        return client.park(lambda: NO_REPLY if server.is_joining else publishing.publish(kind, argv))
+    publishing = client.server.publishing
+    if client.may_wait and publishing.is_joining:
+        return client.answer_when(lambda: NO_REPLY if publishing.is_joining else publishing.publish(kind, argv))
     if client.may_wait and not publishing.may_publish:
         return UNFINISHED  # nothing is done yet: try again in the next pass
     copies = publishing.publish(kind, argv)
     if publishing.is_congested and client.may_wait:
-        return client.park(lambda: NO_REPLY if publishing.is_congested else copies)
+        return client.answer_when(lambda: NO_REPLY if publishing.is_congested else copies)
     return copies
 
 

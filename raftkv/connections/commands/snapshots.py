@@ -39,7 +39,7 @@ def _when_taken(client: ClientState, reply: Reply = None) -> Reply | NoReply:
             return NO_REPLY
         return Error(f"ERR the snapshot failed: {outcome}") if isinstance(outcome, str) else reply or outcome
 
-    return client.park(poll)
+    return client.answer_when(poll)
 
 
 @command("bgsave", -1, "admin noscript no_async_loading")

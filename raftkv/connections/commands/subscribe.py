@@ -14,8 +14,7 @@ from raftkv.commands.glob import may_be_slow, must_search
 from raftkv.commands.replies import Error, Push
 from raftkv.connections.context import ClientState
 from raftkv.connections.no_reply import NO_REPLY, UNFINISHED, NoReply
-from raftkv.connections.rows import LocalRows
-from raftkv.connections.subscriptions import (
+from raftkv.connections.parts.publishing.subscriptions import (
     CHANNEL,
     NAME_BYTES_MAX,
     NAME_TOO_LONG,
@@ -25,6 +24,7 @@ from raftkv.connections.subscriptions import (
     NameKind,
     Subscriptions,
 )
+from raftkv.connections.rows import LocalRows
 
 command: Final = LocalRows("pubsub", in_transaction="refused", while_subscribed=True, takes_many_words=True)
 
@@ -61,8 +61,9 @@ def _subscribing(kind: NameKind) -> Callable[[ClientState, list[bytes]], Error |
         if refusal is not None:
             return refusal
         client.subscriptions = mine
-        client.reply_skip = 0  # as in Redis, CLIENT REPLY SKIP hides neither these messages nor the next reply
-        client.server.leader_watch.look()
+        # As in Redis, CLIENT REPLY SKIP hides neither these messages nor the next reply.
+        client.hidden_replies = min(client.hidden_replies, 0)
+        client.server.publishing.leader_watch.look()
         names, word = mine.of(kind), argv[0].lower()
         for name in argv[1 : NAMES_PER_PASS + 1]:
             if name not in names:
@@ -96,7 +97,7 @@ def _refusal(mine: Subscriptions, kind: NameKind, names: list[bytes], audiences:
 def _unsubscribing(kind: NameKind) -> Callable[[ClientState, list[bytes]], NoReply]:
     def unsubscribe(client: ClientState, argv: list[bytes]) -> NoReply:
         """End subscriptions; without names, all of them. There is one message in any case."""
-        client.reply_skip = 0
+        client.hidden_replies = min(client.hidden_replies, 0)
         mine = client.subscriptions or Subscriptions()
         names, word = mine.of(kind), argv[0].lower()
         ended: list[bytes | None] = list(islice(argv[1:] or names, NAMES_PER_PASS))

@@ -42,7 +42,7 @@ def replconf(client: ClientState, argv: list[bytes]) -> Reply:
     if b"rdb-filter-only" in options:
         if [word.lower() for word in argv[1:]] != [b"rdb-filter-only", b"functions"]:
             return Error("ERR raftkv sends a complete copy, or only functions")
-        client.syncs_functions = True
+        client.server.copies.only_functions.add(client)
     return OK
 
 
@@ -59,7 +59,7 @@ def sync(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: AR
     number = snapshots.request(client.server.replica.applied)
 
     def poll() -> Reply | NoReply:
-        copy = client.server.rdb_copy
+        copy = client.server.copies.copy
         if copy is None:
             outcome = snapshots.outcome_of(number)
             return NO_REPLY if outcome is None else _begin(client, outcome)
@@ -69,11 +69,11 @@ def sync(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: AR
             if not copy.is_ready:
                 return NO_REPLY
         except NotDone as error:
-            client.server.end_rdb_copy(client)
+            client.server.copies.end(client)
             return Error(f"ERR the copy has failed: {error}")
-        return client.answer_parked_in_pieces(_reply(client, copy), copy.size_bytes)
+        return client.answer_in_pieces(_reply(client, copy), copy.size_bytes)
 
-    return client.park(poll)
+    return client.answer_when(poll)
 
 
 def _begin(client: ClientState, snapshot: int | str) -> Reply | NoReply:
@@ -86,7 +86,8 @@ def _begin(client: ClientState, snapshot: int | str) -> Reply | NoReply:
         with closing(server.replica.snapshots.open(found[0])) as reader:
             if not isinstance(reader, SnapshotFile):
                 return Error("ERR this member keeps its snapshots in memory")
-            server.rdb_copy = RdbCopy(client, reader.path, server.settings.node.data_dir, client.syncs_functions)
+            only_functions = client in server.copies.only_functions
+            server.copies.copy = RdbCopy(client, reader.path, server.settings.node.data_dir, only_functions)
     except OSError as error:
         return Error(f"ERR the copy cannot begin: {error}")
     return NO_REPLY
@@ -97,5 +98,5 @@ def _reply(client: ClientState, copy: RdbCopy) -> Iterator[bytes]:
     of a Redis, and none will come."""
     yield b"$%d\r\n" % copy.size_bytes
     yield from copy.pieces()
-    client.server.end_rdb_copy(client)
+    client.server.copies.end(client)
     client.close_when_sent = True

@@ -1,4 +1,4 @@
-"""The subcommands of CLIENT for client-side caching. `connections/tracking.py` does the work."""
+"""The subcommands of CLIENT for client-side caching. `connections/parts/tracking.py` does the work."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Final
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, SetReply, printable
 from raftkv.connections.context import ClientState
+from raftkv.connections.parts.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
 from raftkv.connections.rows import NOT_AN_INTEGER, SYNTAX_ERROR, LocalRows
-from raftkv.connections.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
 from raftkv.machine.interface import changes_of
 
 command: Final = LocalRows("connection", acl="connection")
@@ -59,7 +59,7 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
         else:
             return SYNTAX_ERROR
     if argv[2].lower() == b"off":
-        table.stop(client)
+        table.on_reset(client)
         return OK
     if argv[2].lower() != b"on":
         return SYNTAX_ERROR
@@ -76,8 +76,8 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
             return refusal
         kept = list({*kept, *(prefixes or [b""])})
     mode = modes.pop() if modes else "default"
-    ticket = client.server.blocked.new_ticket() if no_loop else 0
-    table.start(Tracking(client, table, mode, redirect, kept, ticket, signs=no_loop and _may_sign(client)))
+    ticket = client.server.waiting.new_ticket() if no_loop else 0
+    table.start(Tracking(client, table, mode, redirect, sorted(kept), ticket, signs=no_loop and _may_sign(client)))
     return OK
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.replies import Error, Reply, printable
+from raftkv.commands.replies import NULL_ARRAY, Error, Reply, printable
 from raftkv.connections.context import ClientState
 from raftkv.connections.no_reply import NoReply
 from raftkv.connections.rows import NOT_AN_INTEGER, LocalRows
@@ -29,4 +29,8 @@ def unblock(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if number is None:
         return NOT_AN_INTEGER
     target = client.server.clients.get(number)
-    return 0 if target is None else target.unblock(client, _REASONS[reason])
+    if target is None:
+        return 0
+    if target.waiting is not None:
+        return client.server.waiting.unblock(target.waiting, _REASONS[reason] or NULL_ARRAY, client)
+    return client.server.polling.unblock(target, _REASONS[reason])

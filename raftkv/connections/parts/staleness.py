@@ -25,6 +25,7 @@ from typing import Final
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
+from raftkv.connections.part import Client, Part
 from raftkv.group.request import OwnResponder
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.member.member import Member
@@ -34,16 +35,13 @@ WANTED_MS: Final = 10_000
 """
 
 
-class Staleness(OwnResponder):
+class Staleness(Part[Client], OwnResponder):
     """Asks the leader for its read index, and remembers the answer. It is the `Responder` of its own questions."""
 
     readonly = True
 
     def __init__(self, member: Member) -> None:
-        self._member = member
-        self.is_wanted = False
-        """Whether somebody has wanted to know lately."""
-
+        super().__init__(member)
         self._wanted_until_ms = 0
         self._asked_ms = 0
         self._is_asking = False
@@ -60,7 +58,7 @@ class Staleness(OwnResponder):
 
     def _is_applied(self) -> bool:
         """Whether the last answer is applied, if there was one."""
-        if self._index is not None and self._member.replica.applied >= self._index:
+        if self._index is not None and self.member.replica.applied >= self._index:
             self._fresh_ms, self._index = self._asked_ms, None
         return self._index is None
 
@@ -68,7 +66,7 @@ class Staleness(OwnResponder):
     def ms(self) -> int | None:
         """The staleness now, rounded up. None: not known."""
         fresh_ms = self.fresh_ms
-        return None if fresh_ms is None else self._member.now_ms() - fresh_ms + 1
+        return None if fresh_ms is None else self.member.now_ms() - fresh_ms + 1
 
     def is_within(self, lag_ms: int) -> bool:
         known_ms = self.ms
@@ -87,24 +85,24 @@ class Staleness(OwnResponder):
 
     def want(self) -> None:
         """Somebody wants to know: begin to ask, or go on."""
-        self._wanted_until_ms = self._member.now_ms() + WANTED_MS
-        self.is_wanted = True
-        self.on_tick()
+        now_ms = self.member.now_ms()
+        self._wanted_until_ms = now_ms + WANTED_MS
+        self.wake()
+        self.on_tick(now_ms)
 
-    def on_tick(self) -> None:
-        if not self.is_wanted:
-            return
-        now_ms = self._member.now_ms()
-        self.is_wanted = now_ms < self._wanted_until_ms
-        is_due = now_ms - self._asked_ms >= self._member.settings.client.staleness_interval_ms
-        if self.is_wanted and is_due and not self._is_asking and self._is_applied():
+    def on_tick(self, now_ms: int) -> bool:
+        if now_ms >= self._wanted_until_ms:
+            return False
+        is_due = now_ms - self._asked_ms >= self.member.settings.client.staleness_interval_ms
+        if is_due and not self._is_asking and self._is_applied():
             self._asked_ms = now_ms
             self._is_asking = True
-            self._member.replica.submit(Kind.READ, [], IN_DATABASE_0, 0, self)
+            self.member.replica.submit(Kind.READ, [], IN_DATABASE_0, 0, self)
+        return True
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
         """This member leads. Everything that it has applied by now is at or above the read index."""
-        self._on_answer(self._member.replica.applied)
+        self._on_answer(self.member.replica.applied)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         self._on_answer(int(replies[0]))

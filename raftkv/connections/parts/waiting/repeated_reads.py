@@ -19,7 +19,10 @@ from collections import OrderedDict
 from collections.abc import Callable, Container, Iterator
 from typing import Final
 
+import msgspec
+
 from raftkv.commands.replies import Error, NullArray, Reply
+from raftkv.group.events import KeysChanged
 from raftkv.group.request import refusal_to_wait, waiting_bytes
 from raftkv.machine.interface import IN_DATABASE_0, waiting_of
 from raftkv.member.member import Member
@@ -31,20 +34,17 @@ READS_PER_PASS: Final = 500
 """A read takes 10 to 50 microseconds, with its answer."""
 
 
-class _Read:
+class _Read(msgspec.Struct, eq=False):
     """The read that a client waits for.
 
     commands: key -> the command that reads this key again.
     size_bytes: how much memory this takes, at most.
     """
 
-    __slots__ = ("commands", "database", "size_bytes", "ticket")
-
-    def __init__(self, ticket: int, database: int, commands: dict[bytes, list[bytes]], size_bytes: int) -> None:
-        self.ticket = ticket
-        self.database = database
-        self.commands = commands
-        self.size_bytes = size_bytes
+    ticket: int
+    database: int
+    commands: dict[bytes, list[bytes]]
+    size_bytes: int
 
 
 class RepeatedReads:
@@ -104,9 +104,8 @@ class RepeatedReads:
         if not self._reads:
             self._report_changes(None)
 
-    def on_changed(self, changes: list[tuple[bytes | None, int]]) -> None:
-        """An entry has changed these keys. See `KeysChanged`."""
-        for key, _ in changes:
+    def on_changed(self, event: KeysChanged) -> None:
+        for key, _ in event.keys:
             if key is None:
                 self._changed.update(dict.fromkeys(self._awaited))
             elif key in self._awaited:

@@ -1,7 +1,7 @@
-"""What happens to a blocking command, such as BLPOP, outside of MULTI.
+"""What happens to a command that may wait for a key, such as BLPOP, outside of MULTI.
 
     BLPOP q 5 ──> an element is there    an ordinary write takes it (`_FirstTry`)
-              └─> otherwise              the client waits (blocked_clients.py)
+              └─> otherwise              the client waits (parts/waiting/clients.py)
 
 This member's state may be behind. So it may see an element that is gone already. Then the write finds nothing, and the
 client waits, too. Or it may not see an element that is there. Then the leader serves the client as soon as it hears
@@ -25,14 +25,14 @@ from raftkv.machine.interface import waiting_of
 _NULLS: Final = frozenset({b"$-1\r\n", b"*-1\r\n", b"_\r\n"})
 
 
-def patience(client: ClientState, row: Command, argv: list[bytes]) -> int | Error | None:
+def wait_ms_of(client: ClientState, row: Command, argv: list[bytes]) -> int | Error | None:
     """Return how many milliseconds the client wants to wait for a key. 0 means for ever, and None not at all, as with
     an XREAD without BLOCK. An Error is the reply to a malformed command.
 
     If the command in a RAFT.ONCE may have to wait, so may the whole. Its reply is kept, so that a repeated command gets
     the same element again."""
     if row.name == "raft.once":
-        inner = client.server.lookup(argv[3])
+        inner = client.server.commands.lookup(argv[3])
         argv = argv[3:]
         if inner is None or not inner.takes(len(argv)):
             return None
@@ -52,11 +52,11 @@ def carry_out(client: ClientState, row: Command, argv: list[bytes], timeout_ms: 
         # and take an older entry for one that came after the `$` of XREAD.
         first_try = _FirstTry(client, row.kind, argv, timeout_ms)
         return first_try.submit(row.kind, argv, sum(map(len, argv)))
-    return redirection(client, row, argv) or client.server.blocked.begin(client, argv, timeout_ms)
+    return redirection(client, row, argv) or client.server.waiting.begin(client, argv, timeout_ms)
 
 
 class _FirstTry(InternalRequest):
-    """A blocking command as an ordinary write, because there seems to be an element. Another client may be faster. Then
+    """The command as an ordinary write, because there seems to be an element. Another client may be faster. Then
     the reply is null, and the client begins to wait. A command that only reads always begins like this."""
 
     def __init__(self, client: ClientState, kind: Kind, argv: list[bytes], timeout_ms: int) -> None:
@@ -78,6 +78,6 @@ class _FirstTry(InternalRequest):
     def _answer(self, reply: Reply, *, is_null: bool) -> None:
         client = self.client
         if is_null and not client.closed:
-            client.server.blocked.begin(client, self._argv, self._timeout_ms, only_reads=self._only_reads)
+            client.server.waiting.begin(client, self._argv, self._timeout_ms, only_reads=self._only_reads)
         else:
             client.answer(reply, self.resp3)

@@ -27,9 +27,10 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from raftkv.connections.subscriptions import Audiences, NameKind, Publication
-from raftkv.member.links import Links
-from raftkv.net.event_loop import EventLoop
+import msgspec
+
+from raftkv.connections.parts.publishing.subscriptions import Audiences, NameKind, Publication
+from raftkv.member.member import Member
 from raftkv.net.rate_limit import RateLimit
 from raftkv.wire.peer import FOR_SUBSCRIBERS, PeerMessage, Publications, PublicationsDelivered, SubscriberCounts
 
@@ -52,7 +53,7 @@ NAMES_TOLD_MAX: Final = 1_000_000
 FORGOTTEN_PER_PASS: Final = 5000
 
 
-class OtherMember:
+class OtherMember(msgspec.Struct, kw_only=True, eq=False):
     """The subscriptions that this member and another one have told each other since their link is up.
 
     untold: kind -> names of which it does not know the number of subscribers here.
@@ -64,26 +65,14 @@ class OtherMember:
     reported_ms: when it was last told so.
     """
 
-    __slots__ = (
-        "counts",
-        "in_flight_bytes",
-        "moved_ms",
-        "reported_ms",
-        "unreported_bytes",
-        "untold",
-        "waiting",
-        "waiting_bytes",
-    )
-
-    def __init__(self, untold: dict[NameKind, dict[bytes, None]], now_ms: int) -> None:
-        self.untold = untold
-        self.counts: dict[tuple[int, bytes], int] = {}
-        self.waiting: deque[tuple[Publications, int]] = deque()
-        self.waiting_bytes = 0
-        self.in_flight_bytes = 0
-        self.moved_ms = now_ms
-        self.unreported_bytes = 0
-        self.reported_ms = now_ms
+    untold: dict[NameKind, dict[bytes, None]]
+    counts: dict[tuple[int, bytes], int] = {}
+    waiting: deque[tuple[Publications, int]] = msgspec.field(default_factory=deque)
+    waiting_bytes: int = 0
+    in_flight_bytes: int = 0
+    moved_ms: int
+    unreported_bytes: int = 0
+    reported_ms: int
 
 
 def _size_bytes(messages: list[tuple[int, bytes, bytes]]) -> int:
@@ -99,18 +88,11 @@ class Broadcast:
     receives = FOR_SUBSCRIBERS
 
     def __init__(
-        self,
-        links: Links,
-        event_loop: EventLoop,
-        audiences: Audiences,
-        deliver: Callable[[list[Publication], Callable[[], None]], None],
-        log: Any,
+        self, member: Member, audiences: Audiences, deliver: Callable[[list[Publication], Callable[[], None]], None]
     ) -> None:
-        self._links = links
-        self._event_loop = event_loop
+        self._links, self._event_loop, self._log = member.links, member.event_loop, member.log
         self._audiences = audiences
         self._deliver = deliver
-        self._log = log
         self._members: dict[int, OtherMember] = {}
         self.unsent: list[Publication] = []
         """Messages that are sent at the end of this pass of the event loop, or at the next tick."""
@@ -220,7 +202,8 @@ class Broadcast:
     def on_link_up(self, peer_id: int) -> None:
         # This copies a million names in some milliseconds. Names without clients here are told as 0.
         untold = {kind: dict.fromkeys(self._audiences.of[kind]) for kind in NameKind}
-        self._members[peer_id] = OtherMember(untold, self._event_loop.pass_ms)
+        now_ms = self._event_loop.pass_ms
+        self._members[peer_id] = OtherMember(untold=untold, moved_ms=now_ms, reported_ms=now_ms)
         self._event_loop.call_soon(self)
 
     def on_link_down(self, peer_id: int) -> None:

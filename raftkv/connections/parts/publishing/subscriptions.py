@@ -13,8 +13,11 @@ import enum
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, Protocol
 
+import msgspec
+
 from raftkv.commands.glob import must_search, steady_matcher
 from raftkv.commands.replies import Error, Push
+from raftkv.connections.part import Client
 from raftkv.wire.resp_encode import encode
 
 NAME_BYTES_MAX: Final = 1024
@@ -44,15 +47,16 @@ class Publication(NamedTuple):
     message: bytes
 
 
-class Subscriptions:
-    """The names that one client has subscribed to, in the order of its commands. (A dict is a set with an order.)"""
+class Subscriptions(msgspec.Struct, eq=False):
+    """The names that one client has subscribed to, in the order of its commands. (A dict is a set with an order.)
 
-    def __init__(self) -> None:
-        self.channels: dict[bytes, None] = {}
-        self.patterns: dict[bytes, None] = {}
-        self.shard_channels: dict[bytes, None] = {}
-        self.size_bytes = 0
-        """About how much memory they take."""
+    size_bytes: about how much memory they take.
+    """
+
+    channels: dict[bytes, None] = {}
+    patterns: dict[bytes, None] = {}
+    shard_channels: dict[bytes, None] = {}
+    size_bytes: int = 0
 
     def __len__(self) -> int:
         return len(self.channels) + len(self.patterns) + len(self.shard_channels)
@@ -60,32 +64,27 @@ class Subscriptions:
     def of(self, kind: NameKind) -> dict[bytes, None]:
         return (self.channels, self.patterns, self.shard_channels)[kind]
 
+    def names(self) -> Iterator[tuple[NameKind, bytes]]:
+        return ((kind, name) for kind in NameKind for name in self.of(kind))
+
     def counted_with(self, kind: NameKind) -> int:
         """Return the number in the reply to SUBSCRIBE and related commands. Shard channels are counted alone."""
         return len(self.shard_channels) if kind is SHARD_CHANNEL else len(self.channels) + len(self.patterns)
 
 
-class Subscriber(Protocol):
-    """A client that gets messages."""
-
-    resp3: bool
+class Subscriber(Client, Protocol):
     subscriptions: Subscriptions | None
 
-    def send_message(self, data: bytes) -> None: ...
 
-
-class Audience:
+class Audience(msgspec.Struct, eq=False):
     """All who have subscribed to one name.
 
     clients: the clients of this member, in the order of their commands.
     elsewhere: how many clients of the other members there are, as far as this member has heard.
     """
 
-    __slots__ = ("clients", "elsewhere")
-
-    def __init__(self) -> None:
-        self.clients: dict[Subscriber, None] = {}
-        self.elsewhere = 0
+    clients: dict[Subscriber, None] = {}
+    elsewhere: int = 0
 
     def __len__(self) -> int:
         return len(self.clients) + self.elsewhere
@@ -115,9 +114,6 @@ class Audiences:
         """How many patterns there are for which `must_search` is true."""
 
         self._on_changed = on_changed
-        self.has_clients = False
-        """Whether any client of this member has subscribed to anything."""
-
         self._pairs = 0
         """How many pairs of a name and a client of this member there are."""
 
@@ -126,20 +122,21 @@ class Audiences:
         clients = self._made(kind, name).clients
         if client not in clients:
             clients[client] = None
-            self._count(1)
+            self._pairs += 1
             self._on_changed(kind, name)
 
     def remove(self, client: Subscriber, kind: NameKind, name: bytes) -> None:
         audience = self.of[kind].get(name)
         if audience is not None and client in audience.clients:
             del audience.clients[client]
-            self._count(-1)
+            self._pairs -= 1
             self._drop_if_empty(kind, name, audience)
             self._on_changed(kind, name)
 
-    def _count(self, change: int) -> None:
-        self._pairs += change
-        self.has_clients = self._pairs > 0
+    @property
+    def has_clients(self) -> bool:
+        """Whether any client of this member has subscribed to anything."""
+        return self._pairs > 0
 
     def change_elsewhere(self, kind: NameKind, name: bytes, change: int) -> None:
         """The other members have `change` more clients that have subscribed to `name`."""

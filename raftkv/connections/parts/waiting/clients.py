@@ -1,6 +1,6 @@
 """Clients whose command waits for a key, such as BLPOP on an empty list. Redis calls them *blocked*.
 
-`blocking.py` decides whether a client has to wait. Then `Replica.wait` tells the group, and one of its events the end:
+`first_try.py` decides whether a client has to wait. `Replica.waiting` tells the group, and one of its events the end:
 
     ClientServed   another client has pushed an element: send the reply
     WaitEnded      the time limit has passed: reply null
@@ -22,11 +22,14 @@ from heapq import heapify, heappop, heappush
 from sys import getsizeof
 from typing import Final, Protocol
 
+import msgspec
+
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.connections.no_reply import NoReply
-from raftkv.connections.repeated_reads import RepeatedReads
-from raftkv.group.events import ClientServed, WaitEnded, WaitLost
+from raftkv.connections.part import EventHandlers, Part
+from raftkv.connections.parts.waiting.repeated_reads import RepeatedReads
+from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
 from raftkv.group.request import OwnResponder
 from raftkv.machine.interface import IN_DATABASE_0, waiting_of
 from raftkv.member import clock
@@ -47,10 +50,10 @@ _STALE_SPARE: Final = 1000
 """The heap of time limits may always have this many entries more than it needs."""
 
 
-class Client(Protocol):
-    """The part of a `ClientState` that this file needs."""
+class Waiter(Protocol):
+    """A `ClientState`, or a call from a task of this process (`calls.py`)."""
 
-    blocked: BlockedClient | None
+    waiting: WaitingClient | None
     db: int
     ending: bool
     resp3: bool
@@ -58,7 +61,7 @@ class Client(Protocol):
     @property
     def may_wait(self) -> bool: ...
 
-    def wait_for_answer(self) -> NoReply: ...
+    def answer_later(self) -> NoReply: ...
 
     def answer(self, reply: Reply, resp3: bool) -> None: ...
 
@@ -67,7 +70,7 @@ class Client(Protocol):
     def close(self, reason: str) -> None: ...
 
 
-class BlockedClient:
+class WaitingClient(msgspec.Struct, eq=False):
     """One client that waits, or has waited until its connection was closed.
 
     ticket: names the client in the whole cluster.
@@ -78,17 +81,14 @@ class BlockedClient:
     only_reads: the command changes nothing, so only this member knows of the client (`repeated_reads.py`).
     """
 
-    __slots__ = ("argv", "asker", "client", "database", "is_leaving", "last_reply", "only_reads", "ticket")
-
-    def __init__(self, ticket: int, client: Client, argv: list[bytes], *, only_reads: bool = False) -> None:
-        self.ticket = ticket
-        self.client: Client | None = client
-        self.argv = argv
-        self.database = client.db
-        self.last_reply: Reply = NULL_ARRAY
-        self.is_leaving = False
-        self.asker: Client | None = None
-        self.only_reads = only_reads
+    ticket: int
+    client: Waiter | None
+    argv: list[bytes]
+    database: int
+    only_reads: bool
+    last_reply: Reply = NULL_ARRAY
+    is_leaving: bool = False
+    asker: Waiter | None = None
 
     @property
     def size_bytes(self) -> int:
@@ -96,30 +96,30 @@ class BlockedClient:
         return sum(map(getsizeof, self.argv))
 
 
-class BlockedClients:
-    """All blocked clients of this member."""
+class Waiting(Part[Waiter]):
+    """All clients of this member that wait for a key."""
 
     def __init__(self, member: Member, report_changes: Callable[[Container[bytes] | None], None]) -> None:
         """`report_changes`: see `RepeatedReads`."""
-        self._member = member
+        super().__init__(member)
         self.reads = RepeatedReads(member, lambda *served: self.on_event(ClientServed(*served)), report_changes)
         self._last_ticket = clock.new_instance()
-        self._blocked: dict[int, BlockedClient] = {}
+        self._clients: dict[int, WaitingClient] = {}
         """Ticket -> client. It also has clients that are gone, until it is certain that they were not served."""
 
-        self._lost: OrderedDict[int, BlockedClient] = OrderedDict()
+        self._lost: OrderedDict[int, WaitingClient] = OrderedDict()
         """Clients of which nobody knows whether they were served. It may still turn out."""
 
         self._lost_bytes = 0
 
-        self._deadlines: list[tuple[int, int]] = []
+        self.deadlines: list[tuple[int, int]] = []
         """Heap of (time, ticket). It may have entries of clients that no longer wait."""
 
         self._returns = RateLimit()
 
     def __len__(self) -> int:
         """How many connected clients wait."""
-        return sum(blocked.client is not None for blocked in self._blocked.values())
+        return sum(waiting.client is not None for waiting in self._clients.values())
 
     def new_ticket(self) -> int:
         """Return a number for a client that begins to wait. The numbers begin at a random one, so that no other member
@@ -129,120 +129,117 @@ class BlockedClients:
 
     # ---- the beginning
 
-    def begin(self, client: Client, argv: list[bytes], timeout_ms: int, *, only_reads: bool = False) -> NoReply:
+    def begin(self, client: Waiter, argv: list[bytes], timeout_ms: int, *, only_reads: bool = False) -> NoReply:
         """Have the client wait for the keys of its command. A `timeout_ms` of 0 means for ever."""
-        member = self._member
-        blocked = client.blocked = BlockedClient(self.new_ticket(), client, argv, only_reads=only_reads)
-        self._blocked[blocked.ticket] = blocked
+        member = self.member
+        waiting = client.waiting = WaitingClient(self.new_ticket(), client, argv, client.db, only_reads)
+        self._clients[waiting.ticket] = waiting
         if timeout_ms:
-            heappush(self._deadlines, (member.now_ms() + max(timeout_ms, WAIT_MS_MIN), blocked.ticket))
-            if len(self._deadlines) > 2 * len(self._blocked) + _STALE_SPARE:
-                self._deadlines = [each for each in self._deadlines if each[1] in self._blocked]
-                heapify(self._deadlines)
-        waiting = client.wait_for_answer()
-        (self.reads.begin if only_reads else member.replica.waiting.begin)(blocked.ticket, blocked.database, argv)
+            heappush(self.deadlines, (member.now_ms() + max(timeout_ms, WAIT_MS_MIN), waiting.ticket))
+            if len(self.deadlines) > 2 * len(self._clients) + _STALE_SPARE:
+                self.deadlines = [each for each in self.deadlines if each[1] in self._clients]
+                heapify(self.deadlines)
+        no_reply = client.answer_later()
+        (self.reads.begin if only_reads else member.replica.waiting.begin)(waiting.ticket, waiting.database, argv)
         # As in Redis, a client that has closed its sending side does not wait.
-        if client.ending and client.blocked is blocked:
+        if client.ending and client.waiting is waiting:
             client.close("closed by client")
-        return waiting
+        return no_reply
 
     # ---- the end
 
-    def stop(self, blocked: BlockedClient) -> None:
+    def stop(self, waiting: WaitingClient) -> None:
         """The client does not want to wait any longer. An event will tell whether it was served nevertheless."""
-        if not blocked.is_leaving:
-            blocked.is_leaving = True
-            if blocked.only_reads:
-                self.reads.stop(blocked.ticket)
-                self.on_event(WaitEnded(blocked.ticket))
+        if not waiting.is_leaving:
+            waiting.is_leaving = True
+            if waiting.only_reads:
+                self.reads.stop(waiting.ticket)
+                self.on_event(WaitEnded(waiting.ticket))
             else:
-                self._member.replica.waiting.stop(blocked.ticket)
+                self.member.replica.waiting.stop(waiting.ticket)
 
-    def on_closed(self, client: Client) -> None:
+    def on_closed(self, client: Waiter) -> None:
         """The client's connection is closed."""
-        if client.blocked is not None:
-            client.blocked.client = None
-            self.stop(client.blocked)
-            client.blocked = None
+        if client.waiting is not None:
+            client.waiting.client = None
+            self.stop(client.waiting)
+            client.waiting = None
+
+    def events(self) -> EventHandlers:
+        return {KeysChanged: self.reads.on_changed, **dict.fromkeys((ClientServed, WaitEnded, WaitLost), self.on_event)}
 
     def on_event(self, event: ClientServed | WaitEnded | WaitLost) -> None:
-        blocked = self._blocked.pop(event.ticket, None)
+        waiting = self._clients.pop(event.ticket, None)
         if isinstance(event, ClientServed):
-            self._on_served(blocked or self._forget_lost(event.ticket), event.reply)
-        elif blocked is None:
+            self._on_served(waiting or self._forget_lost(event.ticket), event.reply)
+        elif waiting is None:
             return
         elif isinstance(event, WaitEnded):
-            self._answer(blocked, event.refusal or blocked.last_reply, was_served=False)
+            self._answer(waiting, event.refusal or waiting.last_reply, was_served=False)
         else:
-            self._answer(blocked, event.error, was_served=True)
-            self._lost[blocked.ticket] = blocked
-            self._lost_bytes += blocked.size_bytes
+            self._answer(waiting, event.error, was_served=True)
+            self._lost[waiting.ticket] = waiting
+            self._lost_bytes += waiting.size_bytes
             while len(self._lost) > LOST_MAX or self._lost_bytes > LOST_BYTES_MAX:
                 self._forget_lost(next(iter(self._lost)))
 
-    def _forget_lost(self, ticket: int) -> BlockedClient | None:
-        blocked = self._lost.pop(ticket, None)
-        if blocked is not None:
-            self._lost_bytes -= blocked.size_bytes
-        return blocked
+    def _forget_lost(self, ticket: int) -> WaitingClient | None:
+        waiting = self._lost.pop(ticket, None)
+        if waiting is not None:
+            self._lost_bytes -= waiting.size_bytes
+        return waiting
 
-    def _on_served(self, blocked: BlockedClient | None, reply: Reply) -> None:
-        """An entry has served a client. If `blocked` is None, this is a client of another member, or this member was
+    def _on_served(self, waiting: WaitingClient | None, reply: Reply) -> None:
+        """An entry has served a client. If `waiting` is None, this is a client of another member, or this member was
         started again and applies an old entry."""
-        if blocked is None:
+        if waiting is None:
             return
-        if blocked.client is None:
-            self.give_back(blocked.argv, blocked.database, reply)
-        self._answer(blocked, reply, was_served=True)
+        if waiting.client is None:
+            self.give_back(waiting.argv, waiting.database, reply)
+        self._answer(waiting, reply, was_served=True)
 
-    def _answer(self, blocked: BlockedClient, reply: Reply, *, was_served: bool) -> None:
-        client, asker = blocked.client, blocked.asker
-        blocked.client = blocked.asker = None
+    def _answer(self, waiting: WaitingClient, reply: Reply, *, was_served: bool) -> None:
+        client, asker = waiting.client, waiting.asker
+        waiting.client = waiting.asker = None
         if client is not None:
-            client.blocked = None
-            if self._member.is_stopping and not was_served:
+            client.waiting = None
+            if self.member.is_stopping and not was_served:
                 client.close("stopping")  # client libraries then connect to another member, and wait there
             else:
                 client.end_wait(reply)
         if asker is not None:
             asker.answer(int(not was_served), asker.resp3)
 
-    def unblock(self, blocked: BlockedClient, reply: Reply, asker: Client) -> Reply | NoReply:
+    def unblock(self, waiting: WaitingClient, reply: Reply, asker: Waiter) -> Reply | NoReply:
         """Have a client stop waiting, and answer it with `reply`. Answer the asker 1, or 0 if the client has been
         served meanwhile. Inside a transaction the asker cannot wait for the outcome, and gets 1 at once."""
-        if blocked.is_leaving:
+        if waiting.is_leaving:
             return 0
-        blocked.last_reply = reply
-        self.stop(blocked)
-        if not asker.may_wait or blocked.ticket not in self._blocked:
+        waiting.last_reply = reply
+        self.stop(waiting)
+        if not asker.may_wait or waiting.ticket not in self._clients:
             return 1
-        blocked.asker = asker
-        return asker.wait_for_answer()
+        waiting.asker = asker
+        return asker.answer_later()
 
     # ---- time
 
-    def pause_ms(self, longest_ms: int) -> int:
-        """How long the next tick may wait, but at most `longest_ms`."""
-        if not self._deadlines:
-            return longest_ms
-        return min(longest_ms, max(0, self._deadlines[0][0] - self._member.now_ms()))
-
-    def on_tick(self) -> None:
+    def on_tick(self, now_ms: int) -> bool:
         """End the waiting of clients whose time limit has passed, or of all if this member stops."""
-        if self._member.is_stopping:
-            for blocked in list(self._blocked.values()):
-                self.stop(blocked)
-        now_ms = self._member.now_ms()
-        while self._deadlines and self._deadlines[0][0] <= now_ms:
-            blocked_or_none = self._blocked.get(heappop(self._deadlines)[1])
-            if blocked_or_none is not None:
-                self.stop(blocked_or_none)
+        if self.member.is_stopping:
+            for waiting in list(self._clients.values()):
+                self.stop(waiting)
+        while self.deadlines and self.deadlines[0][0] <= now_ms:
+            late = self._clients.get(heappop(self.deadlines)[1])
+            if late is not None:
+                self.stop(late)
+        return False
 
     # ---- elements that nobody got
 
     def give_back(self, argv: list[bytes], database: int, reply: Reply) -> None:
         """Put back what `argv` has taken for a client that is gone."""
-        replica = self._member.replica
+        replica = self.member.replica
         command = waiting_of(replica.machine).give_back(argv, reply)
         if command is not None:
             databases = {0: database} if database else IN_DATABASE_0
@@ -250,8 +247,8 @@ class BlockedClients:
 
     def report_return(self, error: Error | None) -> None:
         """Log that an element was put back, or is lost."""
-        if count := self._returns.count(self._member.now_ms()):
-            log = self._member.log
+        if count := self._returns.count(self.member.now_ms()):
+            log = self.member.log
             if error is None:
                 log.info("element_put_back", reason="the client was gone when it was served", elements=count)
             else:
@@ -263,7 +260,7 @@ class BlockedClients:
 class _Return(OwnResponder):
     """The `Responder` of a command that puts an element back."""
 
-    def __init__(self, clients: BlockedClients) -> None:
+    def __init__(self, clients: Waiting) -> None:
         self._report = clients.report_return
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002

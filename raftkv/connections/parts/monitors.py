@@ -9,10 +9,12 @@ there is none. Secrets are hidden. As in Redis, commands of administrators are n
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, Protocol
+from typing import Final, Self
 
 from raftkv.commands.command import Command
+from raftkv.connections.part import Client, Part
 from raftkv.connections.redaction import redacted
+from raftkv.member.member import Member
 
 WORDS_MAX: Final = 1000
 WORD_BYTES_MAX: Final = 64 * 1024
@@ -20,25 +22,33 @@ LINE_BYTES_MAX: Final = 4 * WORD_BYTES_MAX
 """More words, and longer ones, are cut with a mark, as in Redis's SLOWLOG. To quote 64 MB would take some seconds."""
 
 
-class Monitor(Protocol):
-    """A client that sees the commands."""
+class Monitors(Part[Client]):
+    """clients: those that have sent MONITOR. (A dict is a set with an order.)"""
 
-    def send_message(self, data: bytes) -> None: ...
+    def __init__(self, member: Member) -> None:
+        super().__init__(member)
+        self.clients: dict[Client, None] = {}
 
+    def add(self, client: Client) -> None:
+        self.clients[client] = None
+        self.watch(True)
 
-class Monitors(dict[Monitor, None]):
-    """The clients that have sent MONITOR. (A dict is a set with an order.)"""
+    def on_reset(self, client: Client) -> None:
+        self.clients.pop(client, None)
+        self.watch(bool(self.clients))
 
-    __slots__ = ()
+    def adopt(self, client: Client, before: Self) -> None:
+        if client in before.clients:
+            self.add(client)
 
-    def show(self, row: Command, argv: list[bytes], database: int, address: str, date_us: int) -> None:
+    def show(self, row: Command, argv: list[bytes], database: int, address: str) -> None:
         """Show a command of the client at `address`."""
         if "admin" in row.meant(argv).flags:
             return
-        seconds, microseconds = divmod(date_us, 1_000_000)
+        seconds, microseconds = divmod(self.member.date_us(), 1_000_000)
         words = b" ".join(_words(redacted(argv)))
         line = b"+%d.%06d [%d %b] %b\r\n" % (seconds, microseconds, database, address.encode(), words)
-        for monitor in list(self):  # a client that does not read is closed here
+        for monitor in list(self.clients):  # a client that does not read is closed here
             monitor.send_message(line)
 
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.connections.subscriptions import CHANNEL, PATTERN, NameKind
+from raftkv.connections.parts.publishing.subscriptions import CHANNEL, PATTERN, NameKind
 from raftkv.machine.interface import changes_of
 from raftkv.member.member import Member
 

@@ -25,12 +25,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import islice
-from typing import Final, Protocol
+from typing import Final, Protocol, Self
+
+import msgspec
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error, Push, Reply
-from raftkv.connections.subscriptions import Subscriptions
+from raftkv.connections.part import EventHandlers, Part
+from raftkv.connections.parts.publishing.subscriptions import Subscriber
+from raftkv.group.events import KeysChanged
 from raftkv.machine.interface import changes_of
 from raftkv.member.member import Member
 from raftkv.wire.resp_encode import encode
@@ -66,17 +70,8 @@ LEADERLESS_MS_MAX: Final = 10_000
 one."""
 
 
-class TrackingClient(Protocol):
-    """The part of a client's connection that this module needs."""
-
-    id: int
-    resp3: bool
-    subscriptions: Subscriptions | None
+class TrackingClient(Subscriber, Protocol):
     tracking: Tracking | None
-
-    def push(self, message: Push) -> None: ...
-
-    def send_message(self, data: bytes) -> None: ...
 
 
 class EveryKey:
@@ -99,7 +94,7 @@ class AnyOf:
         return any(key in each for each in self._containers)
 
 
-class Tracking:
+class Tracking(msgspec.Struct, eq=False):
     """How one client hears of changes.
 
     mode: "default" (the client hears of the keys that it has read), "optin", "optout" or "bcast".
@@ -108,54 +103,24 @@ class Tracking:
     ticket: marks the client's own changes, if it does not want to hear of them (NOLOOP). 0: it hears of all changes.
     signs: whether the ticket goes into the log with the client's writes. In a rolling upgrade, old members would not
         understand this. The client then hears of its own changes, too.
+    is_broken: whether the client that should get the messages is gone.
+    is_marked: whether the client has sent CLIENT CACHING for its next command or transaction.
+    is_busy: whether the client expects answers of the machine.
+    delayed: messages that leave after these answers.
     """
 
-    __slots__ = (
-        "_delayed",
-        "_delayed_keys",
-        "client",
-        "is_broken",
-        "is_marked",
-        "mode",
-        "prefixes",
-        "redirect",
-        "signs",
-        "table",
-        "ticket",
-        "waits",
-    )
-
-    def __init__(
-        self,
-        client: TrackingClient,
-        table: TrackingTable,
-        mode: str = "default",
-        redirect: int = 0,
-        prefixes: Iterable[bytes] = (),
-        ticket: int = 0,
-        *,
-        signs: bool = False,
-    ) -> None:
-        self.client = client
-        self.table = table
-        self.mode = mode
-        self.redirect = redirect
-        self.prefixes = sorted(prefixes)
-        self.ticket = ticket
-        self.signs = signs
-        self.is_broken = False
-        """Whether the client that should get the messages is gone."""
-
-        self.is_marked = False
-        """Whether the client has sent CLIENT CACHING for its next command or transaction."""
-
-        self.waits = False
-        """Whether the client waits for answers of the machine."""
-
-        self._delayed: list[list[bytes] | None] = []
-        """Messages that leave after these answers."""
-
-        self._delayed_keys = 0
+    client: TrackingClient
+    table: TrackingTable
+    mode: str = "default"
+    redirect: int = 0
+    prefixes: list[bytes] = []
+    ticket: int = 0
+    signs: bool = False
+    is_broken: bool = False
+    is_marked: bool = False
+    is_busy: bool = False
+    delayed: list[list[bytes] | None] = []
+    delayed_keys: int = 0
 
     def on_command(self, row: Command | None, argv: list[bytes], queued: Sequence[tuple[Command, list[bytes]]]) -> None:
         """The client has sent a command. Called before the command is carried out.
@@ -167,10 +132,10 @@ class Tracking:
             if row.name == "client":
                 return
             if row.kind is not Kind.LOCAL:
-                self.waits = "blocking" not in row.flags  # a BLPOP may wait for hours
+                self.is_busy = "blocking" not in row.flags  # a BLPOP may wait for hours
                 self._note(row, argv)
             elif row.name == "exec":
-                self.waits = True
+                self.is_busy = True
                 for command in queued:
                     self._note(*command)
             elif row.name == "multi":
@@ -182,7 +147,7 @@ class Tracking:
         has to be looked at by itself. `rows`: all commands."""
         if self.signs or self.mode in ("optin", "optout"):
             return False
-        self.waits = True
+        self.is_busy = True
         if self.mode == "default":
             for argv in commands:
                 self.table.note(self.client.id, keys_read(rows[argv[0]], argv))
@@ -195,24 +160,24 @@ class Tracking:
 
     def tell(self, keys: list[bytes] | None) -> None:
         """Send the client one message about these keys. None: any key may have changed."""
-        if not self.waits:
+        if not self.is_busy:
             self._send(keys)
-        elif self._delayed != [None]:
-            self._delayed_keys += sum(1 + len(key) // KEY_BYTES for key in keys or ())
-            if keys is None or self._delayed_keys > DELAYED_KEYS_MAX:
-                self._delayed = [None]
+        elif self.delayed != [None]:
+            self.delayed_keys += sum(1 + len(key) // KEY_BYTES for key in keys or ())
+            if keys is None or self.delayed_keys > DELAYED_KEYS_MAX:
+                self.delayed = [None]
             else:
-                self._delayed.append(keys)
+                self.delayed.append(keys)
 
     def go_on_from(self, before: Tracking) -> None:
         """Take the place of the client's old object. A transaction may change the mode while messages are delayed."""
-        self.waits, self._delayed, self._delayed_keys = before.waits, before._delayed, before._delayed_keys
+        self.is_busy, self.delayed, self.delayed_keys = before.is_busy, before.delayed, before.delayed_keys
 
     def on_answered(self) -> None:
         """The client has all its answers."""
-        self.waits = False
-        if self._delayed:
-            messages, self._delayed, self._delayed_keys = self._delayed, [], 0
+        self.is_busy = False
+        if self.delayed:
+            messages, self.delayed, self.delayed_keys = self.delayed, [], 0
             for keys in messages:
                 self._send(keys)
 
@@ -223,25 +188,25 @@ class Tracking:
         if target is None:
             self.is_broken = True
             if client.resp3:
-                client.push(Push([REDIRECTION_BROKEN, self.redirect]))
+                client.send_message(encode(Push([REDIRECTION_BROKEN, self.redirect]), True))
         elif target.resp3:
             target.send_message(self.table.encoded(keys))
         elif self.redirect and target.subscriptions:
-            target.push(Push([b"message", CHANNEL, names]))
+            target.send_message(encode(Push([b"message", CHANNEL, names]), False))
 
 
-class TrackingTable:
+class TrackingTable(Part[TrackingClient]):
     """Which clients of this member have read which keys. As in Redis, a name means the same key in all databases."""
 
     def __init__(self, member: Member, clients: Mapping[int, TrackingClient]) -> None:
         """`clients`: all clients of this member, by their ids."""
+        super().__init__(member)
         self.trackings: dict[int, Tracking] = {}
         """Id of a client that wants to hear of changes -> its tracking."""
 
         self.items = 0
         """How many pairs of a key and a reader there are."""
 
-        self._member = member
         self._clients = clients
         self._readers: dict[bytes, int | set[int]] = {}
         """Key -> ids of the clients that have read it. Most keys have one reader, and need no set. A client stays here
@@ -301,7 +266,7 @@ class TrackingTable:
             self.prefixes[prefix][client.id] = tracking
         self._report_changes()
 
-    def stop(self, client: TrackingClient) -> None:
+    def on_reset(self, client: TrackingClient) -> None:
         if client.tracking is not None:
             self._drop(client.tracking)
             client.tracking = None
@@ -317,8 +282,8 @@ class TrackingTable:
             if not clients and self.prefixes.pop(prefix, None) is not None:
                 self._prefix_lengths -= Counter([len(prefix)])
 
-    def adopt(self, client: TrackingClient) -> None:
-        """Take over a client from the member's previous life, which had another state."""
+    def adopt(self, client: TrackingClient, before: Self) -> None:  # noqa: ARG002
+        """The previous life had another state, so the client has to drop everything."""
         if client.tracking is not None:
             client.tracking.table = self
             self.start(client.tracking)
@@ -340,7 +305,7 @@ class TrackingTable:
             self._forget_all()
         if wanted is not self._reported:
             self._reported = wanted
-            changes_of(self._member.replica.machine).report_changes(wanted)
+            changes_of(self.member.replica.machine).report_changes(wanted)
 
     # ---- reads
 
@@ -369,16 +334,18 @@ class TrackingTable:
 
     @property
     def _is_too_large(self) -> bool:
-        count, count_max = len(self._readers), self._member.settings.client.tracking_keys_max
+        count, count_max = len(self._readers), self.member.settings.client.tracking_keys_max
         size_bytes = self._name_bytes + KEY_BYTES * count + READER_BYTES * self.items
         return size_bytes > TABLE_BYTES_MAX or 0 < count_max < count
 
     # ---- changes
 
-    def on_changed(self, changes: list[tuple[bytes | None, int]]) -> None:
-        """Tell the clients what an entry has changed. `changes`: see `KeysChanged`."""
+    def events(self) -> EventHandlers:
+        return {KeysChanged: self.on_changed}
+
+    def on_changed(self, event: KeysChanged) -> None:
         origins: dict[bytes, int] = {}
-        for key, origin in changes:
+        for key, origin in event.keys:
             if key is None:
                 return self.invalidate_all()
             origins[key] = origin if origins.get(key, origin) == origin else 0  # 0: several clients have changed it
@@ -431,17 +398,17 @@ class TrackingTable:
         self._readers.clear()
         self._name_bytes = self.items = 0
 
-    def on_tick(self) -> None:
+    def on_tick(self, now_ms: int) -> bool:
         """Have clients drop everything if this member may have missed changes."""
         if self._has_adopted:  # only now, because messages may go to a client that was adopted later
             self._has_adopted = False
             self.invalidate_all()
-        now_ms = self._member.now_ms()
-        if self._member.replica.leader_id is not None:
+        if self.member.replica.leader_id is not None:
             self._led_ms, self._is_cut_off = now_ms, False
         elif not self._is_cut_off and now_ms - self._led_ms > LEADERLESS_MS_MAX:
             self._is_cut_off = True
             self.invalidate_all()
+        return False
 
 
 def keys_read(row: Command, argv: list[bytes]) -> Sequence[bytes]:

@@ -22,9 +22,10 @@ import msgspec
 from raftkv.commands.replies import Error, printable
 from raftkv.commands.rights import SCRIPTS, Denial, Rights
 from raftkv.commands.users import DEFAULT_USER, BadRule, Find, Unclosed, User, default_user, sha256, user_of
-from raftkv.connections.blocked_clients import BlockedClient
-from raftkv.connections.subscriptions import PATTERN, NameKind, Subscriptions
-from raftkv.connections.tracking import Tracking
+from raftkv.connections.part import Part
+from raftkv.connections.parts.publishing.subscriptions import PATTERN
+from raftkv.connections.parts.tracking import TrackingClient
+from raftkv.connections.parts.waiting.clients import WaitingClient
 from raftkv.group.request import Request
 from raftkv.machine.internal_commands import as_sent, limited_command, prepared_in
 from raftkv.member import users_file
@@ -43,7 +44,7 @@ _OBJECT_BYTES_MAX: Final = 256
 """ACL LOG cuts longer names. A client must not fill the memory with them."""
 
 
-class Account:
+class Account(msgspec.Struct, eq=False):
     """A user, and what its clients share.
 
     rights: None if the user may do everything.
@@ -52,16 +53,13 @@ class Account:
     fast_paths: (RESP3, READONLY) -> the fast path of this user's clients, if the user has restrictions.
     """
 
-    __slots__ = ("fast_paths", "is_deleted", "limits", "name", "rights", "text", "user")
-
-    def __init__(self, name: bytes) -> None:
-        self.name = name
-        self.text = b""
-        self.user = User()
-        self.rights: Rights | None = None
-        self.limits = b""
-        self.is_deleted = False
-        self.fast_paths: dict[tuple[bool, bool], Any] = {}
+    name: bytes
+    text: bytes = b""
+    user: User = msgspec.field(default_factory=User)
+    rights: Rights | None = None
+    limits: bytes = b""
+    is_deleted: bool = False
+    fast_paths: dict[tuple[bool, bool], Any] = {}
 
     def use(self, text: bytes, find: Find) -> None:
         """Follow new rules. Rules that nobody can read come from a faulty member, and allow nothing."""
@@ -110,21 +108,16 @@ class Account:
         return self.user.is_on and self.user.needs_no_password
 
 
-class AccountHolder(Protocol):
-    """A client, as this file knows it."""
-
+class AccountHolder(TrackingClient, Protocol):
     account: Account
-    address: str
     authenticated: bool
-    blocked: BlockedClient | None
     can_take_fast_path: bool
-    closed: bool
-    subscriptions: Subscriptions | None
-    tracking: Tracking | None
+    waiting: WaitingClient | None
 
-    def log_in(self, account: Account) -> None: ...
+    @property
+    def gets_messages(self) -> bool: ...
 
-    def close(self, reason: str) -> None: ...
+    def log_in(self, account: Account, *, authenticated: bool = True) -> None: ...
 
 
 class AclLogEntry:
@@ -143,7 +136,7 @@ class AclLogEntry:
         return is_same and other.time_ms - self.time_ms <= _TOGETHER_MS
 
 
-class Accounts:
+class Users(Part[AccountHolder]):
     """clients: those of this member. monitors: which of them see all commands. find: finds the rows of commands."""
 
     def __init__(
@@ -154,7 +147,7 @@ class Accounts:
         monitors: Container[Any],
         find: Find,
     ) -> None:
-        self._member = member
+        super().__init__(member)
         self._shared = shared
         self._clients = clients
         self._monitors = monitors
@@ -174,20 +167,21 @@ class Accounts:
         """What ACL LOG shows, newest first."""
 
         self._read_file()
-        self.follow()
+        self.on_settings()
+        shared.on_password_changed = self.on_password_changed
         shared.judge_requests(self._is_still_allowed)
 
     def _read_file(self) -> None:
         """Read the users that a new cluster begins with. If the file is wrong, nobody can log in until the cluster has
         users: otherwise everybody could do everything. The member does not stop, because a cluster that has users needs
         no file."""
-        shared, path = self._shared, self._member.settings.client.users_file
+        shared, path = self._shared, self.member.settings.client.users_file
         if not path:
             return
         try:
             shared.users_of_file = users_file.read(path, self._find)
         except users_file.BadUsersFile as error:
-            self._member.log.warning("users_file_wrong", reason=str(error))
+            self.member.log.warning("users_file_wrong", reason=str(error))
             shared.users_of_file, shared.may_found_users = {DEFAULT_USER: User().text()}, False
 
     def get(self, name: bytes) -> Account | None:
@@ -197,10 +191,21 @@ class Accounts:
             account.use(self.texts[name], self._find)
         return account
 
-    def follow(self) -> None:
-        """Use the newest rules. Call this when users or settings have changed."""
+    def on_closed(self, client: AccountHolder) -> None:
+        self.asking.discard(client)
+
+    def on_password_changed(self) -> None:
+        """Clients have logged in with a password that the cluster had already replaced."""
+        default = self.default
+        for client in [client for client in self._clients.values() if client.account is default]:
+            client.log_in(default, authenticated=default.admits_all)
+            if not default.admits_all and (client.waiting is not None or client.gets_messages):
+                client.close("the password has changed")  # it would go on hearing of the data
+
+    def on_settings(self) -> None:
+        """Use the newest rules."""
         shared = self._shared
-        password = self._member.settings.client.requirepass.encode("utf-8", "surrogateescape")
+        password = self.member.settings.client.requirepass.encode("utf-8", "surrogateescape")
         users = shared.users_of_file if shared.users is None else shared.users
         texts = {DEFAULT_USER: default_user(password).text(), **users}
         before, self.texts = self.texts, {name: texts[name] for name in sorted(texts)}
@@ -213,8 +218,8 @@ class Accounts:
                 del self._used[account.name]
                 account.delete(self._find)
         if changed:
-            if self._member.audit is not None:
-                self._member.audit.write("users_changed", users=sorted(map(printable, changed)))
+            if self.member.audit is not None:
+                self.member.audit.write("users_changed", users=sorted(map(printable, changed)))
             self._look_at_clients(accounts)
 
     def _is_still_allowed(self, request: Request) -> bool:
@@ -245,12 +250,12 @@ class Accounts:
             return True
         if client in self._monitors and rights.denial([b"monitor"]) is not None:
             return False
-        if client.blocked is not None and rights.denial(client.blocked.argv) is not None:
+        if client.waiting is not None and rights.denial(client.waiting.argv) is not None:
             return False
         if client.tracking is not None and not all(map(rights.may_hear_of_keys, client.tracking.prefixes)):
             return False
         return subscriptions is None or all(
-            rights.may_hear(name, is_pattern=kind is PATTERN) for kind in NameKind for name in subscriptions.of(kind)
+            rights.may_hear(name, is_pattern=kind is PATTERN) for kind, name in subscriptions.names()
         )
 
     # ---- passwords
@@ -281,7 +286,7 @@ class Accounts:
         context: "toplevel" or "multi".
         describe: returns the client as CLIENT LIST shows it.
         """
-        now_ms = self._member.now_ms()
+        now_ms = self.member.now_ms()
         new = AclLogEntry(denial, context, user, now_ms)
         for position, old in enumerate(self.acl_log):
             if position == _COMPARED_MAX:

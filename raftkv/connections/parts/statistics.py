@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, NamedTuple
 
-from raftkv.machine.meter import COMMIT, READ_ROUND, Durations, Meter
+from raftkv.connections.part import Client, Part
+from raftkv.machine.meter import COMMIT, READ_ROUND, Durations
+from raftkv.member.member import Member
 from raftkv.net.event_loop import Traffic
 
 SAMPLE_INTERVAL_MS: Final = 100
@@ -37,38 +39,19 @@ class Moment(NamedTuple):
     memory_bytes: int
 
 
-class History:
-    """The last ten minutes, for the dashboard."""
+class Stats(Part[Client]):
+    """Counters since the start, or since CONFIG RESETSTAT.
 
-    def __init__(self, meter: Meter) -> None:
-        self.moments: deque[Moment] = deque(maxlen=HISTORY_MOMENTS)
-        self._meter = meter
-        self._before = (0, 0, self._durations())
+    traffic: of all clients. history: the last ten minutes, for the dashboard.
+    """
 
-    def _durations(self) -> tuple[Durations, Durations]:
-        return self._meter.events[COMMIT].copy(), self._meter.events[READ_ROUND].copy()
-
-    def is_due(self, now_ms: int) -> bool:
-        return now_ms - self._before[0] >= HISTORY_INTERVAL_MS
-
-    def add(self, now_ms: int, unix_s: int, commands: int, memory_bytes: int) -> None:
-        """End an interval. `commands`: the present counter."""
-        then_ms, old_commands, old_durations = self._before
-        durations = self._durations()
-        self._before = now_ms, commands, durations
-        if then_ms:
-            write_us, read_us = (
-                new.since(old).percentile_ns(99) // 1000 for new, old in zip(durations, old_durations, strict=True)
-            )
-            per_s = max(0, commands - old_commands) * 1000 // (now_ms - then_ms)
-            self.moments.append(Moment(unix_s, per_s, write_us, read_us, memory_bytes))
-
-
-class Stats:
-    """Counters since the start, or since CONFIG RESETSTAT. traffic: of all clients."""
-
-    def __init__(self) -> None:
+    def __init__(self, member: Member) -> None:
+        super().__init__(member)
         self.traffic = Traffic()
+        self.history: deque[Moment] = deque(maxlen=HISTORY_MOMENTS)
+        self._before = (0, 0, self._durations())
+        """Time, commands and durations at the end of the last interval of the history."""
+
         self.reset()
 
     def reset(self) -> None:
@@ -89,9 +72,27 @@ class Stats:
         self._samples: deque[tuple[int, Rates]] = deque(maxlen=SAMPLES)
         """(time, counters at that time)"""
 
-    def on_tick(self, now_ms: int) -> None:
+    def on_tick(self, now_ms: int) -> bool:
         if not self._samples or now_ms - self._samples[-1][0] >= SAMPLE_INTERVAL_MS:
             self._samples.append((now_ms, self._counters()))
+        if now_ms - self._before[0] >= HISTORY_INTERVAL_MS:
+            self._end_interval(now_ms)
+        return False
+
+    def _durations(self) -> tuple[Durations, Durations]:
+        return self.member.meter.events[COMMIT].copy(), self.member.meter.events[READ_ROUND].copy()
+
+    def _end_interval(self, now_ms: int) -> None:
+        then_ms, old_commands, old_durations = self._before
+        durations = self._durations()
+        self._before = now_ms, self.commands, durations
+        if then_ms:
+            write_us, read_us = (
+                new.since(old).percentile_ns(99) // 1000 for new, old in zip(durations, old_durations, strict=True)
+            )
+            per_s = max(0, self.commands - old_commands) * 1000 // (now_ms - then_ms)
+            unix_s = self.member.date_us() // 1_000_000
+            self.history.append(Moment(unix_s, per_s, write_us, read_us, self.member.memory.used_bytes()))
 
     def _counters(self) -> Rates:
         return Rates(self.commands, self.traffic.received_bytes, self.traffic.sent_bytes)

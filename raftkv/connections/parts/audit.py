@@ -7,10 +7,14 @@ dispatcher, also those of the machine, such as FLUSHALL. So the others cost noth
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, Protocol
+
+import msgspec
 
 from raftkv.commands.command import Command
 from raftkv.commands.replies import Encoded, Error, Reply, printable
+from raftkv.connections.part import Client, EventHandlers, Part
+from raftkv.group.events import MembersChanged
 from raftkv.group.replica import Replica
 from raftkv.member.audit import AuditTrail
 
@@ -25,16 +29,15 @@ def is_audited(row: Command) -> bool:
     return not _CATEGORIES.isdisjoint(row.categories)
 
 
-class AuditedCommand:
+class AuditedCommand(msgspec.Struct, eq=False):
     """A command whose outcome is not known yet. Call it with the reply, which it returns."""
 
-    def __init__(
-        self, audit: AuditTrail, replica: Replica, user: bytes, address: str, row: Command, argv: list[bytes]
-    ) -> None:
-        self._audit = audit
-        self._replica = replica
-        self._user, self._address = printable(user), address
-        self._row, self._words = row, _shown(row, argv)
+    audit: AuditTrail
+    replica: Replica
+    user: str
+    address: str
+    row: Command
+    words: list[str]
 
     def __call__(self, reply: Reply) -> Reply:
         if isinstance(reply, Encoded) and reply.data.startswith(b"-"):
@@ -46,14 +49,45 @@ class AuditedCommand:
 
     def end(self, outcome: str) -> None:
         """`outcome`: "done", or why not. The line also has the last log entry that this member has applied by now."""
-        command, user, address = self._row.name, self._user, self._address
+        command, user, address = self.row.name, self.user, self.address
         if command == "acl|setuser":
             outcome = outcome.rpartition("': ")[2]  # the error repeats the wrong rule, which may be a password
-        fields = {"command": command, "words": self._words, "outcome": outcome, "applied": self._replica.applied}
-        if "@admin" in self._row.categories:
-            self._audit.write("command", user=user, address=address, **fields)
+        fields = {"command": command, "words": self.words, "outcome": outcome, "applied": self.replica.applied}
+        if "@admin" in self.row.categories:
+            self.audit.write("command", user=user, address=address, **fields)
         else:  # an application may send KEYS or INFO a thousand times in a second
-            self._audit.count("command", user, address, kind=command, **fields)
+            self.audit.count("command", user, address, kind=command, **fields)
+
+
+class AuditedClient(Client, Protocol):
+    audited: AuditedCommand | None
+
+
+class Audit(Part[AuditedClient]):
+    def begin(self, user: bytes, address: str, row: Command, argv: list[bytes]) -> AuditedCommand | None:
+        """Return what notes the outcome of a command, if the audit trail shows it."""
+        if row.subcommands and len(argv) > 1:
+            row = row.subcommand(argv[1]) or row
+        if self.member.audit is None or not is_audited(row):
+            return None
+        return AuditedCommand(self.member.audit, self.member.replica, printable(user), address, row, _shown(row, argv))
+
+    def events(self) -> EventHandlers:
+        return {MembersChanged: self._on_members_changed}
+
+    def _on_members_changed(self, _: MembersChanged) -> None:
+        if self.member.audit is not None:
+            membership = self.member.replica.status().membership
+            self.member.audit.write("members_changed", voters=membership.voters, learners=membership.learners)
+
+    def on_tick(self, now_ms: int) -> bool:
+        if self.member.audit is not None:
+            self.member.audit.on_tick(now_ms)
+        return False
+
+    def on_closed(self, client: AuditedClient) -> None:
+        if client.audited is not None:
+            client.audited.end("the connection ended before the answer")
 
 
 def _shown(row: Command, argv: list[bytes]) -> list[str]:

@@ -1,16 +1,16 @@
 """Sentinel's event `+switch-master`: each member publishes it to its own clients.
 
-A member looks at every tick whether the leader has changed. The leader counts once clients can be sent to it
-(`Member.reachable_leader`); until then the previous one counts. So each change is announced once, when the new leader
-can be reached, by every member that was running before the change.
+A member looks at each new role, link or membership whether the leader has changed. The leader counts once clients can
+be sent to it (`Member.reachable_leader`); until then the previous one counts. So each change is announced once, when
+the new leader can be reached, by every member that was running before the change.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
-from raftkv.connections.publishing import Publishing
-from raftkv.connections.subscriptions import CHANNEL, Publication
+from raftkv.connections.parts.publishing.subscriptions import CHANNEL, Publication
 from raftkv.member.member import Member
 from raftkv.settings import split_address
 
@@ -20,9 +20,9 @@ SWITCH: Final = b"+switch-master"
 class LeaderWatch:
     """Notices a new leader, and tells the subscribers."""
 
-    def __init__(self, member: Member, publishing: Publishing) -> None:
+    def __init__(self, member: Member, deliver: Callable[[list[Publication]], None]) -> None:
         self._member = member
-        self._publishing = publishing
+        self._deliver = deliver
         self.address: str | None = None
         """The address at which clients reach the last known leader."""
 
@@ -33,7 +33,7 @@ class LeaderWatch:
         """When this member could last reach a leader."""
 
     def look(self) -> None:
-        """Called at every tick, and before somebody subscribes."""
+        """Called at events of the group, and before somebody subscribes."""
         leader_id = self._member.reachable_leader()
         address = None if leader_id is None else self._member.client_address_of(leader_id)
         if address is None:
@@ -43,7 +43,7 @@ class LeaderWatch:
             return
         before, self.address, self.since_ms = self.address, address, self.seen_ms
         if before is not None:
-            self._publishing.deliver([Publication(CHANNEL, SWITCH, self._message(before, address))])
+            self._deliver([Publication(CHANNEL, SWITCH, self._message(before, address))])
 
     def _message(self, before: str, now: str) -> bytes:
         (old_host, old_port), (new_host, new_port) = split_address(before), split_address(now)

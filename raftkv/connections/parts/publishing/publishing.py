@@ -12,11 +12,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final
+from typing import Final, Self
 
 from raftkv.commands.replies import Error
-from raftkv.connections.broadcast import Broadcast
-from raftkv.connections.subscriptions import (
+from raftkv.connections.part import EventHandlers, Part
+from raftkv.connections.parts.publishing.broadcast import Broadcast
+from raftkv.connections.parts.publishing.key_events import KeyEvents
+from raftkv.connections.parts.publishing.leader_watch import LeaderWatch
+from raftkv.connections.parts.publishing.subscriptions import (
     CHANNEL,
     NAME_BYTES_MAX,
     NAME_TOO_LONG,
@@ -26,10 +29,11 @@ from raftkv.connections.subscriptions import (
     Audiences,
     NameKind,
     Publication,
+    Subscriber,
     send_to,
 )
-from raftkv.member.links import Links
-from raftkv.net.event_loop import EventLoop
+from raftkv.group.events import MembersChanged, PeerConnected, Published, RoleChanged
+from raftkv.member.member import Member
 from raftkv.net.rate_limit import RateLimit
 
 COPIES_PER_PASS: Final = 5000
@@ -46,24 +50,27 @@ each KiB."""
 LOST_FROM: Final = 100_000
 """The state machine cannot wait. With more waiting messages than this, its further messages are lost."""
 
-
-OnAudienceChanged = Callable[[NameKind, bytes, bool], None]
-"""(kind, name, whether this member still has a subscriber)"""
+JOINING_MS: Final = 2000
+"""How long the first message for subscribers waits for members that are down."""
 
 
 def _do_nothing() -> None:
     pass
 
 
-class Publishing:
+class Publishing(Part[Subscriber]):
     """Publish/subscribe, as one member sees it."""
 
-    def __init__(self, event_loop: EventLoop, links: Links, log: Any, on_audience_changed: OnAudienceChanged) -> None:
-        self._tell_audience_changed = on_audience_changed
+    def __init__(self, member: Member) -> None:
+        super().__init__(member)
         self.audiences = Audiences(self._on_audience_changed)
-        self.broadcast = Broadcast(links, event_loop, self.audiences, self.deliver, log)
-        links.add_user(self.broadcast)
-        self._event_loop = event_loop
+        self.broadcast = Broadcast(member, self.audiences, self.deliver)
+        member.links.add_user(self.broadcast)
+        self.key_events = KeyEvents(member, self.deliver_from_machine)
+        self.leader_watch = LeaderWatch(member, self.deliver)
+        self._event_loop = member.event_loop
+        self._is_joining = True
+        self._joining_until_ms = 0
         self._queue: deque[tuple[Iterator[int], Callable[[], None]]] = deque()
         """Messages that wait, and what to call when they are sent. The iterators send them, and yield the work of each
         step, as a number of copies."""
@@ -78,13 +85,46 @@ class Publishing:
         """The work of comparing channels with patterns for the messages of clients, as a number of copies."""
 
         self._is_scheduled = False
-        self._log = log
         self._losses = RateLimit()
+
+    def events(self) -> EventHandlers:
+        return {
+            Published: lambda event: self.deliver_from_machine(event.messages),
+            **dict.fromkeys((RoleChanged, MembersChanged, PeerConnected), lambda _: self.leader_watch.look()),
+        }
+
+    def on_tick(self, now_ms: int) -> bool:  # noqa: ARG002
+        self.broadcast.on_tick()
+        return bool(self.broadcast.unsent)
+
+    def on_settings(self) -> None:
+        self.key_events.look()
+
+    def on_reset(self, client: Subscriber) -> None:
+        subscriptions, client.subscriptions = client.subscriptions, None
+        for kind, name in subscriptions.names() if subscriptions else ():
+            self.audiences.remove(client, kind, name)
+
+    def adopt(self, client: Subscriber, before: Self) -> None:  # noqa: ARG002
+        for kind, name in client.subscriptions.names() if client.subscriptions else ():
+            self.audiences.add(client, kind, name)
+
+    @property
+    def is_joining(self) -> bool:
+        """Whether a message has to wait, because this member has just started, and is not connected to all others yet.
+        Clients send all that they have kept as soon as their member is back."""
+        if self._is_joining:
+            member, now_ms = self.member, self.member.now_ms()
+            self._joining_until_ms = self._joining_until_ms or now_ms + JOINING_MS
+            others = member.replica.status().membership.members - {member.settings.node.id}
+            is_connected = all(member.links.get(member_id) is not None for member_id in others)
+            self._is_joining = not is_connected and now_ms < self._joining_until_ms
+        return self._is_joining
 
     def _on_audience_changed(self, kind: NameKind, name: bytes) -> None:
         self.broadcast.tell(kind, name)
         audience = self.audiences.of[kind].get(name)
-        self._tell_audience_changed(kind, name, audience is not None and bool(audience.clients))
+        self.key_events.on_audience_changed(kind, name, audience is not None and bool(audience.clients))
 
     def publish(self, kind: NameKind, argv: list[bytes]) -> int | Error:
         """Carry out PUBLISH or SPUBLISH: send a message of a client to all subscribers in the cluster. Returns how many
@@ -100,6 +140,8 @@ class Publishing:
         audiences = self.audiences.reached_by(kind, channel)
         self._compared += self._comparing
         self.broadcast.publish(publication, is_awaited=any(audience.elsewhere for _, audience in audiences))
+        if len(self.broadcast.unsent) == 1:  # it may wait for the next tick
+            self.wake()
         if self._queue or not self._may_send:
             self.deliver([publication])
         elif audiences:
@@ -124,7 +166,7 @@ class Publishing:
         if self._queued > LOST_FROM:
             if count := self._losses.count(self._event_loop.pass_ms):
                 reason = "the machine publishes more than this member can deliver to its clients"
-                self._log.warning("publications_lost", entries=count, reason=reason)
+                self.member.log.warning("publications_lost", entries=count, reason=reason)
         elif self.audiences.has_clients:
             publications = [
                 Publication(SHARD_CHANNEL if to_shard else CHANNEL, channel, message)
@@ -148,7 +190,7 @@ class Publishing:
     @property
     def takes_many(self) -> bool:
         """Whether the clients of the fast path may all publish in this pass."""
-        return not self.is_congested and len(self.audiences.of[PATTERN]) <= PATTERNS_FEW
+        return not self.is_joining and not self.is_congested and len(self.audiences.of[PATTERN]) <= PATTERNS_FEW
 
     @property
     def _may_send(self) -> bool:
