@@ -50,7 +50,7 @@ test: env ## run all tests, or some: make test ARGS="tests/raft -k vote"
 	@$(if $(ARGS),$(PYTEST) $(ARGS),.ci/test $(PYTEST))
 
 test-pure: env ## run the tests of functions that have a compiled twin, without the twins (raftkv/compiled.py)
-	@RAFTKV_PURE=1 $(PYTEST) tests/wire tests/connections/test_fast_path.py tests/redis_machine/test_strings.py
+	@RAFTKV_PURE=1 $(PYTEST) tests/wire tests/clients/test_fast_path.py tests/redis_machine/test_strings.py
 
 # A failed test must not hide the report.
 coverage: env ## run all tests, or some, and list the lines and branches of raftkv that no test reaches

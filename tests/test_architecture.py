@@ -32,6 +32,7 @@ FLOORS = {
     "raft": 1,
     "net": 1,
     "machine": 2,
+    "users": 2,
     "wire": 2,
     "redis": 3,
     "storage": 3,
@@ -41,7 +42,7 @@ FLOORS = {
     "member": 5,
     "migration": 5,
     "testing": 5,
-    "connections": 6,
+    "clients": 6,
     "web": 7,
     "server": 8,
     "cli": 9,
@@ -51,7 +52,7 @@ DOOR_NAMES = {
     "applied", "commands", "leader_id", "leads", "machine", "memory_is_full", "meter", "read_dirty", "snapshots",
     "status", "steps_of", "submit", "trigger_election", "waiting"
 }  # fmt: skip
-"""What the connection layer may use of a `Replica`."""
+"""What clients/ may use of a `Replica`."""
 
 FILE_MODULES = {"fcntl", "io", "mmap", "shutil", "tempfile"}
 FILE_CALLS = {
@@ -120,9 +121,9 @@ def floors(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 
 def one_door(path: str, tree: ast.Module) -> Iterator[Finding]:
-    """The connection layer uses a Raft group only through its door: `Replica.submit`, `Replica.status` and its events.
+    """clients/ uses a Raft group only through its door: the modules in DOOR, and the names of `Replica` in DOOR_NAMES.
     The inside of a group can then change without a change to any command, and a process can serve several groups."""
-    if part_of(path) != "connections":
+    if part_of(path) != "clients":
         return
     for line, name in imports(tree):
         module = name.rpartition(".")[0]
@@ -140,17 +141,17 @@ def one_door(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 
 def trio_above(path: str, tree: ast.Module) -> Iterator[Finding]:
-    """trio is used only where sockets, tasks and people are: net/, member/, connections/, web/, server/, client/,
+    """trio is used only where sockets, tasks and people are: net/, member/, clients/, web/, server/, client/,
     migration/ and cli/. Everything below is plain functions, so that a simulator can call them from one thread, in an
     order that one seed decides. An await there would make that impossible."""
-    if part_of(path) not in ("net", "member", "connections", "web", "server", "cli", "client", "migration"):
+    if part_of(path) not in ("net", "member", "clients", "web", "server", "cli", "client", "migration"):
         yield from ((line, name) for line, name in imports(tree) if name.split(".")[0] == "trio")
 
 
 def sans_io(path: str, tree: ast.Module) -> Iterator[Finding]:
     """The core does no I/O, and knows no threads or processes: it takes inputs and returns work. The same inputs give
     the same outputs. Let member/ do the work that it returns."""
-    if part_of(path) in ("raft", "commands", "lua", "machine", "redis", "group"):
+    if part_of(path) in ("raft", "commands", "users", "lua", "machine", "redis", "group"):
         yield from ((line, name) for line, name in imports(tree) if name.split(".")[0] in IO_MODULES)
 
 
@@ -190,7 +191,7 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 def no_salted_hashes(path: str, tree: ast.Module) -> Iterator[Finding]:
     """hash() of text and bytes differs from process to process, so members would differ. Use zlib.crc32 or hashlib."""
-    if part_of(path) in ("raft", "commands", "lua", "machine", "redis"):
+    if part_of(path) in ("raft", "commands", "users", "lua", "machine", "redis"):
         yield from ((line, "hash()") for line, name in calls(tree) if name == "hash")
 
 
@@ -259,9 +260,9 @@ BREAKING = [
     (floors, "raftkv/commands/x.py", "import raftkv.raft.messages"),
     (floors, "raftkv/wire/x.py", "from raftkv.group.replica import Replica"),
     (floors, "raftkv/config.py", "import raftkv.storage.files\nfrom raftkv.elsewhere import x"),
-    (one_door, "raftkv/connections/x.py", "from raftkv.group.proposer import Proposer"),
-    (one_door, "raftkv/connections/x.py", "from raftkv.raft.node import Node"),
-    (one_door, "raftkv/connections/commands/x.py", "def f(server):\n    return server.replica.node.term"),
+    (one_door, "raftkv/clients/x.py", "from raftkv.group.proposer import Proposer"),
+    (one_door, "raftkv/clients/x.py", "from raftkv.raft.node import Node"),
+    (one_door, "raftkv/clients/commands/x.py", "def f(server):\n    return server.replica.node.term"),
     (trio_above, "raftkv/group/x.py", "def f():\n    import trio.lowlevel"),
     (sans_io, "raftkv/raft/x.py", "import threading"),
     (sans_io, "raftkv/redis/x.py", "from os import environ"),

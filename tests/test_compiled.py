@@ -19,7 +19,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-import raftkv.connections.fast_path  # noqa: F401 - has a compiled function
+import raftkv.clients.fast_path  # noqa: F401 - has a compiled function
 import raftkv.redis.machine as machine_module
 from raftkv import compiled
 from raftkv.commands.replies import OK, Error, Excerpt, NullArray, Simple

@@ -16,9 +16,9 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from raftkv.clients.command_table import LOCAL_COMMANDS
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.documentation import usage
-from raftkv.connections.command_table import LOCAL_COMMANDS
 from raftkv.errors import YourFault
 from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.server.machine_loading import load_class

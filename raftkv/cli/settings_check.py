@@ -6,10 +6,10 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+from raftkv.clients.access import is_open
+from raftkv.clients.command_table import LOCAL_COMMANDS
 from raftkv.cluster import secret
 from raftkv.config import HIDDEN, load
-from raftkv.connections.access import is_open
-from raftkv.connections.command_table import LOCAL_COMMANDS
 from raftkv.member import users_file
 from raftkv.member.certificates import make_contexts
 from raftkv.server.file_modes import exposed_files, exposed_settings_file

@@ -60,7 +60,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     deprecated_since: str = ""
     replaced_by: str = ""
 
-    # Where a command may be used. `connections/access.py` is the one place that asks.
+    # Where a command may be used. `clients/access.py` is the one place that asks.
 
     before_login: bool = False
     """Whether clients may send this command before they have logged in."""

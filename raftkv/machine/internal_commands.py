@@ -64,7 +64,7 @@ LIMITED: Final = b"LIMITED"
 def limited_command(rights: bytes, argv: list[bytes]) -> list[bytes]:
     """Make the internal command that runs a script with the rights of its user. Its reply is the reply to `argv`.
 
-    rights: the text of the user without passwords (`commands/users.py`). It stands in the log with the command, and not
+    rights: the text of the user without passwords (`users/rules.py`). It stands in the log with the command, and not
         only the name of the user: so every member decides alike, whatever it knows of the users, and the state machine
         need not know them.
     """

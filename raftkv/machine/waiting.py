@@ -1,7 +1,7 @@
 """What a machine may offer so that clients can wait, as with BLPOP (`StateMachine.waiting_part`).
 
 The row of such a command has `wait_ms`. The machine serves the clients that an entry names (`Context.waiters`,
-`Context.serve`). `tests/connections/test_events.py` has a small example.
+`Context.serve`). `tests/clients/test_events.py` has a small example.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What all parts of a running member share: its settings, its replica of the Raft group, its links and its clock.
 
-A `Member` knows no clients. `connections/context.py` adds them.
+A `Member` knows no clients. `clients/member.py` adds them.
 """
 
 from __future__ import annotations

@@ -25,7 +25,6 @@ import msgspec
 from raftkv import config
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.users import DEFAULT_USER, default_user
 from raftkv.group.request import OwnResponder, Request
 from raftkv.group.settings import group_settings
 from raftkv.group.snapshots.file_jobs import Job, ignore
@@ -36,6 +35,7 @@ from raftkv.member.member import Member
 from raftkv.member.passwords import PasswordCheck, is_hash
 from raftkv.settings import BY_NAME
 from raftkv.storage.files import Files
+from raftkv.users.rules import DEFAULT_USER, default_user
 
 FILE: Final = "SETTINGS"
 NEW_PASSWORD_FILE: Final = "NEW-PASSWORD"

@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.commands.replies import printable
-from raftkv.commands.users import BadRule, Find, Unclosed, User, has_spaces, with_all_channels
 from raftkv.errors import YourFault
 from raftkv.storage import text_files
 from raftkv.storage.files import Files
+from raftkv.users.rules import BadRule, Find, Unclosed, User, has_spaces, with_all_channels
 
 _HARD_SPACE: Final = re.compile(
     "(?<!\\S)\u00a0+|(?<=^user)\u00a0|\u00a0(?=[~%&+>#<(\u00a0-]|(on|off|nopass|all[a-z]+|reset[a-z]*)(\\s|\u00a0|$))".encode()

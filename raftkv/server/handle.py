@@ -12,9 +12,9 @@ from typing import Any, Literal, overload
 
 import trio
 
+from raftkv.clients.calls import Calls, Outcome, Value
+from raftkv.clients.commands.raft import status_of
 from raftkv.commands.command import Kind
-from raftkv.connections.calls import Calls, Outcome, Value
-from raftkv.connections.cluster_commands.raft import status_of
 from raftkv.errors import (
     LastServer,
     NoLeaderFound,

@@ -17,13 +17,13 @@ import msgspec
 import trio
 
 from raftkv import compiled
+from raftkv.clients.calls import Calls
+from raftkv.clients.client_port import ClientPort
+from raftkv.clients.command_table import commands_of
+from raftkv.clients.member import ServingMember
 from raftkv.cluster import data_directory, origin
 from raftkv.cluster.skip_entry import describe_entry_at
 from raftkv.cluster.skipped_entries import SkippedEntries, how_to_skip
-from raftkv.connections.calls import Calls
-from raftkv.connections.client_port import ClientPort
-from raftkv.connections.command_table import commands_of
-from raftkv.connections.context import Server
 from raftkv.errors import NotVoter, Removed, StateDiffers
 from raftkv.group.events import Event, MembersChanged, RoleChanged
 from raftkv.group.parts.comparison import ConsistencyVerdict, StateDifference
@@ -206,7 +206,7 @@ class MemberLife:
             is_awaited=lambda: self.replica.node.role is not Role.FOLLOWER,
         )
         self._driver.jobs = JobThread(event_loop, self.replica.snapshots.on_job_done)
-        self.server = Server(
+        self.server = ServingMember(
             plan.settings,
             event_loop=event_loop,
             replica=self.replica,

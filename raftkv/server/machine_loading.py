@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from raftkv.connections.command_table import is_free
+from raftkv.clients.command_table import is_free
 from raftkv.errors import ConfigError
 from raftkv.machine.interface import StateMachine, as_state_machine
 from raftkv.machine.strict import watch

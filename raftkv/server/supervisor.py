@@ -23,9 +23,9 @@ import msgspec
 import trio
 
 from raftkv import config
+from raftkv.clients.connection import ClientConnection
 from raftkv.cluster import data_directory
 from raftkv.cluster.skipped_entries import how_to_skip
-from raftkv.connections.connection import ClientConnection
 from raftkv.errors import ConfigError, Fatal, MachineTooOld, MemberFailed, RaftkvError, Removed
 from raftkv.machine.interface import StateMachine
 from raftkv.member import clock as clock

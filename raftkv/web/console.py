@@ -31,8 +31,8 @@ import trio
 
 from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, hello
-from raftkv.connections.access import DENIED, protects_from
-from raftkv.connections.context import Server
+from raftkv.clients.access import DENIED, protects_from
+from raftkv.clients.member import ServingMember
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.member import clock
 from raftkv.member.certificates import context_for_asking
@@ -124,7 +124,7 @@ class DashboardSession:
 class Console:
     """accept: takes in a client of this member."""
 
-    def __init__(self, server: Server, accept: Accept) -> None:
+    def __init__(self, server: ServingMember, accept: Accept) -> None:
         self._server = server
         self._accept = accept
         self._sessions: dict[str, DashboardSession] = {}

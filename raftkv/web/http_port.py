@@ -25,7 +25,7 @@ import h11
 import msgspec
 import trio
 
-from raftkv.connections.context import Server
+from raftkv.clients.member import ServingMember
 from raftkv.member import clock
 from raftkv.net.listeners import OUT_OF_RESOURCES, OUT_OF_RESOURCES_WAIT_S
 from raftkv.settings import join_address
@@ -121,7 +121,7 @@ class Place:
 
 
 class HttpPort:
-    def __init__(self, server: Server, console: Console) -> None:
+    def __init__(self, server: ServingMember, console: Console) -> None:
         self._server = server
         self._console = console
         self._places: dict[Place, None] = {}
@@ -238,7 +238,7 @@ class HttpPort:
         return Answer(404, b"There is / (the dashboard), /metrics, /livez and /readyz.\n")
 
 
-def problem_of(server: Server) -> str:
+def problem_of(server: ServingMember) -> str:
     """Return why clients should not use this member now, for load balancers. Empty: they may."""
     status = server.replica.status()
     if server.is_stopping:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from raftkv.connections.cluster_view import peers
-from raftkv.connections.commands.info import databases_of, fields_of, raftkv_version
-from raftkv.connections.context import Server
+from raftkv.clients.cluster_view import peers
+from raftkv.clients.commands.info import databases_of, fields_of, raftkv_version
+from raftkv.clients.member import ServingMember
 from raftkv.machine.meter import EVENTS, Durations
 
 LIMITS_S: Final = (
@@ -95,12 +95,12 @@ def _table(kind: str, text: str) -> Iterator[FromInfo]:
 FROM_INFO: Final = (*_table("gauge", _GAUGES), *_table("counter", _COUNTERS))
 
 
-def metrics_of(server: Server) -> str:
+def metrics_of(server: ServingMember) -> str:
     """Return the whole text."""
     return "".join(f"{line}\n" for part in _parts(server) for line in part)
 
 
-def _parts(server: Server) -> Iterator[Iterable[str]]:
+def _parts(server: ServingMember) -> Iterator[Iterable[str]]:
     fields = fields_of(server, "server", "clients", "memory", "persistence", "stats", "raft")
     for metric in FROM_INFO:
         if metric.field in fields:
@@ -115,7 +115,7 @@ def _parts(server: Server) -> Iterator[Iterable[str]]:
     yield _metric("keys_expiring", "gauge", "Keys with a time to live", expiring)
 
 
-def _group(server: Server) -> Iterator[Iterable[str]]:
+def _group(server: ServingMember) -> Iterator[Iterable[str]]:
     status, others = server.replica.status(), peers(server)
     about = {"version": raftkv_version(), "member": status.member_id, "cluster_id": server.cluster_id}
     yield _metric("info", "gauge", "This member", [(about, 1)])
@@ -135,7 +135,7 @@ def _group(server: Server) -> Iterator[Iterable[str]]:
     yield _metric("state_differs", "gauge", "Members whose state differs from that of a majority", differing)
 
 
-def _commands(server: Server) -> Iterator[Iterable[str]]:
+def _commands(server: ServingMember) -> Iterator[Iterable[str]]:
     figures = {name: each for name, each in server.meter.commands.items() if name.isprintable()}
     calls = [({"command": name}, float(each.durations.count)) for name, each in figures.items()]
     yield _metric("commands_total", "counter", "Commands that this member has carried out for clients", calls)

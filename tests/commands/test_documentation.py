@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from raftkv.clients.command_table import LOCAL_COMMANDS
 from raftkv.commands import documentation
-from raftkv.connections.command_table import LOCAL_COMMANDS
 from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.redis.registry import COMMANDS
 

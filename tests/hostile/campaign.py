@@ -23,8 +23,8 @@ from typing import Any, Final, NamedTuple, Self
 
 import hiredis
 
+from raftkv.clients.command_table import LOCAL_COMMANDS
 from raftkv.commands.command import Command, Kind
-from raftkv.connections.command_table import LOCAL_COMMANDS
 from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.redis.registry import COMMANDS
 from tests.hostile import rushes

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.connections.access import DENIED
+from raftkv.clients.access import DENIED
 from raftkv.wire.resp_encode import encode
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
 from tests.support.redis_server import encode_command

@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.connections.commands.info import raftkv_version
-from tests.commands.compare_users import TABLE
+from raftkv.clients.commands.info import raftkv_version
 from tests.hostile.test_strangers import CHALLENGE_BYTES, HELLO, KNOCK, NONCE, PROOF, message
 from tests.hostile.test_tls_strangers import client_hello
 from tests.integration.cluster import Cluster, Member, free_ports
 from tests.integration.conftest import authority
 from tests.support.certificates import Authority
 from tests.support.redis_server import encode_command
+from tests.users.compare_users import TABLE
 
 __all__ = ["authority"]
 

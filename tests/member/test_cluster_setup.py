@@ -13,10 +13,10 @@ import trio
 
 import raftkv
 from raftkv import config
+from raftkv.clients.command_table import ROWS
+from raftkv.clients.commands.setup import needs_no_data
 from raftkv.cluster import origin
 from raftkv.cluster.origin import ClusterOrigin
-from raftkv.connections.cluster_commands.setup import needs_no_data
-from raftkv.connections.command_table import ROWS
 from raftkv.errors import CommandError, NoLeaderFound, NotDone, YourFault
 from raftkv.member import cluster_setup, joining
 from raftkv.member.logs import library_log

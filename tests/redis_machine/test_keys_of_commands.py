@@ -1,7 +1,7 @@
 """A command uses only the keys that the rules for users look at. Otherwise a user could read or change other keys.
 
 ``python -m tests.redis_machine.test_keys_of_commands 1000000 7`` carries out a million random commands, made from seed
-7. redis-server 7.0 has three commands that fail here (`_overlooked` in `raftkv/commands/rights.py`).
+7. redis-server 7.0 has three commands that fail here (`_overlooked` in `raftkv/users/rights.py`).
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from typing import Any, Final
 from raftkv.commands.command import Command
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error
-from raftkv.commands.rights import _option_for_other_keys, _overlooked
 from raftkv.machine.interface import Context
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import ROWS
+from raftkv.users.rights import _option_for_other_keys, _overlooked
 
 FILLING: Final = """
     SET a 1 | SET get 5 | SET # hello | RPUSH l 1 2 3 | RPUSH by 3 1 2 | SADD s 1 2 3 | SADD limit a b | ZADD z 1 a 2 b

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from raftkv.clients.dispatcher import PIPELINE_STEPS_MAX
 from raftkv.commands.replies import OK, Error
-from raftkv.connections.dispatcher import PIPELINE_STEPS_MAX
 from raftkv.machine.interface import Context, ReadContext
 from raftkv.machine.internal_commands import configure_command, exec_command
 from raftkv.redis.engine import script_store

@@ -1,7 +1,7 @@
 """A whole cluster in one thread, without trio, files or clocks. It has real replicas. One of them has the real
-`Server`, to which clients connect over socket pairs. Nothing happens between two calls, so tests need not wait.
+`ServingMember`, to which clients connect over socket pairs. Nothing happens between two calls, so tests need not wait.
 
-Other members get their `Server` when the first client connects to them: `cluster.connect(at=2)`.
+Other members get their `ServingMember` when the first client connects to them: `cluster.connect(at=2)`.
 
     cluster = Cluster()              one member, which leads
     cluster = Cluster(voters=3)      three members. Clients talk to the first one, which leads
@@ -19,10 +19,10 @@ from types import SimpleNamespace
 from typing import Any, TypeVar
 
 from raftkv import config
-from raftkv.connections.client_port import ClientPort
-from raftkv.connections.command_table import commands_of
-from raftkv.connections.connection import ClientConnection
-from raftkv.connections.context import Server
+from raftkv.clients.client_port import ClientPort
+from raftkv.clients.command_table import commands_of
+from raftkv.clients.connection import ClientConnection
+from raftkv.clients.member import ServingMember
 from raftkv.group.replica import Replica
 from raftkv.group.settings import group_settings
 from raftkv.group.snapshots.file_jobs import Job
@@ -120,7 +120,7 @@ class Cluster:
             return self.ports[member]
         links, settings = FakeLinks(self, member), self._settings_of(member)
         self._links[member] = links
-        server = Server(
+        server = ServingMember(
             settings,
             event_loop=self.event_loop,
             replica=self.replicas[member],

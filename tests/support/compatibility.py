@@ -9,7 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
-from raftkv.connections.command_table import LOCAL_COMMANDS
+from raftkv.clients.command_table import LOCAL_COMMANDS
 from raftkv.redis.differences import DIFFERENCES, LEFT_OUT
 from raftkv.redis.registry import ONLY_HERE, ROWS
 

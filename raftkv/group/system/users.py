@@ -1,6 +1,6 @@
-"""The users of the cluster, as a part of the replicated state. `commands/users.py` has the meaning of their texts.
+"""The users of the cluster, as a part of the replicated state. `users/rules.py` has the meaning of their texts.
 
-The member that a client asks for a change (`connections/commands/acl.py`) reads the rules, hashes the passwords, and
+The member that a client asks for a change (`clients/commands/acl.py`) reads the rules, hashes the passwords, and
 puts the whole new text of the user into the log::
 
     RAFT.USERS <index> CHANGE <name> <text> ...     an empty text deletes the user
@@ -20,8 +20,8 @@ import msgspec
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.users import DEFAULT_USER, NAME_BYTES_MAX, TEXT_BYTES_MAX, BadRule, Unclosed, default_user, user_of
 from raftkv.machine.internal_commands import CHANGED_MEANWHILE
+from raftkv.users.rules import DEFAULT_USER, NAME_BYTES_MAX, TEXT_BYTES_MAX, BadRule, Unclosed, default_user, user_of
 
 USERS_MAX: Final = 10_000
 BYTES_MAX: Final = 8 * 1024 * 1024

@@ -2,7 +2,7 @@
 
 This file only says what a client wants: see `Wish`. The waiting itself is done elsewhere:
 
-    connections/parts/waiting/clients.py   the client's side: the time limit, CLIENT UNBLOCK, a closed connection
+    clients/parts/waiting/clients.py   the client's side: the time limit, CLIENT UNBLOCK, a closed connection
     group/parts/waiting/queue.py     the leader knows who waits, and names clients in the entry that may serve them
     redis/serving.py                 every member serves them while it carries out that entry
 

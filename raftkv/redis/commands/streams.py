@@ -445,7 +445,7 @@ def _read_options(argv: list[bytes], in_script: bool) -> ReadOptions:
     wait_ms=lambda argv: read_options(argv).timeout_ms,
 )
 def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
-    """XREAD. This never waits: with BLOCK, the connection repeats the read (`connections/parts/waiting/`)."""
+    """XREAD. This never waits: with BLOCK, the connection repeats the read (`clients/parts/waiting/`)."""
     options = read_options(argv, in_script=in_script)
     found: list[tuple[bytes, Reply]] = []
     ids: list[int] = []

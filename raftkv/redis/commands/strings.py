@@ -66,7 +66,7 @@ def get(db: Database, argv: list[bytes]) -> Reply:
 @command("dirtyget", -2, "readonly fast", keys="RO access", kind=Kind.DIRTY, in_redis=False)
 def dirtyget(db: Database, argv: list[bytes]) -> Reply:
     """``DIRTYGET key [MAXLAG milliseconds]``. Here MAXLAG is only checked for correct syntax. The server compares it
-    with the clock (raftkv/connections/parts/staleness.py)."""
+    with the clock (raftkv/clients/parts/staleness.py)."""
     if len(argv) > 2:
         if len(argv) != 4 or argv[2].lower() != b"maxlag":
             raise Refused(SYNTAX)

@@ -12,7 +12,7 @@ Redis. The limits are for work that a client can multiply:
 - by commands: a transaction of 100,000 SUNIONSTOREs (`TRANSACTION_STEPS_MAX`).
 
 A pipeline of long commands needs no limit. Members cut it into several entries, with the commands of other clients in
-between (`connections/dispatcher.py`). If an entry is much more work than they have expected, the machine puts off its
+between (`clients/dispatcher.py`). If an entry is much more work than they have expected, the machine puts off its
 last commands (`ENTRY_STEPS_MAX`).
 
 costs.py has the cost of each command.

@@ -16,14 +16,14 @@ from typing import Final, NamedTuple
 from raftkv.commands.command import Command, Kind, command_table, fits
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, LazyItems, Reply, Simple
-from raftkv.commands.rights import Rights
 from raftkv.commands.rows import Row
-from raftkv.commands.users import user_of
 from raftkv.redis.commands import costs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import unlimited
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.engine.versions import COUNTED_DRAWS_SINCE, SCRIPTS_SINCE, WAITING_SINCE
+from raftkv.users.rights import Rights
+from raftkv.users.rules import user_of
 
 Handler = Callable[[Database, list[bytes]], Reply]
 

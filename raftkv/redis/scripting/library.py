@@ -18,7 +18,6 @@ from raftkv.commands.command import fits
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.commands.rights import Denial, Rights
 from raftkv.commands.rows import REDIS_VERSION
 from raftkv.compiled import has_compiled
 from raftkv.lua.arguments import to_integer
@@ -29,6 +28,7 @@ from raftkv.redis.engine.limits import COMMAND_TOO_LATE
 from raftkv.redis.engine.versions import ALL_KEYS_SINCE, COPIES_COUNT_SINCE
 from raftkv.redis.scripting.calls import NO_RIGHTS, READ_ONLY, UNKNOWN, WRONG_ARITY, Handler, ScriptCommand
 from raftkv.redis.scripting.conversions import LONG_BYTES, error_table, lua_value
+from raftkv.users.rights import Denial, Rights
 
 _VERSION_NUMBER: Final = int.from_bytes(bytes(map(int, REDIS_VERSION.split("."))), "big")
 _LEVELS: Final = ("LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING")

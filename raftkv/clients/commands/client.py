@@ -1,0 +1,158 @@
+"""CLIENT: the connections of this member, their names, and how they are answered. CLIENT KILL is in `kill.py`, and the
+subcommands for client-side caching are in `tracking.py`.
+
+`clients/descriptions.py` has the line of CLIENT LIST and CLIENT INFO.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.clients.commands import kill, tracking
+from raftkv.clients.commands.kill import client_types
+from raftkv.clients.commands.login import NAME_REFUSED, is_printable_name
+from raftkv.clients.descriptions import line
+from raftkv.clients.member import ALL_REPLIES, ClientState
+from raftkv.clients.no_reply import NO_REPLY, NoReply
+from raftkv.clients.rows import NOT_AN_INTEGER, SYNTAX_ERROR, LocalRows
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.replies import NULL_ARRAY, OK, Error, Reply, Verbatim, printable
+
+command: Final = LocalRows("connection", acl="connection")
+
+NOT_A_TIMEOUT: Final = Error("ERR timeout is not an integer or out of range")
+_UNBLOCK_REASONS: Final = {b"timeout": None, b"error": Error("UNBLOCKED client unblocked via CLIENT UNBLOCK")}
+
+
+@command("client|id", 2, "noscript loading stale", is_quick=True)
+def client_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return client.id
+
+
+@command("client|info", 2, "noscript loading stale")
+def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return Verbatim(line(client))
+
+
+@command("client|list", -2, "admin noscript loading stale")
+def list_(client: ClientState, argv: list[bytes]) -> Reply:
+    clients = client.server.clients
+    chosen = list(clients.values())
+    if len(argv) == 4 and argv[2].lower() == b"type":
+        refusal = kill.unknown_type(argv[3])
+        if refusal is not None:
+            return refusal
+        chosen = [each for each in chosen if argv[3].lower() in client_types(each)]
+    elif len(argv) > 3 and argv[2].lower() == b"id":
+        ids = [parse_integer(text) for text in argv[3:]]
+        if None in ids:
+            return Error("ERR Invalid client ID")
+        chosen = [clients[number] for number in ids if number in clients]
+    elif len(argv) != 2:
+        return SYNTAX_ERROR
+    return Verbatim(b"".join(map(line, chosen)))
+
+
+@command("client|getname", 2, "noscript loading stale", is_quick=True)
+def get_name(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return client.name or None
+
+
+@command("client|setname", 3, "noscript loading stale")
+def set_name(client: ClientState, argv: list[bytes]) -> Reply:
+    if not is_printable_name(argv[2]):
+        return NAME_REFUSED
+    client.name = argv[2]
+    return OK
+
+
+@command("client|setinfo", 4, "noscript loading stale")
+def set_info(client: ClientState, argv: list[bytes]) -> Reply:
+    attribute = argv[2].lower()
+    if attribute not in (b"lib-name", b"lib-ver"):
+        return Error(f"ERR Unrecognized option '{printable(argv[2])}'")
+    if not is_printable_name(argv[3]):
+        return Error(f"ERR {printable(argv[2])} cannot contain spaces, newlines or special characters.")
+    name, version = client.library
+    client.library = (argv[3], version) if attribute == b"lib-name" else (name, argv[3])
+    return OK
+
+
+@command("client|reply", 3, "noscript loading stale")
+def reply(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    """Switch replies off and on. After SKIP, only the next reply is hidden."""
+    mode = argv[2].lower()
+    if mode == b"on":
+        client.hidden_replies = 0
+        return OK
+    if mode == b"off":
+        client.hidden_replies = ALL_REPLIES
+    elif mode == b"skip":
+        client.hidden_replies = client.hidden_replies or 1
+    else:
+        return SYNTAX_ERROR
+    return NO_REPLY
+
+
+@command("client|no-evict", 3, "admin noscript loading stale")
+def no_evict(client: ClientState, argv: list[bytes]) -> Reply:
+    """Choose whether this client is spared when all clients together take too much memory."""
+    if argv[2].lower() not in (b"on", b"off"):
+        return SYNTAX_ERROR
+    spared = client.server.limits.spared
+    (spared.add if argv[2].lower() == b"on" else spared.discard)(client)
+    return OK
+
+
+@command("client|no-touch", 3, "noscript loading stale")
+def no_touch(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    """Accepted without effect. Where the use of keys is noted (`maxmemory-policy`), all clients count."""
+    return OK if argv[2].lower() in (b"on", b"off") else SYNTAX_ERROR
+
+
+@command("client|pause", -3, "admin noscript loading stale")
+def pause(client: ClientState, argv: list[bytes]) -> Reply:
+    mode = argv[3].lower() if len(argv) > 3 else b"all"
+    if len(argv) > 4:
+        return Error(
+            f"ERR unknown subcommand or wrong number of arguments for '{printable(argv[1])}'. Try CLIENT HELP."
+        )
+    if mode not in (b"write", b"all"):
+        return Error("ERR CLIENT PAUSE mode must be WRITE or ALL")
+    timeout_ms = parse_integer(argv[2])
+    if timeout_ms is None:
+        return NOT_A_TIMEOUT
+    if timeout_ms < 0:
+        return Error("ERR timeout is negative")
+    server = client.server
+    server.pause.begin(server.now_ms() + timeout_ms, stops_reads=mode == b"all")
+    return OK
+
+
+@command("client|unpause", 2, "admin noscript loading stale")
+def unpause(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    client.server.pause.end()
+    return OK
+
+
+@command("client|unblock", -3, "admin noscript loading stale")
+def unblock(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    """End the waiting of another client: BLPOP and its relatives, or WAIT."""
+    if len(argv) > 4:
+        word = printable(argv[1])
+        return Error(f"ERR unknown subcommand or wrong number of arguments for '{word}'. Try CLIENT HELP.")
+    reason = argv[3].lower() if len(argv) == 4 else b"timeout"
+    if reason not in _UNBLOCK_REASONS:
+        return Error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+    number = parse_integer(argv[2])
+    if number is None:
+        return NOT_AN_INTEGER
+    target = client.server.clients.get(number)
+    if target is None:
+        return 0
+    if target.waiting is not None:
+        return client.server.waiting.unblock(target.waiting, _UNBLOCK_REASONS[reason] or NULL_ARRAY, client)
+    return client.server.polling.unblock(target, _UNBLOCK_REASONS[reason])
+
+
+command.container("client", kill.command, tracking.command, help_acl="connection")

@@ -1,0 +1,209 @@
+"""CLUSTER, READONLY, READWRITE and ASKING: what clients of Redis Cluster need to find the leader.
+
+With `client.routing = "redirect"`, clients see a cluster with one shard. The leader has all slots, and the other
+members are its replicas. After a failover, clients learn of the new leader by -MOVED, or ask for the slots again. The
+leader has every key. So it carries out commands on keys of different slots, and SELECT, which a Redis Cluster refuses.
+
+After READONLY, a member that does not lead serves reads, too. They are as linearizable as everywhere.
+
+With `client.routing = "forward"`, every member serves everything, and clients need to know no cluster. These commands
+are then refused, as by a Redis without a cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from raftkv.clients.cluster_view import host_and_port, is_cluster, node_id, peers, when_led
+from raftkv.clients.commands.cluster_keys import count_keys_in_slot, get_keys_in_slot
+from raftkv.clients.member import ClientState, ServingMember
+from raftkv.clients.no_reply import NoReply
+from raftkv.clients.rows import LocalRows
+from raftkv.commands.keys import SLOTS, hash_slot
+from raftkv.commands.replies import OK, Error, Reply, Verbatim, printable
+
+command: Final = LocalRows("cluster")
+
+
+NO_CLUSTER: Final = Error("ERR This instance has cluster support disabled")
+NOT_A_MASTER: Final = Error("ERR The specified node is not a master")
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterNode:
+    """A member as Redis Cluster knows it. `offset`: the newest entry that it is known to have. 0: this member does not
+    know, because neither of the two leads."""
+
+    id: str
+    host: str
+    port: int
+    peer_port: int
+    is_self: bool
+    leads: bool
+    is_connected: bool
+    offset: int
+
+
+def nodes(server: ServingMember, leader_id: int | None) -> list[ClusterNode]:
+    """The members whose client address is known, the leader first."""
+    own = server.settings.node.id
+    host, port = host_and_port(server.client_address_of(own))
+    peer_port = host_and_port(server.settings.peer.address)[1]
+    applied = server.replica.applied
+    found = [ClusterNode(node_id(server, own), host, port, peer_port, True, own == leader_id, True, applied)]
+    for peer in peers(server):
+        host, port = peer.client_host_and_port
+        if host:
+            identity, peer_port = node_id(server, peer.id), host_and_port(peer.peer_address)[1]
+            leads = peer.id == leader_id
+            offset = server.replica.status().commit if leads else peer.offset
+            found.append(ClusterNode(identity, host, port, peer_port, False, leads, peer.is_connected, offset))
+    return sorted(found, key=lambda node: not node.leads)
+
+
+@command("cluster|slots", 2, "stale")
+def slots(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
+    def answer(leader_id: int) -> Reply:
+        known = [node for node in nodes(client.server, leader_id) if node.is_connected]
+        owners: list[Reply] = [[node.host, node.port, node.id, {}] for node in known]
+        return [[0, SLOTS - 1, *owners]]
+
+    return when_led(client, answer)
+
+
+@command("cluster|shards", 2, "stale")
+def shards(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
+    def answer(leader_id: int) -> Reply:
+        known = [_shard_node(node) for node in nodes(client.server, leader_id)]
+        return [{b"slots": [0, SLOTS - 1], b"nodes": known}]
+
+    return when_led(client, answer)
+
+
+def _shard_node(node: ClusterNode) -> Reply:
+    return {
+        b"id": node.id,
+        b"port": node.port,
+        b"ip": node.host,
+        b"endpoint": node.host,
+        b"role": "master" if node.leads else "replica",
+        b"replication-offset": node.offset,
+        b"health": "online" if node.is_connected else "fail",
+    }
+
+
+@command("cluster|nodes", 2, "stale")
+def nodes_text(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return Verbatim("".join(f"{line}\n" for line in _node_lines(client.server)).encode())
+
+
+@command("cluster|replicas", 3, "admin stale")
+@command("cluster|slaves", 3, "admin stale")
+def replicas(client: ClientState, argv: list[bytes]) -> Reply:
+    """The other members, if `argv` names the leader."""
+    server = client.server
+    known = {node.id: node for node in nodes(server, server.reachable_leader())}
+    master = known.get(printable(argv[2]))
+    if master is None:
+        return Error(f"ERR Unknown node {printable(argv[2])}")
+    if not master.leads:
+        return NOT_A_MASTER
+    return [line.encode() for line in _node_lines(server) if not line.startswith(master.id)]
+
+
+def _node_lines(server: ServingMember) -> Iterator[str]:
+    leader_id = server.reachable_leader()
+    leader = "-" if leader_id is None else node_id(server, leader_id)
+    term = server.replica.status().term
+    for node in nodes(server, leader_id):
+        flags = ",".join(
+            word
+            for word, holds in (
+                ("myself", node.is_self),
+                ("master" if node.leads else "slave", True),
+                ("fail", not node.is_connected),
+            )
+            if holds
+        )
+        line = f"{node.id} {node.host}:{node.port}@{node.peer_port} {flags} {'-' if node.leads else leader} 0 0 {term}"
+        yield f"{line} {'connected' if node.is_connected else 'disconnected'}{f' 0-{SLOTS - 1}' if node.leads else ''}"
+
+
+@command("cluster|info", 2, "stale")
+def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    """Messages between members are not counted, so these fields are left out. An epoch is a term."""
+    server = client.server
+    is_led = server.reachable_leader() is not None
+    covered = SLOTS if is_led else 0
+    fields = {
+        "cluster_state": "ok" if is_led else "fail",
+        "cluster_slots_assigned": covered,
+        "cluster_slots_ok": covered,
+        "cluster_slots_pfail": 0,
+        "cluster_slots_fail": 0,
+        "cluster_known_nodes": 1 + len(server.replica.status().peers),
+        "cluster_size": int(is_led),
+        "cluster_current_epoch": server.replica.status().term,
+        "cluster_my_epoch": server.replica.status().term,
+    }
+    return Verbatim("".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode())
+
+
+@command("cluster|myid", 2, "stale")
+def my_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return node_id(client.server, client.server.settings.node.id)
+
+
+@command("cluster|keyslot", 3, "stale")
+def key_slot(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return hash_slot(argv[2])
+
+
+@command("cluster|addslots", -3, "admin stale no_async_loading")
+@command("cluster|addslotsrange", -4, "admin stale no_async_loading")
+@command("cluster|bumpepoch", 2, "admin stale no_async_loading")
+@command("cluster|count-failure-reports", 3, "admin stale no_async_loading")
+@command("cluster|delslots", -3, "admin stale no_async_loading")
+@command("cluster|delslotsrange", -4, "admin stale no_async_loading")
+@command("cluster|failover", -2, "admin stale no_async_loading")
+@command("cluster|flushslots", 2, "admin stale no_async_loading")
+@command("cluster|forget", 3, "admin stale no_async_loading")
+@command("cluster|links", 2, "stale")
+@command("cluster|meet", -4, "admin stale no_async_loading")
+@command("cluster|replicate", 3, "admin stale no_async_loading")
+@command("cluster|reset", -2, "admin stale no_async_loading")
+@command("cluster|saveconfig", 2, "admin stale no_async_loading")
+@command("cluster|set-config-epoch", 3, "admin stale no_async_loading")
+@command("cluster|setslot", -4, "admin stale no_async_loading")
+def refused(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    word = printable(argv[1]).upper()
+    return Error(f"ERR CLUSTER {word} is not possible here: all slots go with the leader, and Raft says who that is")
+
+
+@command("readonly", 1, "loading stale fast", acl="connection")
+def readonly(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    client.readonly = is_cluster(client.server)
+    return no_cluster(client) or OK
+
+
+@command("readwrite", 1, "loading stale fast", acl="connection")
+def readwrite(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    client.readonly = False
+    return no_cluster(client) or OK
+
+
+@command("asking", 1, "fast", acl="connection")
+def asking(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    """Accepted without effect. Slots never move one by one, so no client is ever told to ask."""
+    return no_cluster(client) or OK
+
+
+def no_cluster(client: ClientState) -> Error | None:
+    return None if is_cluster(client.server) else NO_CLUSTER
+
+
+command("cluster|countkeysinslot", 3, "stale")(count_keys_in_slot)
+command("cluster|getkeysinslot", 4, "stale")(get_keys_in_slot)
+command.container("cluster", guard=no_cluster)

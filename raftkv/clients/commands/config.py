@@ -1,0 +1,235 @@
+"""CONFIG: the settings in force on this member, and changes to them.
+
+`Setting.set_for` in `settings.py` says how far a change reaches. Most changes reach this member only, and last until it
+stops. Settings that decide what the cluster accepts, such as maxmemory and requirepass, go through the log to all
+members, and stay. So do the thresholds of encodings, which belong to the machine. Redis's settings that mean nothing
+here are accepted and shown, but have no effect (`unused_names.py`).
+
+One CONFIG SET changes all its settings or none: every value is checked first. The changes that go through the log come
+first, because they may fail.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import chain
+from typing import Final
+
+from raftkv import config
+from raftkv.clients.commands.config_names import APPENDFSYNC, BUFFER_LIMITS, NAMES, Name
+from raftkv.clients.commands.config_values import BadValue, buffer_limits
+from raftkv.clients.internal_requests import InternalRequest
+from raftkv.clients.member import MUST_NOT_WAIT, ClientState, ServingMember
+from raftkv.clients.no_reply import NO_REPLY, NoReply
+from raftkv.clients.rows import SYNTAX_ERROR, LocalRows
+from raftkv.commands.command import Kind
+from raftkv.commands.glob import glob_matcher, has_wildcard
+from raftkv.commands.replies import OK, Encoded, Error, Reply, printable
+from raftkv.errors import ConfigError
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.machine.internal_commands import configure_command, settings_command
+from raftkv.member.passwords import hashed, is_hash
+from raftkv.member.shared_settings import PASSWORD
+from raftkv.settings import BY_NAME
+from raftkv.wire.resp_encode import encode
+
+command: Final = LocalRows("server")
+
+
+NO_FILE: Final = Error("ERR The server is running without a config file")
+
+
+@command("config|get", -3, "admin noscript loading stale", is_quick=True)
+def get(client: ClientState, argv: list[bytes]) -> Reply:
+    if len(argv) == 3 and (known := _find(client.server, argv[2])) is not None:
+        return {argv[2]: _present(client.server, known)}
+    found: dict[str, tuple[bytes, Name]] = {}
+    for pattern in dict.fromkeys(argv[2:]):
+        for asked, name in _matching(client.server, pattern):
+            found.setdefault(name.name, (asked, name))
+    return {asked: _present(client.server, name) for asked, name in found.values()}
+
+
+def _exists(server: ServingMember, name: Name) -> bool:
+    """Whether this member's machine has the setting, if it is a setting of a machine."""
+    return not name.replicated or name.replicated in server.replica.machine.settings()
+
+
+def _find(server: ServingMember, asked: bytes) -> Name | None:
+    name = NAMES.get(_text(asked).lower())
+    return name if name is not None and _exists(server, name) else None
+
+
+def _present(server: ServingMember, name: Name) -> bytes:
+    if name.replicated:
+        return b"%d" % server.replica.machine.settings()[name.replicated]
+    unused, shown = server.unused_settings, name.show(server.settings)
+    if name is BUFFER_LIMITS:
+        normal, slave = (unused.get(f"{name.name} {kind}", "0 0 0") for kind in ("normal", "slave"))
+        shown = f"normal {normal} slave {slave} pubsub {shown}"
+    return unused.get(name.unused, shown).encode("utf-8", "surrogateescape")
+
+
+def _matching(server: ServingMember, pattern: bytes) -> list[tuple[bytes, Name]]:
+    """The names that match a pattern, as they are to be shown: a name without wildcards is shown as the client has
+    written it."""
+    if has_wildcard(pattern):
+        fits = glob_matcher(pattern.lower())
+        return [(name.encode(), each) for name, each in NAMES.items() if fits(name.encode()) and _exists(server, each)]
+    known = _find(server, pattern)
+    return [(pattern, known)] if known is not None else []
+
+
+@command("config|set", -4, "admin noscript loading stale")
+def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    if len(argv) % 2:
+        return SYNTAX_ERROR
+    chosen = _chosen(client.server, argv)
+    if isinstance(chosen, Error):
+        return chosen
+    change = Change()
+    for name, text in chosen:
+        try:
+            change.add(name, name.read(text))
+        except BadValue as error:
+            return _failed(name, str(error))
+    if change.unused.get(APPENDFSYNC.unused, "no") != "no" and client.server.settings.storage.fsync != "always":
+        return _failed(APPENDFSYNC, "this member does not wait for its disk: start it with storage.fsync = always")
+    try:
+        wanted = config.with_values(change.here | change.shared, "CONFIG SET", client.server.settings)
+        if any(name.startswith("tls.") for name in change.here):
+            client.server.certificates.check(wanted)
+    except ConfigError as error:
+        blamed = next((name for name, _ in chosen if name.setting == error.key), chosen[0][0])
+        return _failed(blamed, error.reason)
+    if not client.server.cluster_id:  # the member belongs to no cluster yet, so there is nobody to share with
+        change.here |= change.shared
+        change.shared = {}
+    if change.shared or change.of_machine:
+        return Configuring(client, change).begin()
+    change.make_here(client.server)
+    return OK
+
+
+def _chosen(server: ServingMember, argv: list[bytes]) -> list[tuple[Name, str]] | Error:
+    """The names with their new values."""
+    chosen: dict[str, tuple[Name, str]] = {}
+    for asked, value in zip(argv[2::2], argv[3::2], strict=True):
+        name = _find(server, asked)
+        if name is None:
+            return Error(f"ERR Unknown option or number of arguments for CONFIG SET - '{printable(asked)}'")
+        if name.name in chosen:
+            return _failed(name, "duplicate parameter")
+        if not name.is_changeable and (name.setting or name.show(server.settings) != _text(value)):
+            return _failed(name, name.refusal)
+        chosen[name.name] = (name, _text(value))
+    return list(chosen.values())
+
+
+class Change:
+    """The changes of one CONFIG SET, sorted by how far they reach."""
+
+    def __init__(self) -> None:
+        self.here: dict[str, str] = {}
+        self.shared: dict[str, str] = {}
+        self.of_machine: dict[str, int] = {}
+        self.unused: dict[str, str] = {}
+
+    def add(self, name: Name, value: str) -> None:
+        """Raises BadValue."""
+        if name is BUFFER_LIMITS:
+            for kind, limit in buffer_limits(value).items():
+                if kind == "pubsub":
+                    self.here[name.setting] = limit
+                else:
+                    self.unused[f"{name.name} {kind}"] = limit
+        elif name.replicated:
+            self.of_machine[name.replicated] = int(value)
+        elif name.unused:
+            self.unused[name.unused] = value
+        elif name.setting:
+            is_shared = BY_NAME[name.setting].set_for == "cluster"
+            (self.shared if is_shared else self.here)[name.setting] = value
+
+    def make_here(self, server: ServingMember) -> None:
+        """Make the changes that reach this member only."""
+        server.unused_settings |= self.unused
+        if self.here:
+            server.shared.change_here(self.here)
+
+    def commands(self) -> list[list[bytes]]:
+        """The commands for the log. The password itself must never get there."""
+        shared = dict(self.shared)
+        password = shared.get(PASSWORD)
+        if password and not is_hash(password):
+            shared[PASSWORD] = hashed(password.encode("utf-8", "surrogateescape"))
+        commands = [settings_command(shared)]
+        return [*commands, configure_command(self.of_machine)] if self.of_machine else commands
+
+
+class Configuring(InternalRequest):
+    """A CONFIG SET on its way through the log. It is answered when this member uses the new values, so that a client
+    that sets a value and then reads it gets the new one."""
+
+    def __init__(self, client: ClientState, change: Change) -> None:
+        super().__init__(client)
+        self._change = change
+
+    def begin(self) -> Reply | NoReply:
+        client = self.client
+        if not client.may_wait:
+            return MUST_NOT_WAIT
+        commands = self._change.commands()
+        size_bytes = sum(map(len, chain(*commands)))
+        client.server.replica.submit(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, self, system=True)
+        return client.answer_later()
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self.on_encoded([encode(reply, self.resp3) for reply in replies[start:stop]])
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        client = self.client
+        refused = next((reply for reply in replies if reply.startswith(b"-")), None)
+        if refused is not None:
+            return client.answer(Encoded(refused), self.resp3)
+        if client.closed:
+            return self._change.make_here(client.server)
+        index = int(replies[0][1:])  # an integer reply: the entry that has the new values
+
+        def when_followed() -> Reply | NoReply:
+            if client.server.replica.applied < index:
+                return NO_REPLY
+            client.server.shared.follow()
+            self._change.make_here(client.server)
+            return OK
+
+        reply = client.answer_when(when_followed)
+        return None if isinstance(reply, NoReply) else client.answer(reply, self.resp3)
+
+    def argv(self) -> list[bytes]:
+        return [b"config"]
+
+
+def _failed(name: Name, reason: str) -> Error:
+    return Error(f"ERR CONFIG SET failed (possibly related to argument '{name.name}') - {reason}")
+
+
+def _text(word: bytes) -> str:
+    return word.decode("utf-8", "surrogateescape")
+
+
+@command("config|resetstat", 2, "admin noscript loading stale")
+def reset_statistics(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    client.server.stats.reset()
+    client.server.meter.reset()
+    client.server.links.traffic.reset()
+    return OK
+
+
+@command("config|rewrite", 2, "admin noscript loading stale")
+def rewrite(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    """Refused: a file is one of several sources, and another source may overrule it."""
+    return NO_FILE
+
+
+command.container("config")

@@ -1,0 +1,171 @@
+"""The names that CONFIG knows: every setting as `section-key`, and Redis's names for settings that also exist here.
+
+A name with a `setting` behind it can be shown, and `Setting.set_for` says whether it can be changed. A name without one
+is a constant: Redis lets one choose it, but here there is only one way. Redis's names without an effect are in
+`unused_names.py`.
+"""
+
+from __future__ import annotations
+
+import typing
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from raftkv import old_names
+from raftkv.clients.commands.config_values import (
+    INTEGER_MAX,
+    event_classes,
+    memory_size,
+    one_of,
+    share_or_size,
+    whole_number,
+    yes_or_no,
+)
+from raftkv.clients.commands.unused_names import FIXED, PROMISES, UNUSED
+from raftkv.clients.table import command_bytes_max
+from raftkv.settings import BY_NAME, SETTINGS, SLOW_COMMANDS_MAX, Setting, Settings
+
+IMMUTABLE: Final = "can't set immutable config"
+
+
+@dataclass(frozen=True, slots=True)
+class Name:
+    """A name in CONFIG.
+
+    show: gives the present value.
+    read: turns a client's text into the setting's own spelling, or raises BadValue.
+    replicated: the name of one of the machine's own settings, which are the same on all members.
+    unused: the key under which a value without an effect is kept.
+    refusal: why a constant cannot be changed.
+    """
+
+    name: str
+    show: Callable[[Settings], str]
+    setting: str = ""
+    read: Callable[[str], str] = str
+    replicated: str = ""
+    unused: str = ""
+    refusal: str = IMMUTABLE
+
+    @property
+    def is_changeable(self) -> bool:
+        return bool(self.replicated or self.unused or (self.setting and BY_NAME[self.setting].set_for))
+
+
+def _own_names() -> Iterator[Name]:
+    for setting in SETTINGS:
+        yield Name(setting.dashed, _show_setting(setting), setting.name, _read_setting(setting))
+
+
+def _show_setting(setting: Setting) -> Callable[[Settings], str]:
+    return lambda settings: setting.text(setting.get(settings))
+
+
+def _read_setting(setting: Setting) -> Callable[[str], str]:
+    limits = typing.get_args(setting.type)[1]
+    if isinstance(setting.default, bool):
+        return yes_or_no
+    if isinstance(setting.default, int):
+        return lambda text: str(whole_number(text, limits.ge, limits.le or INTEGER_MAX))
+    return one_of({word.lower(): word for word in setting.choices}) if setting.choices else str
+
+
+def _alias(name: str, setting: str, read: Callable[[str], str] | None = None) -> Name:
+    return Name(name, _show_setting(BY_NAME[setting]), setting, read or _read_setting(BY_NAME[setting]))
+
+
+def _old_name(name: str, setting: str, text: str) -> Name:
+    """An old setting has one of the words of the new one (`old_names.py`)."""
+    place = text.split().index("{}")
+    return Name(name, lambda settings: _show_setting(BY_NAME[setting])(settings).split()[place], setting, text.format)
+
+
+def _show_constant(value: str) -> Callable[[Settings], str]:
+    return lambda _: value
+
+
+def _constant(name: str, value: str, refusal: str = IMMUTABLE) -> Name:
+    return Name(name, _show_constant(value), refusal=refusal)
+
+
+def _replicated(name: str, read: Callable[[str, int], int], *more_names: str) -> Iterator[Name]:
+    for each in (name, *more_names):
+        yield Name(each, lambda _: "", read=lambda text: str(read(text, 0)), replicated=name.replace("-", "_"))
+
+
+BUFFER_LIMITS: Final = _alias("client-output-buffer-limit", "client.pubsub_buffer_limit", str)
+"""The setting is the limit of the class "pubsub". The limits of the other classes have no effect."""
+
+APPENDFSYNC: Final = Name(
+    "appendfsync",
+    lambda settings: "always" if settings.storage.fsync == "always" else "no",
+    read=one_of({word: word for word in ("everysec", "always", "no")}),
+    unused="appendfsync",
+)
+"""It has no effect: `storage.fsync` decides."""
+
+_LOG_LEVELS: Final = {"debug": "debug", "verbose": "info", "notice": "info", "warning": "warning"}
+_REDIS_NAMES: Final = (
+    _alias("bind", "client.host"),
+    _alias("port", "client.port"),
+    _alias("databases", "redis.databases"),
+    _alias("dir", "node.data_dir"),
+    _alias("enable-debug-command", "redis.enable_debug_command"),
+    _alias("maxclients", "client.clients_max", lambda text: str(whole_number(text, 1, 2**32 - 1))),
+    _alias("requirepass", "client.requirepass"),
+    _alias("aclfile", "client.users_file"),
+    _alias("protected-mode", "client.protected_mode"),
+    _alias("client-query-buffer-limit", "client.query_buffer_bytes_max", lambda text: str(memory_size(text, 1 << 20))),
+    BUFFER_LIMITS,
+    Name(
+        "timeout",
+        lambda settings: str(settings.client.idle_timeout_ms // 1000),
+        "client.idle_timeout_ms",
+        lambda text: str(whole_number(text, 0, 2**31 - 1) * 1000),
+    ),
+    Name(
+        "loglevel",
+        lambda settings: {"debug": "debug", "info": "notice"}.get(settings.log.level, "warning"),
+        "log.level",
+        one_of(_LOG_LEVELS),
+    ),
+    _alias("slowlog-log-slower-than", "log.slow_us_min", lambda text: str(whole_number(text, -1))),
+    _alias("slowlog-max-len", "log.slow_commands_max", lambda text: str(min(whole_number(text, 0), SLOW_COMMANDS_MAX))),
+    _alias("latency-monitor-threshold", "log.latency_ms_min", lambda text: str(whole_number(text, 0))),
+    APPENDFSYNC,
+    Name("cluster-enabled", lambda settings: "yes" if settings.client.routing == "redirect" else "no"),
+    _constant("daemonize", "no"),
+    _alias("maxmemory", "redis.memory_bytes_max", lambda text: str(memory_size(text, 0))),
+    _alias("maxmemory-clients", "client.memory_max", share_or_size),
+    _alias("maxmemory-policy", "redis.eviction_policy"),
+    _alias("maxmemory-samples", "redis.eviction_samples"),
+    _alias("lfu-log-factor", "redis.lfu_log_factor"),
+    _alias("lfu-decay-time", "redis.lfu_decay_minutes"),
+    Name(
+        "proto-max-bulk-len",
+        lambda settings: str(command_bytes_max(settings)),
+        refusal="a command must fit into a message between members: start them with another peer.frame_bytes_max",
+    ),
+    Name(
+        "tls-port",
+        lambda settings: "0" if settings.tls.clients == "off" else str(settings.client.port),
+        refusal="clients with TLS use the same port here as others: set tls-clients to optional or required",
+    ),
+    _alias("notify-keyspace-events", "redis.notify_keyspace_events", event_classes),
+    _alias("tracking-table-max-keys", "client.tracking_keys_max"),
+    *_replicated("hash-max-listpack-entries", whole_number, "hash-max-ziplist-entries"),
+    *_replicated("hash-max-listpack-value", memory_size, "hash-max-ziplist-value"),
+    *_replicated("set-max-intset-entries", whole_number),
+    *_replicated("zset-max-listpack-entries", whole_number, "zset-max-ziplist-entries"),
+    *_replicated("zset-max-listpack-value", memory_size, "zset-max-ziplist-value"),
+    *_replicated("hll-sparse-max-bytes", memory_size),
+    *_replicated("stream-node-max-entries", whole_number),
+    *_replicated("stream-node-max-bytes", memory_size),
+    *_replicated("script-steps-max", lambda text, _: whole_number(text, 1000, 1_000_000_000)),
+    *(_constant(name, value) for name, value in FIXED.items()),
+    *(_constant(name, value, refusal) for name, (value, refusal) in PROMISES.items()),
+    *(Name(each.name, _show_constant(each.default), read=each.read, unused=each.key) for each in UNUSED),
+    *(_old_name(name, *new) for name, new in old_names.SETTINGS.items()),
+)
+NAMES: Final[Mapping[str, Name]] = {each.name: each for each in (*_REDIS_NAMES, *_own_names())}

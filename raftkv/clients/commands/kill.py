@@ -1,0 +1,84 @@
+"""CLIENT KILL. The old form names the address of one client. The new form has filters, which must all match."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from raftkv.clients.member import ClientState
+from raftkv.clients.rows import SYNTAX_ERROR, LocalRows
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.replies import OK, Error, Reply, printable
+
+command: Final = LocalRows("connection", acl="connection")
+
+
+CLIENT_TYPES: Final = frozenset({b"normal", b"master", b"slave", b"replica", b"pubsub"})
+
+Filter = Callable[["ClientState"], bool]
+
+
+def client_types(client: ClientState) -> frozenset[bytes]:
+    """The names of the client's type. It is never "replica", because other members use another port."""
+    return frozenset({b"pubsub" if client.subscriptions else b"normal"})
+
+
+def unknown_type(name: bytes) -> Error | None:
+    return None if name.lower() in CLIENT_TYPES else Error(f"ERR Unknown client type '{printable(name)}'")
+
+
+@command("client|kill", -3, "admin noscript loading stale")
+def kill(client: ClientState, argv: list[bytes]) -> Reply:
+    if len(argv) == 3:
+        address = argv[2].decode("utf-8", "surrogateescape")
+        victims = [each for each in client.server.clients.values() if each.address == address]
+        _close(client, victims)
+        return OK if victims else Error("ERR No such client")
+    filters: list[Filter] = []
+    spares_me = True
+    for position in range(2, len(argv), 2):
+        if position + 1 == len(argv):
+            return SYNTAX_ERROR
+        option, value = argv[position].lower(), argv[position + 1]
+        if option == b"skipme" and value.lower() in (b"yes", b"no"):
+            spares_me = value.lower() == b"yes"
+            continue
+        if option == b"user" and client.server.users.get(value) is None:
+            return Error(f"ERR No such user '{printable(value)}'")
+        made = _filter(option, value)
+        if isinstance(made, Error):
+            return made
+        filters.append(made)
+    clients = client.server.clients.values()
+    victims = [each for each in clients if all(fits(each) for fits in filters)]
+    if spares_me:
+        victims = [each for each in victims if each is not client]
+    _close(client, victims)
+    return len(victims)
+
+
+def _filter(option: bytes, value: bytes) -> Filter | Error:
+    text = value.decode("utf-8", "surrogateescape")
+    if option == b"id":
+        number = parse_integer(value)
+        if number is None or number < 1:
+            return Error("ERR client-id should be greater than 0")
+        return lambda client: client.id == number
+    if option == b"type":
+        return unknown_type(value) or (lambda client: value.lower() in client_types(client))
+    if option == b"addr":
+        return lambda client: client.address == text
+    if option == b"laddr":
+        return lambda client: client.local_address == text
+    if option == b"user":
+        # A client that has not logged in has no user yet.
+        return lambda client: client.authenticated and client.account.name == value
+    return SYNTAX_ERROR
+
+
+def _close(client: ClientState, victims: list[ClientState]) -> None:
+    for victim in victims:
+        if victim is client:
+            client.close_when_sent = True  # it still gets the answer to its own command
+        else:
+            victim.close("killed by another client")

@@ -1,0 +1,113 @@
+"""RAFT.NODE, RAFT.TRANSFER_LEADER and RAFT.TRIGGER_ELECTION: who belongs to the cluster, and who leads it.
+
+Changes of the members go to the leader, whichever member is asked (`group/parts/members.py`), and are answered when
+they are committed. They name the state that is wanted, so repeating them is harmless.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftkv.clients.access import moved
+from raftkv.clients.cluster_view import peers
+from raftkv.clients.member import ClientState
+from raftkv.clients.no_reply import NO_REPLY, NoReply
+from raftkv.clients.rows import LocalRows
+from raftkv.commands.command import Kind
+from raftkv.commands.replies import OK, Encoded, Error, Reply
+from raftkv.errors import LeaseInForce
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.raft.membership import Membership
+
+command: Final = LocalRows("server", in_transaction="refused")
+
+
+class _Asked:
+    """The `Responder` of one client's command."""
+
+    remote = False
+    readonly = False
+
+    def __init__(self, client: ClientState, argv: list[bytes]) -> None:
+        self.resp3 = client.resp3
+        self.reply: Reply | NoReply = NO_REPLY
+        self._server = client.server
+        self._argv = argv
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
+        self.reply = replies[start]
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self.reply = Encoded(replies[0])
+
+    def on_redirect(self, leader_id: int) -> None:
+        self.reply = moved(self._server, self._argv, leader_id)
+
+    def on_not_done(self, error: Error) -> None:
+        self.reply = error
+
+    def on_unknown(self, error: Error) -> None:
+        self.reply = error
+
+
+@command("raft.node|add", -4, "admin noscript")
+@command("raft.node|remove", 3, "admin noscript")
+@command("raft.node|promote", 3, "admin noscript")
+@command("raft.node|demote", 3, "admin noscript")
+@command("raft.transfer_leader", -1, "admin noscript")
+def ask_leader(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    """Have the leader carry out a command of kind ADMIN."""
+    asked = _Asked(client, argv)
+    client.server.replica.submit(Kind.ADMIN, [argv], IN_DATABASE_0, sum(map(len, argv)), asked)
+    return client.answer_when(lambda: asked.reply)
+
+
+@command("raft.node|list", 2, "loading stale", acl="admin dangerous")
+def node_list(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    """One map for each member, this one included. `raftkv member list` shows them."""
+    server = client.server
+    status = server.replica.status()
+    own: dict[bytes, Reply] = {
+        b"id": status.member_id,
+        b"role": _role_of(status.membership, status.member_id),
+        b"peer_address": status.membership.addresses.get(status.member_id, ""),
+        b"client_address": server.client_address_of(status.member_id),
+        b"leads": int(server.replica.leads),
+        b"connected": 1,
+        b"match": status.synced,
+    }
+    rows = {status.member_id: own}
+    for peer in peers(server):
+        rows[peer.id] = {
+            b"id": peer.id,
+            b"role": _role_of(status.membership, peer.id),
+            b"peer_address": peer.peer_address,
+            b"client_address": peer.client_address,
+            b"leads": int(peer.id == status.leader_id),
+            b"connected": int(peer.is_connected),
+            b"match": peer.match,
+        }
+    return [rows[member_id] for member_id in sorted(rows)]
+
+
+def _role_of(membership: Membership, member_id: int) -> str:
+    if member_id in membership.voters:
+        return "joining" if membership.outgoing and member_id not in membership.outgoing else "voter"
+    if member_id in membership.outgoing:
+        return "leaving"
+    if member_id in membership.joining:
+        return "joining"
+    return "learner" if member_id in membership.learners else "none"
+
+
+@command("raft.trigger_election", 1, "admin noscript fast")
+def trigger_election(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    try:
+        client.server.replica.trigger_election()
+    except LeaseInForce as error:
+        return Error(f"TRYAGAIN {error}")
+    return OK
+
+
+command.container("raft.node")

@@ -1,0 +1,80 @@
+"""PUBLISH, SPUBLISH and PUBSUB. The subscribers of all members get the messages, and count in all replies."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.clients.member import ClientState
+from raftkv.clients.no_reply import NO_REPLY, UNFINISHED, NoReply
+from raftkv.clients.parts.publishing.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL, NameKind
+from raftkv.clients.rows import LocalRows
+from raftkv.commands.glob import matching
+from raftkv.commands.replies import Error, Reply, as_replies, printable
+
+command: Final = LocalRows("pubsub")
+
+
+@command("publish", 3, "pubsub loading stale fast", is_quick=True)
+def publish(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    return _publish(client, CHANNEL, argv)
+
+
+@command("spublish", 3, "pubsub loading stale fast", keys="not_key", is_quick=True)
+def publish_to_shard(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    return _publish(client, SHARD_CHANNEL, argv)
+
+
+def _publish(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply | NoReply:
+    """Send a message, and reply how many copies the subscribers get. If they get more than members can deliver, the
+    reply comes later, so that the client slows down."""
+    publishing = client.server.publishing
+    if client.may_wait and publishing.is_joining:
+        return client.answer_when(lambda: NO_REPLY if publishing.is_joining else publishing.publish(kind, argv))
+    if client.may_wait and not publishing.may_publish:
+        return UNFINISHED  # nothing is done yet: try again in the next pass
+    copies = publishing.publish(kind, argv)
+    if publishing.is_congested and client.may_wait:
+        return client.answer_when(lambda: NO_REPLY if publishing.is_congested else copies)
+    return copies
+
+
+@command("pubsub|channels", -2, "pubsub loading stale")
+def channels(client: ClientState, argv: list[bytes]) -> Reply:
+    return _names(client, CHANNEL, argv)
+
+
+@command("pubsub|shardchannels", -2, "pubsub loading stale")
+def shard_channels(client: ClientState, argv: list[bytes]) -> Reply:
+    return _names(client, SHARD_CHANNEL, argv)
+
+
+def _names(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply:
+    if len(argv) > 3:
+        return Error(
+            f"ERR unknown subcommand or wrong number of arguments for '{printable(argv[1])}'. Try PUBSUB HELP."
+        )
+    names = client.server.publishing.audiences.of[kind]
+    return as_replies(matching(argv[2], names) if len(argv) == 3 else list(names))
+
+
+@command("pubsub|numsub", -2, "pubsub loading stale")
+def subscribers(client: ClientState, argv: list[bytes]) -> Reply:
+    return _counts(client, CHANNEL, argv)
+
+
+@command("pubsub|shardnumsub", -2, "pubsub loading stale")
+def shard_subscribers(client: ClientState, argv: list[bytes]) -> Reply:
+    return _counts(client, SHARD_CHANNEL, argv)
+
+
+def _counts(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply:
+    audiences = client.server.publishing.audiences.of[kind]
+    return [item for name in argv[2:] for item in (name, len(audiences.get(name, ())))]
+
+
+@command("pubsub|numpat", 2, "pubsub loading stale")
+def patterns(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return len(client.server.publishing.audiences.of[PATTERN])
+
+
+command.container("pubsub")

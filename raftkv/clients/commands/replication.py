@@ -1,0 +1,117 @@
+"""ROLE and WAIT: Redis's commands about replication, answered from the positions in the log. An offset is an index.
+
+As in Redis, WAIT counts the members beside the leader. A write that was acknowledged is on a majority of disks already,
+so that many members (minus one) are there at once. WAIT for more members asks whether every single one of them has the
+write on its disk. Only the leader knows that, so a follower asks it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftkv.clients.cluster_view import host_and_port, leader_address, leads, peers
+from raftkv.clients.member import ClientState
+from raftkv.clients.no_reply import NO_REPLY, NoReply
+from raftkv.clients.rows import NOT_AN_INTEGER, LocalRows
+from raftkv.commands.command import Kind
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.replies import Error, Reply
+from raftkv.group.request import MATCHES, OwnResponder
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.wire.resp_encode import encode
+
+command: Final = LocalRows("server")
+
+
+ASK_AGAIN_MS_MAX: Final = 500
+
+
+@command("role", 1, "noscript loading stale fast", acl="admin dangerous")
+def role(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    server = client.server
+    if leads(server):
+        replicas: list[Reply] = []
+        for peer in peers(server):
+            host, port = peer.client_host_and_port
+            if peer.is_connected and host:
+                replicas.append([host, b"%d" % port, b"%d" % peer.offset])
+        return [b"master", server.replica.status().commit, replicas]
+    address = leader_address(server)
+    host, port = host_and_port(address)
+    return [b"slave", host, port, b"connected" if address else b"connect", server.replica.applied]
+
+
+@command("wait", 3, "noscript", group="generic", acl="connection")
+def wait(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    wanted, timeout_ms = parse_integer(argv[1]), parse_integer(argv[2])
+    if wanted is None:
+        return NOT_AN_INTEGER
+    if timeout_ms is None:
+        return Error("ERR timeout is not an integer or out of range")
+    if timeout_ms < 0:
+        return Error("ERR timeout is negative")
+    server = client.server
+    copies = Copies(client)
+    due_ms = server.now_ms() + timeout_ms if timeout_ms else None
+
+    def poll() -> Reply | NoReply:
+        count = copies.count()
+        is_late = server.is_stopping or not client.may_wait or (due_ms is not None and server.now_ms() >= due_ms)
+        if count >= wanted or is_late:
+            return count
+        copies.ask()
+        return NO_REPLY
+
+    return client.answer_when(poll, timeout_reply=copies.count)
+
+
+class Copies(OwnResponder):
+    """Counts the members beside the leader that certainly have all writes that were acknowledged before one WAIT."""
+
+    def __init__(self, client: ClientState) -> None:
+        self._client = client
+        server = self._server = client.server
+        self._index = server.replica.status().commit if leads(server) else None
+        """The last of these writes. A follower's own commit index may be behind the replies that it has passed on, so
+        it takes the leader's."""
+
+        self._told = 0
+        self._began_ms = server.now_ms()
+        self._ask_ms: int | None = self._began_ms
+        """When to ask the leader again. None: a question is under way."""
+
+    def count(self) -> int:
+        status = self._server.replica.status()
+        known = self._count_in([peer.match or 0 for peer in status.peers.values()])
+        # An acknowledged write is on a quorum of disks, even if this member has not heard from them.
+        return max(known, self._told, status.quorum - 1)
+
+    def _count_in(self, matches: list[int]) -> int:
+        return 0 if self._index is None else sum(match >= self._index for match in matches)
+
+    def ask(self) -> None:
+        """Ask the leader, if that is due."""
+        server = self._server
+        if self._ask_ms is not None and server.now_ms() >= self._ask_ms and (self._index is None or not leads(server)):
+            self._ask_ms = None
+            server.replica.submit(Kind.ADMIN, [[MATCHES]], IN_DATABASE_0, len(MATCHES), self)
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
+        self.on_encoded([encode(replies[start], False)])
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self._ask_later()
+        if replies[0].startswith(b"+"):
+            commit, *matches = map(int, replies[0][1:].split())
+            self._index = commit if self._index is None else self._index
+            self._told = self._count_in(matches)
+            self._server.polling.poll(self._client)
+
+    def on_failed(self, error: Error) -> None:  # noqa: ARG002
+        self._ask_later()
+
+    def _ask_later(self) -> None:
+        """The pauses grow, because many clients may wait for a member that is down."""
+        now_ms = self._server.now_ms()
+        self._ask_ms = now_ms + min((now_ms - self._began_ms) // 4 + 1, ASK_AGAIN_MS_MAX)

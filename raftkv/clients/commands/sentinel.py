@@ -1,0 +1,212 @@
+"""SENTINEL: the cluster as clients of Redis Sentinel expect it. Every member is a sentinel, on its client port.
+
+There is one master, the leader, with the name `cluster.sentinel_name`. The other members are its replicas. Raft does
+what Sentinel does by itself (watching, voting, failover), so the subcommands that control this are refused. A question
+for the master waits for a leader as long as a command does (`when_led`). Then the answer is that there is none, and the
+client asks the next sentinel.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.clients.cluster_view import PeerView, host_and_port, node_id, peers, when_led
+from raftkv.clients.member import ClientState, ServingMember
+from raftkv.clients.no_reply import NoReply
+from raftkv.clients.rows import NOT_AN_INTEGER, LocalRows
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.replies import Error, NullArray, Reply, Simple, printable
+from raftkv.settings import join_address
+
+command: Final = LocalRows("sentinel")
+
+
+NO_SUCH_MASTER: Final = Error("ERR No such master with that name")
+Fields = dict[str, object]
+
+
+@command("sentinel|get-master-addr-by-name", 3, "admin")
+def get_master_address(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    if not _is_name(client, argv[2]):
+        return NullArray()
+
+    def answer(leader_id: int) -> Reply:
+        host, port = host_and_port(client.server.client_address_of(leader_id))
+        return [host, str(port)]
+
+    return when_led(client, answer, otherwise=NullArray())
+
+
+@command("sentinel|masters", 2, "admin")
+def masters(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
+    return when_led(client, lambda leader_id: [_texts(_master(client.server, leader_id))], otherwise=[])
+
+
+@command("sentinel|master", 3, "admin")
+def master(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    if not _is_name(client, argv[2]):
+        return NO_SUCH_MASTER
+    return when_led(client, lambda leader_id: _texts(_master(client.server, leader_id)))
+
+
+def _master(server: ServingMember, leader_id: int) -> Fields:
+    settings = server.settings
+    host, port = host_and_port(server.client_address_of(leader_id))
+    silence_ms = next((peer.silence_ms for peer in peers(server) if peer.id == leader_id), 0)
+    others = len(server.replica.status().peers)
+    return {
+        **_instance(server, settings.cluster.sentinel_name, leader_id, host, port, "master", silence_ms),
+        **_role(server, "master", silence_ms),
+        "config-epoch": server.replica.status().term,
+        "num-slaves": others,
+        "num-other-sentinels": others,
+        "quorum": server.replica.status().quorum,
+        "failover-timeout": settings.raft.election_timeout_ms_max,
+        "parallel-syncs": others,
+    }
+
+
+@command("sentinel|replicas", 3, "admin")
+@command("sentinel|slaves", 3, "admin")
+def replicas(client: ClientState, argv: list[bytes]) -> Reply:
+    if not _is_name(client, argv[2]):
+        return NO_SUCH_MASTER
+    server = client.server
+    own, leader_id = server.settings.node.id, server.reachable_leader()
+    found = [_texts(_replica(server, peer)) for peer in _known_peers(server) if peer.id != leader_id]
+    return found if own == leader_id else [_texts(_own_replica(server)), *found]
+
+
+def _replica(server: ServingMember, peer: PeerView) -> Fields:
+    host, port = peer.client_host_and_port
+    return _as_replica(server, peer.id, host, port, peer.silence_ms, peer.offset)
+
+
+def _own_replica(server: ServingMember) -> Fields:
+    own = server.settings.node.id
+    return _as_replica(server, own, *host_and_port(server.client_address_of(own)), 0, server.replica.applied)
+
+
+def _as_replica(
+    server: ServingMember, member: int, host: str, port: int, silence_ms: int | None, offset: int
+) -> Fields:
+    leader_id = server.reachable_leader()
+    master_host, master_port = host_and_port(None if leader_id is None else server.client_address_of(leader_id))
+    return {
+        **_instance(server, join_address(host, port), member, host, port, "slave", silence_ms),
+        **_role(server, "slave", silence_ms),
+        "master-link-down-time": 0,
+        "master-link-status": "err" if leader_id is None else "ok",
+        "master-host": master_host,
+        "master-port": master_port,
+        "slave-priority": 100,
+        "slave-repl-offset": offset,
+        "replica-announced": 1,
+    }
+
+
+@command("sentinel|sentinels", 3, "admin")
+def sentinels(client: ClientState, argv: list[bytes]) -> Reply:
+    if not _is_name(client, argv[2]):
+        return NO_SUCH_MASTER
+    return [_texts(_sentinel(client.server, peer)) for peer in _known_peers(client.server)]
+
+
+def _sentinel(server: ServingMember, peer: PeerView) -> Fields:
+    host, port = peer.client_host_and_port
+    return {
+        **_instance(server, node_id(server, peer.id), peer.id, host, port, "sentinel", peer.silence_ms),
+        "last-hello-message": peer.silence_ms or 0,
+        "voted-leader": "?",
+        "voted-leader-epoch": 0,
+    }
+
+
+def _known_peers(server: ServingMember) -> list[PeerView]:
+    """The other members whose client address is known."""
+    return [peer for peer in peers(server) if peer.client_host_and_port[0]]
+
+
+def _instance(
+    server: ServingMember, name: str, member: int, host: str, port: int, kind: str, silence_ms: int | None
+) -> Fields:
+    """silence_ms: the time since this member has heard the other one. None: it is not connected. Members send something
+    all the time, so any message counts as the answer to a ping."""
+    return {
+        "name": name,
+        "ip": host,
+        "port": port,
+        "runid": node_id(server, member),
+        "flags": kind if silence_ms is not None else f"s_down,{kind},disconnected",
+        "link-pending-commands": 0,
+        "link-refcount": 1,
+        "last-ping-sent": 0,
+        "last-ok-ping-reply": silence_ms or 0,
+        "last-ping-reply": silence_ms or 0,
+        "down-after-milliseconds": server.settings.raft.election_timeout_ms_max,
+    }
+
+
+def _role(server: ServingMember, role: str, silence_ms: int | None) -> Fields:
+    return {
+        "info-refresh": silence_ms or 0,
+        "role-reported": role,
+        "role-reported-time": server.now_ms() - server.publishing.leader_watch.since_ms,
+    }
+
+
+def _texts(fields: Fields) -> Reply:
+    """Sentinel sends numbers as texts."""
+    return {name.encode(): str(value) for name, value in fields.items()}
+
+
+def _is_name(client: ClientState, name: bytes) -> bool:
+    return name == client.server.settings.cluster.sentinel_name.encode()
+
+
+@command("sentinel|ckquorum", 3, "admin")
+def check_quorum(client: ClientState, argv: list[bytes]) -> Reply:
+    if not _is_name(client, argv[2]):
+        return NO_SUCH_MASTER
+    usable = 1 + sum(peer.is_connected for peer in peers(client.server))
+    if usable >= client.server.replica.status().quorum:
+        return Simple(f"OK {usable} usable Sentinels. Quorum and failover authorization can be reached")
+    return Error(
+        f"NOQUORUM {usable} usable Sentinels. Not enough available Sentinels to reach the majority"
+        " and authorize a failover"
+    )
+
+
+@command("sentinel|myid", 2, "admin")
+def my_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return node_id(client.server, client.server.settings.node.id)
+
+
+@command("sentinel|is-master-down-by-addr", 6, "admin")
+def is_master_down(client: ClientState, argv: list[bytes]) -> Reply:
+    """Whether the last known leader has this address and cannot be reached. No election depends on this answer."""
+    port = parse_integer(argv[3])
+    if port is None or parse_integer(argv[4]) is None:
+        return NOT_AN_INTEGER
+    server = client.server
+    is_last_known = (printable(argv[2]), port) == host_and_port(server.publishing.leader_watch.address)
+    return [int(is_last_known and server.reachable_leader() is None), "*", 0]
+
+
+@command("sentinel|config", -3, "admin")
+@command("sentinel|debug", -2, "admin")
+@command("sentinel|failover", 3, "admin")
+@command("sentinel|flushconfig", 2, "admin")
+@command("sentinel|info-cache", -3, "admin")
+@command("sentinel|monitor", 6, "admin")
+@command("sentinel|pending-scripts", 2, "admin")
+@command("sentinel|remove", 3, "admin")
+@command("sentinel|reset", 3, "admin")
+@command("sentinel|set", -5, "admin")
+@command("sentinel|simulate-failure", -3, "admin")
+def refused(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    word = printable(argv[1]).upper()
+    return Error(f"ERR SENTINEL {word} is not possible here: Raft watches the members, and elects the leader")
+
+
+command.container("sentinel", flags="admin")

@@ -1,0 +1,80 @@
+"""RAFT.CLUSTER INIT and JOIN: an operator tells a member without a cluster (`cluster.wait`) where it belongs.
+`member/cluster_setup.py` carries them out.
+
+A member without a cluster lives an ordinary life over nothing: its log and snapshots are in memory, it has no members,
+and an empty cluster id, so that every handshake is refused. It answers the commands that Redis answers while it loads
+its data. All others get an error that says what to do. When it gets its cluster, this life ends, but the connections of
+its clients do not. They move to the next life, which also answers the command that has decided.
+
+The file CLUSTER is written first, so a member that is killed in between knows where it belongs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from raftkv.clients.member import ClientState
+from raftkv.clients.no_reply import NO_REPLY, NoReply
+from raftkv.clients.rows import LocalRows
+from raftkv.commands.command import Command, Kind
+from raftkv.commands.replies import Error, Reply, printable
+from raftkv.member.cluster_setup import SetupRequest
+from raftkv.settings import split_address
+
+command: Final = LocalRows("server", in_transaction="refused")
+
+
+@command("raft.cluster|init", 2, "admin noscript loading stale")
+def init(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
+    return _when_answered(client, client.server.cluster_setup.on_init())
+
+
+@command("raft.cluster|join", -3, "admin noscript loading stale")
+def join(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    addresses = [word.decode(errors="replace") for word in argv[2:]]
+    for word, address in zip(argv[2:], addresses, strict=True):
+        try:
+            split_address(address)
+        except ValueError:
+            return Error(f"ERR invalid address '{printable(word)}': host:port is wanted, where clients reach a member")
+    return _when_answered(client, client.server.cluster_setup.on_join(addresses))
+
+
+def _when_answered(client: ClientState, request: SetupRequest) -> Reply | NoReply:
+    return client.answer_when(lambda: NO_REPLY if request.reply is None else request.reply)
+
+
+NO_CLUSTER: Final = Error(
+    "CLUSTERDOWN This member belongs to no cluster yet. Begin one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER"
+    " JOIN host:port, where clients reach one of its members"
+)
+
+
+def without_cluster(commands: Mapping[bytes, Command]) -> dict[bytes, Command]:
+    """The same commands for a member without a cluster. All are known, and few do anything. None is left to the
+    machine, so the hot path is never taken."""
+    return {name: _limited(row) for name, row in commands.items()}
+
+
+def _limited(row: Command) -> Command:
+    """The row for a member without a cluster. Containers are called, because some of their subcommands need no data."""
+
+    def handle(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+        meant = row.subcommand(argv[1]) if row.subcommands and len(argv) > 1 else row
+        reply: Reply | NoReply = row.handler(client, argv) if meant is None or needs_no_data(meant) else NO_CLUSTER
+        return reply
+
+    if not row.subcommands and row.kind is Kind.LOCAL and needs_no_data(row):
+        return row
+    return msgspec.structs.replace(row, kind=Kind.LOCAL, handler=handle, wait_ms=None)
+
+
+def needs_no_data(row: Command) -> bool:
+    """Whether a command needs no data. PING does not, unlike in Redis: it only asks whether the process is there."""
+    return row.kind is Kind.LOCAL and ("loading" in row.flags or row.name == "ping")
+
+
+command.container("raft.cluster")

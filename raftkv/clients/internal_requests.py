@@ -1,0 +1,60 @@
+"""A command for the machine that a connection sends alone, while its client waits: CONFIG SET, and some transactions.
+
+The connection does something itself when the machine has replied, before the client gets its answer.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+
+from raftkv.clients.access import moved
+from raftkv.clients.member import ClientState
+from raftkv.clients.no_reply import NoReply
+from raftkv.commands.command import Kind
+from raftkv.commands.replies import Error, Reply
+from raftkv.machine.interface import IN_DATABASE_0
+
+
+class InternalRequest(ABC):
+    """One command, and the `Responder` that gets its result."""
+
+    remote = False
+
+    def __init__(self, client: ClientState) -> None:
+        self.client = client
+        self.account = client.account
+        self.resp3 = client.resp3
+        self.readonly = client.readonly
+
+    def submit(self, kind: Kind, argv: list[bytes], size_bytes: int) -> NoReply:
+        """Send `argv` to the machine. Nothing else of this client is carried out until it has its answer."""
+        client = self.client
+        databases = {0: client.db} if client.db else IN_DATABASE_0
+        client.server.replica.submit(kind, [client.signed(kind, argv)], databases, size_bytes, self)
+        return client.answer_later()
+
+    @abstractmethod
+    def argv(self) -> list[bytes]:
+        """The client's command whose key tells the hash slot, for a redirection."""
+
+    @abstractmethod
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None: ...
+
+    @abstractmethod
+    def on_encoded(self, replies: Sequence[bytes]) -> None: ...
+
+    def fail(self, error: Error) -> None:
+        """The command was not carried out, or nobody knows whether it was."""
+        self.client.end_wait(error)
+
+    def on_redirect(self, leader_id: int) -> None:
+        self.fail(moved(self.client.server, self.argv(), leader_id))
+
+    def on_not_done(self, error: Error) -> None:
+        self.client.server.stats.commands_not_done += 1
+        self.fail(error)
+
+    def on_unknown(self, error: Error) -> None:
+        self.client.server.stats.commands_unknown += 1
+        self.fail(error)

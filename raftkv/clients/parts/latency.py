@@ -1,0 +1,147 @@
+"""Remembers slow commands for SLOWLOG, and slow events for LATENCY.
+
+The `Meter` calls this file only when a command or an event has taken longer than a limit.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import msgspec
+
+from raftkv.clients.part import Client, Part
+from raftkv.clients.redaction import redacted
+from raftkv.commands.command import Command
+from raftkv.machine.meter import NEVER_NS
+from raftkv.member.member import Member
+
+WORDS_MAX: Final = 32
+WORD_BYTES_MAX: Final = 128
+"""SLOWLOG keeps so much of a command, as in Redis."""
+
+SAMPLES_MAX: Final = 160
+"""LATENCY keeps so many samples of each event, as in Redis."""
+
+COMMAND: Final = "command"
+"""The event of a slow command. The other events are in `machine/meter.py`."""
+
+LOOKED_AT_US: Final = 1000
+"""With a lower limit, nearly every command may be a slow one. Then the hot loops carry out no commands, because SLOWLOG
+could not find the clients of these commands."""
+
+SEARCHED_MAX: Final = 100_000
+"""To find out who has sent slow commands, one pass looks at this many clients and commands at the most. This takes a
+millisecond or two."""
+
+
+class SlowCommand(msgspec.Struct, frozen=True):
+    """An entry of SLOWLOG.
+
+    words: the beginning of the command.
+    address, name: of the client. They are empty if it is connected to another member.
+    """
+
+    id: int
+    unix_s: int
+    duration_us: int
+    words: list[bytes]
+    address: str
+    name: bytes
+
+
+class Samples(msgspec.Struct):
+    """The slow events of one kind. all: (Unix time, milliseconds), the longest of each second."""
+
+    all: deque[tuple[int, int]] = msgspec.field(default_factory=lambda: deque(maxlen=SAMPLES_MAX))
+    longest_ms: int = 0
+
+
+class Latency(Part[Client]):
+    """slow_log: the last slow commands that this member has carried out, the newest first.
+    samples: by the name of their event. Only events that have taken long at least once are there."""
+
+    def __init__(self, member: Member, clients: Mapping[int, Client], commands: Mapping[bytes, Command]) -> None:
+        super().__init__(member)
+        self.slow_log: deque[SlowCommand] = deque()
+        self.samples: dict[str, Samples] = {}
+        self._clients = clients
+        self._commands = commands
+        self._last_id = -1
+        self._searched = (0, 0)
+        """The last pass of the event loop in which a client was searched, and how much was looked at."""
+
+        member.meter.on_slow, member.meter.on_long_event = self.on_slow, self.on_long_event
+        self.on_settings()
+
+    def on_settings(self) -> None:
+        """Tell the meter its limits. For commands, this is the lower one of the limits of SLOWLOG and LATENCY."""
+        settings, meter = self.member.settings.log, self.member.meter
+        meter.long_event_ns_min = settings.latency_ms_min * 1_000_000 or NEVER_NS
+        slow_ns_min = settings.slow_us_min * 1000 if settings.slow_us_min >= 0 else NEVER_NS
+        meter.slow_ns_min = min(slow_ns_min, meter.long_event_ns_min)
+        self.watch(0 <= settings.slow_us_min < LOOKED_AT_US)
+        self._limit_entries()
+
+    def _limit_entries(self) -> None:
+        while len(self.slow_log) > self.member.settings.log.slow_commands_max:
+            self.slow_log.pop()
+
+    def on_slow(self, argv: list[bytes], duration_ns: int) -> None:
+        """A command has taken long. Called while the machine may still be in the middle of a log entry."""
+        self.on_long_event(COMMAND, duration_ns)
+        limit_us = self.member.settings.log.slow_us_min
+        if limit_us < 0 or duration_ns < limit_us * 1000:
+            return
+        row = self._commands.get(argv[0].lower())
+        if row is not None and "skip_slowlog" in row.flags:
+            return
+        self._last_id += 1
+        address, name = self._client_of(argv)
+        unix_s = self.member.date_us() // 1_000_000
+        self.slow_log.appendleft(
+            SlowCommand(self._last_id, unix_s, duration_ns // 1000, list(_shown(argv)), address, name)
+        )
+        self._limit_entries()
+
+    def _client_of(self, argv: list[bytes]) -> tuple[str, bytes]:
+        """Return the address and the name of the client that waits for this command. They are empty if it is connected
+        to another member, or if the search would take too long: if an operator calls all commands slow, a log entry may
+        have fifty thousand of them."""
+        pass_ms, count = self._searched
+        if pass_ms != self.member.event_loop.pass_ms:
+            pass_ms, count = self.member.event_loop.pass_ms, 0
+        for client in self._clients.values():
+            if count > SEARCHED_MAX:
+                break
+            count += 1 + len(client.pipeline)
+            if any(each is argv for each in client.pipeline):
+                self._searched = pass_ms, count
+                return client.address, client.name
+        self._searched = pass_ms, count
+        return "", b""
+
+    def on_long_event(self, event: str, duration_ns: int) -> None:
+        duration_ms, limit_ms = duration_ns // 1_000_000, self.member.settings.log.latency_ms_min
+        if not limit_ms or duration_ms < limit_ms:
+            return
+        samples = self.samples.setdefault(event, Samples())
+        samples.longest_ms = max(samples.longest_ms, duration_ms)
+        unix_s = self.member.date_us() // 1_000_000
+        if samples.all and samples.all[-1][0] == unix_s:
+            duration_ms = max(duration_ms, samples.all.pop()[1])
+        samples.all.append((unix_s, duration_ms))
+
+
+def _shown(argv: list[bytes]) -> Iterator[bytes]:
+    """Yield the words of a command for SLOWLOG, without secrets, and shortened as in Redis."""
+    argv = redacted(argv)
+    count = min(len(argv), WORDS_MAX)
+    for position, word in enumerate(argv[:count]):
+        if position == count - 1 and len(argv) > WORDS_MAX:
+            yield b"... (%d more arguments)" % (len(argv) - WORDS_MAX + 1)
+        elif len(word) > WORD_BYTES_MAX:
+            yield b"%b... (%d more bytes)" % (word[:WORD_BYTES_MAX], len(word) - WORD_BYTES_MAX)
+        else:
+            yield word
