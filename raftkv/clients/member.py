@@ -1,7 +1,10 @@
-"""What a command may see and change of the member (`ServingMember`) and of the client that has sent it (`ClientState`).
+"""A member with its clients (`ServingMember`), and one of these clients (`ClientState`).
 
 Every handler of the connection's own commands is a function `(client, argv) -> reply`, and `client.server` is the
-member. `connection.py` inherits from `ClientState` and adds the way of the bytes: receive, parse, dispatch, answer.
+member. `connection.py` inherits from `ClientState`, and adds the way of a command: receive, parse, dispatch, submit.
+
+A client is *busy* while a command of it is under way. It may also *wait* for a key (`parts/waiting/`), or be *paused*
+by CLIENT PAUSE (`parts/pause.py`).
 """
 
 from __future__ import annotations
