@@ -7,7 +7,7 @@ up their keys once more (`counting`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import compress, count
 from operator import not_
 from typing import Final
@@ -16,9 +16,7 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
 from raftkv.machine.meter import Meter
-from raftkv.redis.engine.database import Database, Keyspace
-
-Handler = Callable[[Database, list[bytes]], Reply]
+from raftkv.redis.engine.database import Database, Handler, Keyspace
 
 FREQUENT: Final = (
     *("get", "getrange", "strlen", "hget", "hexists", "hlen", "hstrlen", "llen", "lindex", "lrange"),

@@ -33,7 +33,7 @@ from raftkv.redis import lookups, transactions
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.blocking import wish_of
 from raftkv.redis.commands.streams import later_reads
-from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.lazy_free import free_some
 from raftkv.redis.engine.limits import BATCH_STEPS_MAX, Budget
 from raftkv.redis.engine.notifier import Notifier
@@ -50,7 +50,7 @@ from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.serving import Serving, first_ready_key
 from raftkv.redis.snapshot import digests_of, keyspace_from, slices_of
 from raftkv.redis.types.rope import String
-from raftkv.redis.wrappers import Handler, Use, wrapped
+from raftkv.redis.wrappers import Use, wrapped
 
 _Handlers = dict[bytes, tuple[Handler, int]]
 

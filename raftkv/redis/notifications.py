@@ -25,11 +25,9 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
 from raftkv.commands.rows import Row
-from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.notifier import CLASSES, IN_ALL, Notifier
 from raftkv.redis.registry import ROWS
-
-Handler = Callable[[Database, list[bytes]], Reply]
 
 MISSING: Final = "m"
 

@@ -6,17 +6,14 @@ SET are called directly unless somebody listens to notifications. Scripts have t
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Reply
 from raftkv.redis.commands.costs import spending
-from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.lookups import counting
 from raftkv.redis.notifications import notifying
-
-Handler = Callable[[Database, list[bytes]], Reply]
 
 _MEASURED_STEPS_MIN: Final = 250
 """A command with fewer steps takes less than a quarter of a millisecond, and is measured together with the others."""

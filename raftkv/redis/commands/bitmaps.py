@@ -30,7 +30,6 @@ from raftkv.redis.types.string import STRING_BYTES_MAX, string_at, string_for_wr
 
 command: Final = Rows("bitmap", acl="bitmap")
 
-
 BLOCK_BYTES: Final = CHUNK_BYTES
 """Bits are counted, searched and combined in blocks of this size."""
 

@@ -35,7 +35,6 @@ from raftkv.redis.types.stream import Stream
 
 command: Final = Rows("list", acl="list", version=WAITING_SINCE)
 
-
 _NOT_A_TIMEOUT: Final = Error("ERR timeout is not a float or out of range")
 _NEGATIVE_TIMEOUT: Final = Error("ERR timeout is negative")
 

@@ -26,7 +26,7 @@ from raftkv.commands.command import Command
 from raftkv.commands.numbers import INT64_MAX, parse_integer
 from raftkv.commands.replies import Reply
 from raftkv.redis.commands.arguments import remembering
-from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import NEW_BYTES_IN_STEP, edit_steps
 from raftkv.redis.engine.values import LISTED_MAX, Value
 from raftkv.redis.engine.versions import (
@@ -79,9 +79,7 @@ _PATTERN_BYTE_STEPS: Final = 16
 """The steps to translate one byte of a pattern such as ``user:*``."""
 
 
-def spending(
-    row: Command, handler: Callable[[Database, list[bytes]], Reply]
-) -> Callable[[Database, list[bytes]], Reply]:
+def spending(row: Command, handler: Handler) -> Handler:
     """Return a handler that first takes the steps of the command from the budget, if the row asks for that."""
     cost = row.cost
     if cost is None or row.cost_use != "spent first":

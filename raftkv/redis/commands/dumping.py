@@ -29,7 +29,6 @@ from raftkv.redis.types.stream import SEQUENCE_BITS, SEQUENCE_MAX, Stream
 
 command: Final = Rows("generic")
 
-
 _BUSY_KEY: Final = Error("BUSYKEY Target key name already exists.")
 _NEGATIVE_TTL: Final = Error("ERR Invalid TTL value, must be >= 0")
 _WRONG_FOOTER: Final = Error("ERR DUMP payload version or checksum are wrong")

@@ -19,7 +19,6 @@ from raftkv.redis.engine.database import Database
 
 command: Final = Rows("generic", acl="keyspace")
 
-
 _NO_KEY: Final = -2
 _NO_DEADLINE: Final = -1
 _NX_WITH_OTHERS: Final = Error("ERR NX and XX, GT or LT options at the same time are not compatible")

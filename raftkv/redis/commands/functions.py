@@ -42,7 +42,6 @@ from raftkv.redis.scripting.shebang import library_shebang
 
 command: Final = Rows("scripting", acl="scripting", version=SCRIPTS_SINCE)
 
-
 _BAD_COUNT: Final = Error("ERR Bad number of keys provided")
 _POLICIES: Final = frozenset({b"flush", b"append", b"replace"})
 
@@ -75,7 +74,6 @@ def _call(db: Database, argv: list[bytes], *, is_read: bool) -> Reply:
 
 @command("function|load", -3, "write denyoom noscript")
 def load(db: Database, argv: list[bytes]) -> Reply:
-    """``FUNCTION LOAD [REPLACE] code``"""
     *options, text = argv[2:]
     for option in options:
         if option.lower() != b"replace":
@@ -134,7 +132,6 @@ def kill(_db: Database, _argv: list[bytes]) -> Reply:
 
 @command("function|list", -2, "noscript")
 def list_(db: Database, argv: list[bytes]) -> Reply:
-    """``FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]``"""
     pattern, with_code = None, False
     words = iter(argv[2:])
     for word in words:
@@ -178,7 +175,6 @@ def dump(db: Database, _argv: list[bytes]) -> Reply:
 
 @command("function|restore", -3, "write denyoom noscript")
 def restore(db: Database, argv: list[bytes]) -> Reply:
-    """``FUNCTION RESTORE payload [FLUSH|APPEND|REPLACE]``"""
     if len(argv) > 4:
         return _too_many_words(b"restore" if db.keyspace.is_before(EXACT_ARGUMENTS_SINCE) else argv[1])
     policy = argv[3].lower() if len(argv) == 4 else b"append"

@@ -21,7 +21,6 @@ from raftkv.redis.types.sorted_set import SortedSet
 
 command: Final = Rows("geo", acl="geo")
 
-
 _UNITS_M: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 _NO_UNIT: Final = Error("ERR unsupported unit provided. please use M, KM, FT, MI")
 

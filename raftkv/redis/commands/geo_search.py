@@ -34,7 +34,6 @@ from raftkv.redis.types.sorted_set import ScoreRange, SortedSet
 
 command: Final = Rows("geo", acl="geo", cost=costs.walk(members_in_step=1), cost_use="upper limit", script_steps=60)
 
-
 _SLICE_MEMBERS: Final = 100
 """How many members are read from the sorted set at a time, because COUNT with ANY may stop early."""
 

@@ -24,7 +24,6 @@ from raftkv.redis.types.hash import Hash
 
 command: Final = Rows("hash", acl="hash")
 
-
 _VALUE_NOT_AN_INTEGER: Final = Error("ERR hash value is not an integer")
 _VALUE_NOT_A_FLOAT: Final = Error("ERR hash value is not a float")
 _INCREMENT_NOT_FINITE: Final = Error("ERR value is NaN or Infinity")

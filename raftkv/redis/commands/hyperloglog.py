@@ -21,7 +21,6 @@ from raftkv.redis.types.string import string_at, string_for_write
 
 command: Final = Rows("hyperloglog", acl="hyperloglog")
 
-
 _NOT_A_HYPERLOGLOG: Final = Error("WRONGTYPE Key is not a valid HyperLogLog string value.")
 _CORRUPT: Final = Error("INVALIDOBJ Corrupted HLL object detected")
 

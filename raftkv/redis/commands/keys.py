@@ -17,7 +17,6 @@ from raftkv.redis.engine.values import Value, type_name
 
 command: Final = Rows("generic", acl="keyspace")
 
-
 _INVALID_FIRST_DATABASE: Final = Error("ERR invalid first DB index")
 _INVALID_SECOND_DATABASE: Final = Error("ERR invalid second DB index")
 

@@ -28,7 +28,6 @@ from raftkv.redis.types.string import STRING_BYTES_MAX, string_at
 
 command: Final = Rows("string", acl="string")
 
-
 _TABLE_CELL_BYTES: Final = 4
 """The memory for one cell of the table in Redis. Redis limits the memory of the whole table."""
 

@@ -23,7 +23,6 @@ from raftkv.redis.types.list import List
 
 command: Final = Rows("list", acl="list")
 
-
 _NO_KEYS: Final = Error("ERR numkeys should be greater than 0")
 _NO_COUNT: Final = Error("ERR count should be greater than 0")
 _ZERO_RANK: Final = Error(

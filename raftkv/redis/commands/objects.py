@@ -20,7 +20,6 @@ from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
 
 command: Final = Rows("generic", acl="keyspace")
 
-
 _EMBEDDED_BYTES_MAX: Final = 44
 """Redis has the encoding "embstr" for strings up to this length, and "raw" for longer ones."""
 

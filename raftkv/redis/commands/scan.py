@@ -24,7 +24,6 @@ from raftkv.redis.types.dict_collection import DictCollection
 
 command: Final = Rows("generic", acl="keyspace")
 
-
 K = TypeVar("K", bound=DictCollection[Any])
 
 _PAGE_SIZE_DEFAULT: Final = 10

@@ -21,7 +21,6 @@ from raftkv.redis.scripting.runner import UNTRIED_WORK, translation_steps
 
 command: Final = Rows("scripting", acl="scripting", version=SCRIPTS_SINCE)
 
-
 _FLAGS: Final = "noscript stale skip_monitor no_mandatory_keys"
 READING: Final[dict[str, Any]] = {
     "flags": f"readonly {_FLAGS}",

@@ -22,7 +22,6 @@ from raftkv.redis.types.set import Set
 
 command: Final = Rows("set", acl="set")
 
-
 _NO_KEYS: Final = Error("ERR numkeys should be greater than 0")
 _TOO_MANY_KEYS: Final = Error("ERR Number of keys can't be greater than number of args")
 _NEGATIVE_LIMIT: Final = Error("ERR LIMIT can't be negative")

@@ -10,7 +10,7 @@ the elements. Both take a pattern. For the element ``7``:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar, cast
@@ -32,7 +32,6 @@ from raftkv.redis.types.set import Set
 from raftkv.redis.types.sorted_set import SortedSet
 
 command: Final = Rows("generic", acl="set sortedset list dangerous")
-
 
 S = TypeVar("S", list[bytes], range)
 
@@ -236,7 +235,6 @@ def _look_up(db: Database, pattern: bytes, element: bytes) -> String | None:
     return found if isinstance(found, String) else None
 
 
-Handler = Callable[[Database, list[bytes]], Reply]
 command(
     "sort",
     -2,

@@ -42,7 +42,6 @@ from raftkv.redis.types.stream_groups import Consumer, ConsumerGroup, Pending, P
 
 command: Final = Rows("stream", acl="stream", version=STREAMS_SINCE)
 
-
 _KEY_MISSING: Final = Error(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option"
     " to create an empty stream automatically."

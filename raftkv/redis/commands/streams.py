@@ -31,7 +31,6 @@ from raftkv.redis.types.stream import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX, Strea
 
 command: Final = Rows("stream", acl="stream", version=STREAMS_SINCE)
 
-
 _INVALID_ID: Final = Error("ERR Invalid stream ID specified as stream command argument")
 _ID_LENGTH_MAX: Final = 127
 USUAL_BYTES_MAX: Final = 512

@@ -32,7 +32,6 @@ from raftkv.redis.types.string import STRING_BYTES_MAX, string_at, string_for_wr
 
 command: Final = Rows("string", acl="string")
 
-
 COPIED_BYTES_MAX: Final = 16 * 1024
 """GETRANGE copies a piece of up to this length. A longer piece is read from the string while the reply is sent."""
 

@@ -25,7 +25,6 @@ from raftkv.redis.types.sorted_set import SortedSet
 
 command: Final = Rows("sorted-set", acl="sortedset")
 
-
 _NOT_A_WEIGHT: Final = Error("ERR weight value is not a float")
 _NEGATIVE_LIMIT: Final = Error("ERR LIMIT can't be negative")
 _SCORE_IN_PLAIN_SET: Final = 1.0

@@ -26,7 +26,6 @@ from raftkv.redis.types.sorted_set import NameRange, Pair, ScoreRange, SortedSet
 
 command: Final = Rows("sorted-set", acl="sortedset")
 
-
 _NOT_A_SCORE: Final = Error("ERR min or max is not a float")
 _NOT_A_NAME: Final = Error("ERR min or max not valid string range item")
 _LIMIT_NEEDS_BY: Final = Error("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")

@@ -22,7 +22,6 @@ from raftkv.redis.types.sorted_set import Pair, SortedSet
 
 command: Final = Rows("sorted-set", acl="sortedset")
 
-
 _NOT_BOTH_XX_NX: Final = Error("ERR XX and NX options at the same time are not compatible")
 _NOT_BOTH_GT_LT: Final = Error("ERR GT, LT, and/or NX options at the same time are not compatible")
 _ONE_PAIR: Final = Error("ERR INCR option supports a single increment-element pair")

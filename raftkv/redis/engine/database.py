@@ -738,3 +738,7 @@ class Database:
     def _rebuild_heap(self) -> None:
         self.deadlines = [(deadline_ms, key) for key, deadline_ms in self.expires.items()]
         heapify(self.deadlines)
+
+
+Handler = Callable[[Database, list[bytes]], Reply]
+"""Carries out a command: (database, its words) -> reply."""

@@ -18,14 +18,12 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, LazyItems, Reply, Simple
 from raftkv.commands.rows import Row
 from raftkv.redis.commands import costs
-from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import unlimited
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.engine.versions import COUNTED_DRAWS_SINCE, SCRIPTS_SINCE, WAITING_SINCE
 from raftkv.users.rights import Rights
 from raftkv.users.rules import user_of
-
-Handler = Callable[[Database, list[bytes]], Reply]
 
 UNKNOWN: Final = Error("ERR Unknown Redis command called from script")
 WRONG_ARITY: Final = Error("ERR Wrong number of args calling Redis command from script")

@@ -23,10 +23,10 @@ from raftkv.compiled import has_compiled
 from raftkv.lua.arguments import to_integer
 from raftkv.lua.numbers import to_argument, to_number, to_text
 from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, Runtime, Table, Value
-from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
 from raftkv.redis.engine.versions import ALL_KEYS_SINCE, COPIES_COUNT_SINCE
-from raftkv.redis.scripting.calls import NO_RIGHTS, READ_ONLY, UNKNOWN, WRONG_ARITY, Handler, ScriptCommand
+from raftkv.redis.scripting.calls import NO_RIGHTS, READ_ONLY, UNKNOWN, WRONG_ARITY, ScriptCommand
 from raftkv.redis.scripting.conversions import LONG_BYTES, error_table, lua_value
 from raftkv.users.rights import Denial, Rights
 
