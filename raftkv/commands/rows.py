@@ -36,6 +36,10 @@ class Row(Command, frozen=True, kw_only=True, eq=False):
     in_redis: bool = True
     """False for a data command that Redis does not have. Comparisons with redis-server leave it out."""
 
+    measures_member: bool = False
+    """Whether a read tells about the process that answers, and not about the state. The conformance check of machines
+    leaves it out of its logs."""
+
     event: str = ""
     """The keyspace notification of a write, if that is not the name of the command. A letter and a colon before it give
     another class than that of the group: "z:zadd" (`redis/notifications.py`)."""

@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.commands.command import Command, Kind
+from raftkv.commands.rows import Row
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.interface import StateMachine
 
@@ -82,7 +83,8 @@ def row_of(machine: StateMachine, argv: Argv) -> Command | None:
 
 
 def _rows(machine: StateMachine, *kinds: Kind) -> dict[str, Command]:
-    return {row.name: row for row in machine.commands.values() if row.kind in kinds}
+    rows = (row for row in machine.commands.values() if not (isinstance(row, Row) and row.measures_member))
+    return {row.name: row for row in rows if row.kind in kinds}
 
 
 def _command(random: Random, rows: list[Command], time_ms: int, generator: CommandGenerator | None) -> Argv:

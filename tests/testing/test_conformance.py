@@ -14,7 +14,6 @@ from examples.bank import Bank
 from examples.counter import Counter
 from examples.jobs import Jobs
 from examples.locks import Locks
-from raftkv.commands.command import Kind
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.register import RegisterMachine
 from raftkv.redis.machine import RedisMachine
@@ -102,7 +101,7 @@ def test_a_log_follows_from_its_seed_and_meets_every_command_well_and_badly_form
     assert log == make_log(machine, 5, 1500)
     assert log[:100] != make_log(machine, 6, 100)
     names = {argv[0].lower().decode(errors="replace") for entry in log for argv in entry.commands if argv}
-    assert {row.name for row in machine.commands.values() if row.kind is not Kind.LOCAL} <= names
+    assert {row.name for row in machine.commands.values() if not row.measures_member} <= names
     assert any(argv == [] for entry in log for argv in entry.commands)
     assert [entry.time_ms for entry in log] == sorted(entry.time_ms for entry in log)
     assert {type(entry.members) for entry in log} == {list, type(None)}

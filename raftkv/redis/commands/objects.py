@@ -135,4 +135,4 @@ _MEMORY_HELP: Final = (
 
 
 command.container("object", help_lines=_OBJECT_HELP, help_acl="keyspace")
-command.container("memory", help_lines=_MEMORY_HELP, group="server", cost=costs.memory_usage)
+command.container("memory", help_lines=_MEMORY_HELP, group="server", cost=costs.memory_usage, measures_member=True)
