@@ -226,9 +226,11 @@ class ClientConnection(FastPathClient):
         server = self.server
         lowest = None if server.watching else lowest_kind(commands, server.commands.kinds)
         if (
-            lowest is not None
-            and self.special in ("", "tracking")
+            lowest is not None  # no command needs the dispatcher
+            and self.special in ("", "tracking")  # nor does the client
+            # The user may certainly send them all.
             and (self.account.rights is None or all(map(self.account.rights.passes, commands)))
+            # Last, because this notes the keys as read.
             and (self.tracking is None or self.tracking.on_pipeline(commands, server.commands))
         ):
             self._slots = None

@@ -60,13 +60,9 @@ class _FirstTry(InternalRequest):
     the reply is null, and the client begins to wait. A command that only reads always begins like this."""
 
     def __init__(self, client: ClientState, kind: Kind, argv: list[bytes], timeout_ms: int) -> None:
-        super().__init__(client)
+        super().__init__(client, argv)
         self._only_reads = kind is READ
-        self._argv = argv
         self._timeout_ms = timeout_ms
-
-    def argv(self) -> list[bytes]:
-        return self._argv
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
         reply = replies[start]
@@ -78,6 +74,6 @@ class _FirstTry(InternalRequest):
     def _answer(self, reply: Reply, *, is_null: bool) -> None:
         client = self.client
         if is_null and not client.closed:
-            client.server.waiting.begin(client, self._argv, self._timeout_ms, only_reads=self._only_reads)
+            client.server.waiting.begin(client, self.argv, self._timeout_ms, only_reads=self._only_reads)
         else:
             client.answer(reply, self.resp3)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from itertools import chain
 
 from raftkv.clients.access import moved
 from raftkv.clients.member import ClientState
@@ -14,15 +15,18 @@ from raftkv.clients.no_reply import NoReply
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.wire.resp_encode import encode
 
 
 class InternalRequest(ABC):
-    """One command, and the `Responder` that gets its result."""
+    """One command, and the `Responder` that gets its result. argv: what the client has sent. Its key tells the hash
+    slot, for a redirection."""
 
     remote = False
 
-    def __init__(self, client: ClientState) -> None:
+    def __init__(self, client: ClientState, argv: list[bytes]) -> None:
         self.client = client
+        self.argv = argv
         self.account = client.account
         self.resp3 = client.resp3
         self.readonly = client.readonly
@@ -34,12 +38,13 @@ class InternalRequest(ABC):
         client.server.replica.submit(kind, [client.signed(kind, argv)], databases, size_bytes, self)
         return client.answer_later()
 
-    @abstractmethod
-    def argv(self) -> list[bytes]:
-        """The client's command whose key tells the hash slot, for a redirection."""
+    def submit_to_system(self, commands: list[list[bytes]]) -> None:
+        """Send commands that change raftkv's own state."""
+        size_bytes = sum(map(len, chain(*commands)))
+        self.client.server.replica.submit(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, self, system=True)
 
-    @abstractmethod
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None: ...
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self.on_encoded([encode(reply, self.resp3) for reply in replies[start:stop]])
 
     @abstractmethod
     def on_encoded(self, replies: Sequence[bytes]) -> None: ...
@@ -49,7 +54,7 @@ class InternalRequest(ABC):
         self.client.end_wait(error)
 
     def on_redirect(self, leader_id: int) -> None:
-        self.fail(moved(self.client.server, self.argv(), leader_id))
+        self.fail(moved(self.client.server, self.argv, leader_id))
 
     def on_not_done(self, error: Error) -> None:
         self.client.server.stats.commands_not_done += 1

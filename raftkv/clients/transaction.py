@@ -219,7 +219,7 @@ class TransactionRequest(InternalRequest):
     is there."""
 
     def __init__(self, client: ClientState, transaction: Transaction) -> None:
-        super().__init__(client)
+        super().__init__(client, next((argv for row, argv in transaction.queue if row.key_specs), [b"exec"]))
         self._transaction = transaction
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
@@ -242,9 +242,6 @@ class TransactionRequest(InternalRequest):
     def fail(self, error: Error) -> None:
         self.client.end_transaction()
         super().fail(error)
-
-    def argv(self) -> list[bytes]:
-        return next((argv for row, argv in self._transaction.queue if row.key_specs), [b"exec"])
 
     def _answer(self, reply: Reply) -> None:
         self.client.end_transaction()

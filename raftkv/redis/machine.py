@@ -31,7 +31,7 @@ from raftkv.machine.meter import Meter
 from raftkv.machine.waiting import Waiting
 from raftkv.redis import lookups, transactions
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.blocking import wish_of
+from raftkv.redis.commands.blocking import wait_of
 from raftkv.redis.commands.streams import later_reads
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.lazy_free import free_some
@@ -236,24 +236,24 @@ class WaitingForKeys(Waiting):
         return later_reads(self._machine.keyspace.databases[database], command)
 
     def awaited_keys(self, command: list[bytes]) -> list[bytes]:
-        wish = wish_of(command)
-        return [] if wish is None else wish.keys
+        wait = wait_of(command)
+        return [] if wait is None else wait.keys
 
     def awaited_kind(self, command: list[bytes]) -> bytes:
-        wish = wish_of(command)
-        return b"" if wish is None else wish.kind
+        wait = wait_of(command)
+        return b"" if wait is None else wait.kind
 
     def can_serve(self, waiter: Waiter) -> bool:
-        wish = wish_of(waiter.command)
-        return wish is not None and first_ready_key(self._machine.keyspace, waiter.database, wish) is not None
+        wait = wait_of(waiter.command)
+        return wait is not None and first_ready_key(self._machine.keyspace, waiter.database, wait) is not None
 
     def can_answer(self, command: list[bytes], database: int, *, leads: bool = True) -> bool:  # noqa: ARG002
-        wish = wish_of(command)
-        return wish is not None and wish.may_be_answered(self._machine.keyspace.databases[database])
+        wait = wait_of(command)
+        return wait is not None and wait.may_be_answered(self._machine.keyspace.databases[database])
 
     def give_back(self, command: list[bytes], reply: Reply) -> list[bytes] | None:
-        wish = wish_of(command)
-        return None if wish is None or isinstance(reply, Error) else wish.give_back(reply)
+        wait = wait_of(command)
+        return None if wait is None or isinstance(reply, Error) else wait.give_back(reply)
 
 
 class KeyChanges(Changes):

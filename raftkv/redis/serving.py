@@ -20,11 +20,11 @@ from functools import partial
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply
 from raftkv.machine.interface import Context, Waiter
-from raftkv.redis.commands.blocking import Wish, wish_of
+from raftkv.redis.commands.blocking import Wait, wait_of
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.notifications import publishing_events
 
-_Queue = deque[tuple[Waiter, Wish]]
+_Queue = deque[tuple[Waiter, Wait]]
 
 
 class Serving:
@@ -36,25 +36,25 @@ class Serving:
         self._context = context
         self._served = {ticket for ticket, _ in context.served}  # by an earlier part of the same entry
         self._queues: dict[tuple[int, bytes], dict[bytes, _Queue]] = {}
-        """(database, key) -> the clients that wait for this key, in their order. Each kind of wish (`Wish.kind`) has
+        """(database, key) -> the clients that wait for this key, in their order. Each kind of wait (`Wait.kind`) has
         its own queue."""
 
     def begin(self) -> None:
         databases = self._keyspace.databases
         waiting: _Queue = deque()
         for waiter in self._context.waiters:
-            wish = wish_of(waiter.command)
-            if wish is None or waiter.ticket in self._served or not 0 <= waiter.database < len(databases):
+            wait = wait_of(waiter.command)
+            if wait is None or waiter.ticket in self._served or not 0 <= waiter.database < len(databases):
                 continue
-            waiting.append((waiter, wish))
-            for key in dict.fromkeys(wish.keys):
+            waiting.append((waiter, wait))
+            for key in dict.fromkeys(wait.keys):
                 databases[waiter.database].begin_to_await(key)
                 queues = self._queues.setdefault((waiter.database, key), {})
-                queues.setdefault(wish.kind, deque()).append((waiter, wish))
-        for waiter, wish in waiting:
-            found = first_ready_key(self._keyspace, waiter.database, wish)
+                queues.setdefault(wait.kind, deque()).append((waiter, wait))
+        for waiter, wait in waiting:
+            found = first_ready_key(self._keyspace, waiter.database, wait)
             if found is not None and waiter.ticket not in self._served:
-                self._serve(waiter, wish, found)
+                self._serve(waiter, wait, found)
                 self.go_on()
 
     def go_on(self) -> None:
@@ -71,20 +71,20 @@ class Serving:
             while queue:
                 if database.values.get(key) is not value:  # the last element takes the key with it
                     return
-                waiter, wish = queue[0]
+                waiter, wait = queue[0]
                 if waiter.ticket not in self._served:
-                    if not wish.is_ready(database, key):  # so there is nothing for the others in this queue either
+                    if not wait.is_ready(database, key):  # so there is nothing for the others in this queue either
                         break
-                    self._serve(waiter, wish, key)
+                    self._serve(waiter, wait, key)
                 queue.popleft()
 
-    def _serve(self, waiter: Waiter, wish: Wish, key: bytes) -> None:
+    def _serve(self, waiter: Waiter, wait: Wait, key: bytes) -> None:
         self._served.add(waiter.ticket)
-        self._context.serve(waiter.ticket, self._reply(waiter, wish, key))
+        self._context.serve(waiter.ticket, self._reply(waiter, wait, key))
 
-    def _reply(self, waiter: Waiter, wish: Wish, key: bytes) -> Reply:
+    def _reply(self, waiter: Waiter, wait: Wait, key: bytes) -> Reply:
         try:
-            take = partial(wish.take, self._keyspace.databases[waiter.database], key)
+            take = partial(wait.take, self._keyspace.databases[waiter.database], key)
             return publishing_events(self._keyspace, waiter.command, take)
         except Refused as refused:  # for example BLMOVE, whose target is no list
             return refused.reply
@@ -97,9 +97,9 @@ class Serving:
             database.await_nothing()
 
 
-def first_ready_key(keyspace: Keyspace, number: int, wish: Wish) -> bytes | None:
+def first_ready_key(keyspace: Keyspace, number: int, wait: Wait) -> bytes | None:
     """Return the first key that has what a client wants. None: there is no such key now."""
     if not 0 <= number < len(keyspace.databases):
         return None
     database = keyspace.databases[number]
-    return next((key for key in wish.keys if wish.is_ready(database, key)), None)
+    return next((key for key in wait.keys if wait.is_ready(database, key)), None)

@@ -14,12 +14,10 @@ from raftkv.clients.internal_requests import InternalRequest
 from raftkv.clients.member import MUST_NOT_WAIT, ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
 from raftkv.clients.parts.users import AclLogEntry
-from raftkv.clients.rows import NOT_AN_INTEGER, LocalRows
-from raftkv.commands.command import Kind
+from raftkv.clients.rows import LocalRows, wrong_words
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import Refused
+from raftkv.commands.refusals import NOT_AN_INTEGER, Refused
 from raftkv.commands.replies import OK, Error, Reply, SetReply, printable, wrong_arity
-from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import CHANGED_MEANWHILE, users_command
 from raftkv.member import clock, passwords, users_file
 from raftkv.users.rules import (
@@ -64,13 +62,12 @@ Compute = Callable[[Texts], tuple[Texts, Reply]]
 
 class ChangingUsers(InternalRequest):
     """A change of users on its way through the log. If another change comes first, this one is computed again from the
-    new state. So no rule is lost. `command`: what the client has sent."""
+    new state. So no rule is lost."""
 
     def __init__(
         self, client: ClientState, command: list[bytes], compute: Compute, *, replaces_all: bool = False
     ) -> None:
-        super().__init__(client)
-        self._command = command
+        super().__init__(client, command)
         self._compute = compute
         self._replaces_all = replaces_all
         self._base = 0
@@ -107,7 +104,7 @@ class ChangingUsers(InternalRequest):
         argv = users_command(self._base, changes, replaces_all=self._replaces_all and self._base > 0)
         self._index = None
         self._tries += 1
-        server.replica.submit(Kind.WRITE, [argv], IN_DATABASE_0, sum(map(len, argv)), self, system=True)
+        self.submit_to_system([argv])
 
     def _poll(self) -> Reply | NoReply:
         server = self.client.server
@@ -141,7 +138,7 @@ class ChangingUsers(InternalRequest):
     def _check_rights(self) -> None:
         """Look once more whether the client may do this. Another change that came first may have taken the right away,
         or deleted the user. Raises Refused."""
-        refusal = self.client.account.refusal(self._command)
+        refusal = self.client.account.refusal(self.argv)
         if refusal is not None:
             raise Refused(refusal)
 
@@ -152,9 +149,6 @@ class ChangingUsers(InternalRequest):
             client.close_when_sent = True
         return self._reply
 
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        self.on_encoded([encode(reply, False) for reply in replies[start:stop]])
-
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         [reply] = replies
         self._due_ms = self.client.server.now_ms() + FOLLOW_MS_MAX
@@ -164,18 +158,11 @@ class ChangingUsers(InternalRequest):
             self._reply = Error(reply[1:-2].decode(errors="replace"))
         else:
             self._index = int(reply[1:])
-        self._look()
+        self.client.server.polling.poll(self.client)
 
     def fail(self, error: Error) -> None:
         self._reply = error
-        self._look()
-
-    def _look(self) -> None:
-        if not self.client.closed:
-            self.client.server.polling.poll(self.client)
-
-    def argv(self) -> list[bytes]:
-        return [b"acl"]
+        self.client.server.polling.poll(self.client)
 
 
 @command("acl|setuser", -3, "admin noscript loading stale")
@@ -310,7 +297,7 @@ def who_am_i(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 @command("acl|cat", -2, "noscript loading stale")
 def categories(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
-        return _too_many_words(argv)
+        return wrong_words(argv)
     if len(argv) == 2:
         return [category.encode() for category in CATEGORIES]
     wanted = argv[2].lower().decode(errors="replace")
@@ -320,14 +307,10 @@ def categories(client: ClientState, argv: list[bytes]) -> Reply:
     return [row.name.encode() for row in rows if f"@{wanted}" in row.categories]
 
 
-def _too_many_words(argv: list[bytes]) -> Error:
-    return Error(f"ERR unknown subcommand or wrong number of arguments for '{printable(argv[1])}'. Try ACL HELP.")
-
-
 @command("acl|genpass", -2, "noscript loading stale")
 def generate_password(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     if len(argv) > 3:
-        return _too_many_words(argv)
+        return wrong_words(argv)
     bits = parse_integer(argv[2]) if len(argv) == 3 else 256
     if bits is None:
         return NOT_AN_INTEGER
@@ -361,7 +344,7 @@ def dry_run(client: ClientState, argv: list[bytes]) -> Reply:
 def log(client: ClientState, argv: list[bytes]) -> Reply:
     accounts = client.server.users
     if len(argv) > 3:
-        return _too_many_words(argv)
+        return wrong_words(argv)
     if argv[2:] and argv[2].lower() == b"reset":
         accounts.acl_log.clear()
         return OK

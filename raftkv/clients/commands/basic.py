@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.clients.member import ClientState
-from raftkv.clients.rows import NOT_AN_INTEGER, LocalRows
+from raftkv.clients.rows import LocalRows
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NOT_AN_INTEGER
 from raftkv.commands.replies import OK, Error, Reply, Simple, Verbatim, printable, wrong_arity
 from raftkv.commands.rows import REDIS_VERSION, help_reply
 from raftkv.member import clock

@@ -14,13 +14,13 @@ from raftkv.clients.commands.login import NAME_REFUSED, is_printable_name
 from raftkv.clients.descriptions import line
 from raftkv.clients.member import ALL_REPLIES, ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
-from raftkv.clients.rows import NOT_AN_INTEGER, SYNTAX_ERROR, LocalRows
+from raftkv.clients.rows import LocalRows, timeout_ms_in, wrong_words
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Reply, Verbatim, printable
 
 command: Final = LocalRows("connection", acl="connection")
 
-NOT_A_TIMEOUT: Final = Error("ERR timeout is not an integer or out of range")
 _UNBLOCK_REASONS: Final = {b"timeout": None, b"error": Error("UNBLOCKED client unblocked via CLIENT UNBLOCK")}
 
 
@@ -49,7 +49,7 @@ def list_(client: ClientState, argv: list[bytes]) -> Reply:
             return Error("ERR Invalid client ID")
         chosen = [clients[number] for number in ids if number in clients]
     elif len(argv) != 2:
-        return SYNTAX_ERROR
+        return SYNTAX
     return Verbatim(b"".join(map(line, chosen)))
 
 
@@ -90,7 +90,7 @@ def reply(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     elif mode == b"skip":
         client.hidden_replies = client.hidden_replies or 1
     else:
-        return SYNTAX_ERROR
+        return SYNTAX
     return NO_REPLY
 
 
@@ -98,7 +98,7 @@ def reply(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 def no_evict(client: ClientState, argv: list[bytes]) -> Reply:
     """Choose whether this client is spared when all clients together take too much memory."""
     if argv[2].lower() not in (b"on", b"off"):
-        return SYNTAX_ERROR
+        return SYNTAX
     spared = client.server.limits.spared
     (spared.add if argv[2].lower() == b"on" else spared.discard)(client)
     return OK
@@ -107,23 +107,19 @@ def no_evict(client: ClientState, argv: list[bytes]) -> Reply:
 @command("client|no-touch", 3, "noscript loading stale")
 def no_touch(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """Accepted without effect. Where the use of keys is noted (`maxmemory-policy`), all clients count."""
-    return OK if argv[2].lower() in (b"on", b"off") else SYNTAX_ERROR
+    return OK if argv[2].lower() in (b"on", b"off") else SYNTAX
 
 
 @command("client|pause", -3, "admin noscript loading stale")
 def pause(client: ClientState, argv: list[bytes]) -> Reply:
     mode = argv[3].lower() if len(argv) > 3 else b"all"
     if len(argv) > 4:
-        return Error(
-            f"ERR unknown subcommand or wrong number of arguments for '{printable(argv[1])}'. Try CLIENT HELP."
-        )
+        return wrong_words(argv)
     if mode not in (b"write", b"all"):
         return Error("ERR CLIENT PAUSE mode must be WRITE or ALL")
-    timeout_ms = parse_integer(argv[2])
-    if timeout_ms is None:
-        return NOT_A_TIMEOUT
-    if timeout_ms < 0:
-        return Error("ERR timeout is negative")
+    timeout_ms = timeout_ms_in(argv[2])
+    if isinstance(timeout_ms, Error):
+        return timeout_ms
     server = client.server
     server.pause.begin(server.now_ms() + timeout_ms, stops_reads=mode == b"all")
     return OK
@@ -139,8 +135,7 @@ def unpause(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 def unblock(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     """End the waiting of another client: BLPOP and its relatives, or WAIT."""
     if len(argv) > 4:
-        word = printable(argv[1])
-        return Error(f"ERR unknown subcommand or wrong number of arguments for '{word}'. Try CLIENT HELP.")
+        return wrong_words(argv)
     reason = argv[3].lower() if len(argv) == 4 else b"timeout"
     if reason not in _UNBLOCK_REASONS:
         return Error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")

@@ -16,9 +16,9 @@ from typing import Final
 
 from raftkv.clients.member import MUST_NOT_WAIT, ClientState, ServingMember
 from raftkv.clients.no_reply import NO_REPLY, NoReply
-from raftkv.clients.rows import NOT_AN_INTEGER
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NOT_AN_INTEGER
 from raftkv.commands.replies import Error, Reply
 from raftkv.redis.engine.database import Database
 from raftkv.redis.machine import RedisMachine

@@ -11,11 +11,11 @@ from functools import cache
 from typing import Any, Final
 
 from raftkv.clients.member import ClientState, ServingMember
-from raftkv.clients.rows import SYNTAX_ERROR, LocalRows
+from raftkv.clients.rows import LocalRows
 from raftkv.commands.command import Command
 from raftkv.commands.glob import glob_matcher
 from raftkv.commands.keys import keys_of
-from raftkv.commands.refusals import Refused
+from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply, SetReply, Simple
 
 command: Final = LocalRows("server", acl="connection")
@@ -83,7 +83,7 @@ def list_(client: ClientState, argv: list[bytes]) -> Reply:
     elif len(argv) == 2:
         fits = _any
     if fits is None:
-        return SYNTAX_ERROR
+        return SYNTAX
     return [row.name.encode() for row in _with_subcommands(client.server.commands.rows) if fits(row)]
 
 

@@ -12,8 +12,9 @@ first, because they may fail.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import chain
 from typing import Final
+
+import msgspec
 
 from raftkv import config
 from raftkv.clients.commands.config_names import APPENDFSYNC, BUFFER_LIMITS, NAMES, Name
@@ -21,17 +22,15 @@ from raftkv.clients.commands.config_values import BadValue, buffer_limits
 from raftkv.clients.internal_requests import InternalRequest
 from raftkv.clients.member import MUST_NOT_WAIT, ClientState, ServingMember
 from raftkv.clients.no_reply import NO_REPLY, NoReply
-from raftkv.clients.rows import SYNTAX_ERROR, LocalRows
-from raftkv.commands.command import Kind
+from raftkv.clients.rows import LocalRows
 from raftkv.commands.glob import glob_matcher, has_wildcard
+from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import OK, Encoded, Error, Reply, printable
 from raftkv.errors import ConfigError
-from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import configure_command, settings_command
 from raftkv.member.passwords import hashed, is_hash
 from raftkv.member.shared_settings import PASSWORD
 from raftkv.settings import BY_NAME
-from raftkv.wire.resp_encode import encode
 
 command: Final = LocalRows("server")
 
@@ -83,7 +82,7 @@ def _matching(server: ServingMember, pattern: bytes) -> list[tuple[bytes, Name]]
 @command("config|set", -4, "admin noscript loading stale")
 def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if len(argv) % 2:
-        return SYNTAX_ERROR
+        return SYNTAX
     chosen = _chosen(client.server, argv)
     if isinstance(chosen, Error):
         return chosen
@@ -126,14 +125,13 @@ def _chosen(server: ServingMember, argv: list[bytes]) -> list[tuple[Name, str]] 
     return list(chosen.values())
 
 
-class Change:
+class Change(msgspec.Struct):
     """The changes of one CONFIG SET, sorted by how far they reach."""
 
-    def __init__(self) -> None:
-        self.here: dict[str, str] = {}
-        self.shared: dict[str, str] = {}
-        self.of_machine: dict[str, int] = {}
-        self.unused: dict[str, str] = {}
+    here: dict[str, str] = {}
+    shared: dict[str, str] = {}
+    of_machine: dict[str, int] = {}
+    unused: dict[str, str] = {}
 
     def add(self, name: Name, value: str) -> None:
         """Raises BadValue."""
@@ -172,20 +170,15 @@ class Configuring(InternalRequest):
     that sets a value and then reads it gets the new one."""
 
     def __init__(self, client: ClientState, change: Change) -> None:
-        super().__init__(client)
+        super().__init__(client, [b"config"])
         self._change = change
 
     def begin(self) -> Reply | NoReply:
         client = self.client
         if not client.may_wait:
             return MUST_NOT_WAIT
-        commands = self._change.commands()
-        size_bytes = sum(map(len, chain(*commands)))
-        client.server.replica.submit(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, self, system=True)
+        self.submit_to_system(self._change.commands())
         return client.answer_later()
-
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        self.on_encoded([encode(reply, self.resp3) for reply in replies[start:stop]])
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         client = self.client
@@ -205,9 +198,6 @@ class Configuring(InternalRequest):
 
         reply = client.answer_when(when_followed)
         return None if isinstance(reply, NoReply) else client.answer(reply, self.resp3)
-
-    def argv(self) -> list[bytes]:
-        return [b"config"]
 
 
 def _failed(name: Name, reason: str) -> Error:

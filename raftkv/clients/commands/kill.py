@@ -6,8 +6,9 @@ from collections.abc import Callable
 from typing import Final
 
 from raftkv.clients.member import ClientState
-from raftkv.clients.rows import SYNTAX_ERROR, LocalRows
+from raftkv.clients.rows import LocalRows
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import OK, Error, Reply, printable
 
 command: Final = LocalRows("connection", acl="connection")
@@ -38,7 +39,7 @@ def kill(client: ClientState, argv: list[bytes]) -> Reply:
     spares_me = True
     for position in range(2, len(argv), 2):
         if position + 1 == len(argv):
-            return SYNTAX_ERROR
+            return SYNTAX
         option, value = argv[position].lower(), argv[position + 1]
         if option == b"skipme" and value.lower() in (b"yes", b"no"):
             spares_me = value.lower() == b"yes"
@@ -73,7 +74,7 @@ def _filter(option: bytes, value: bytes) -> Filter | Error:
     if option == b"user":
         # A client that has not logged in has no user yet.
         return lambda client: client.authenticated and client.account.name == value
-    return SYNTAX_ERROR
+    return SYNTAX
 
 
 def _close(client: ClientState, victims: list[ClientState]) -> None:

@@ -12,8 +12,9 @@ from raftkv.clients.access import note_refusal
 from raftkv.clients.cluster_view import mode
 from raftkv.clients.member import MUST_NOT_WAIT, ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
-from raftkv.clients.rows import SYNTAX_ERROR, LocalRows
+from raftkv.clients.rows import LocalRows
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import OK, Error, Reply, Simple, printable
 from raftkv.commands.rows import REDIS_VERSION
 from raftkv.users.rights import Denial
@@ -82,7 +83,7 @@ def is_printable_name(text: bytes) -> bool:
 @command("auth", -2, "noscript loading stale fast no_auth allow_busy", before_login=True)
 def auth(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if len(argv) > 3:
-        return SYNTAX_ERROR
+        return SYNTAX
     if len(argv) == 2 and client.server.users.default.user.needs_no_password:
         return NO_PASSWORD_SET
     user, password = argv[1:] if len(argv) == 3 else (DEFAULT_USER, argv[1])

@@ -17,17 +17,15 @@ from raftkv.clients.rows import LocalRows
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Encoded, Error, Reply
 from raftkv.errors import LeaseInForce
+from raftkv.group.request import OwnResponder
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.membership import Membership
 
 command: Final = LocalRows("server", in_transaction="refused")
 
 
-class _Asked:
+class _Asked(OwnResponder):
     """The `Responder` of one client's command."""
-
-    remote = False
-    readonly = False
 
     def __init__(self, client: ClientState, argv: list[bytes]) -> None:
         self.resp3 = client.resp3
@@ -44,10 +42,7 @@ class _Asked:
     def on_redirect(self, leader_id: int) -> None:
         self.reply = moved(self._server, self._argv, leader_id)
 
-    def on_not_done(self, error: Error) -> None:
-        self.reply = error
-
-    def on_unknown(self, error: Error) -> None:
+    def on_failed(self, error: Error) -> None:
         self.reply = error
 
 

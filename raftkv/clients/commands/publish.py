@@ -7,9 +7,9 @@ from typing import Final
 from raftkv.clients.member import ClientState
 from raftkv.clients.no_reply import NO_REPLY, UNFINISHED, NoReply
 from raftkv.clients.parts.publishing.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL, NameKind
-from raftkv.clients.rows import LocalRows
+from raftkv.clients.rows import LocalRows, wrong_words
 from raftkv.commands.glob import matching
-from raftkv.commands.replies import Error, Reply, as_replies, printable
+from raftkv.commands.replies import Reply, as_replies
 
 command: Final = LocalRows("pubsub")
 
@@ -50,9 +50,7 @@ def shard_channels(client: ClientState, argv: list[bytes]) -> Reply:
 
 def _names(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
-        return Error(
-            f"ERR unknown subcommand or wrong number of arguments for '{printable(argv[1])}'. Try PUBSUB HELP."
-        )
+        return wrong_words(argv)
     names = client.server.publishing.audiences.of[kind]
     return as_replies(matching(argv[2], names) if len(argv) == 3 else list(names))
 

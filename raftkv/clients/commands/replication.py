@@ -13,9 +13,10 @@ from typing import Final
 from raftkv.clients.cluster_view import host_and_port, leader_address, leads, peers
 from raftkv.clients.member import ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
-from raftkv.clients.rows import NOT_AN_INTEGER, LocalRows
+from raftkv.clients.rows import LocalRows, timeout_ms_in
 from raftkv.commands.command import Kind
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NOT_AN_INTEGER
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.request import MATCHES, OwnResponder
 from raftkv.machine.interface import IN_DATABASE_0
@@ -44,13 +45,12 @@ def role(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 
 @command("wait", 3, "noscript", group="generic", acl="connection")
 def wait(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
-    wanted, timeout_ms = parse_integer(argv[1]), parse_integer(argv[2])
+    wanted = parse_integer(argv[1])
     if wanted is None:
         return NOT_AN_INTEGER
-    if timeout_ms is None:
-        return Error("ERR timeout is not an integer or out of range")
-    if timeout_ms < 0:
-        return Error("ERR timeout is negative")
+    timeout_ms = timeout_ms_in(argv[2])
+    if isinstance(timeout_ms, Error):
+        return timeout_ms
     server = client.server
     copies = Copies(client)
     due_ms = server.now_ms() + timeout_ms if timeout_ms else None

@@ -13,8 +13,9 @@ from typing import Final
 from raftkv.clients.cluster_view import PeerView, host_and_port, node_id, peers, when_led
 from raftkv.clients.member import ClientState, ServingMember
 from raftkv.clients.no_reply import NoReply
-from raftkv.clients.rows import NOT_AN_INTEGER, LocalRows
+from raftkv.clients.rows import LocalRows
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NOT_AN_INTEGER
 from raftkv.commands.replies import Error, NullArray, Reply, Simple, printable
 from raftkv.settings import join_address
 

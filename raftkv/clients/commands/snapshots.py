@@ -7,8 +7,9 @@ from typing import Final
 
 from raftkv.clients.member import ClientState, ServingMember
 from raftkv.clients.no_reply import NO_REPLY, NoReply
-from raftkv.clients.rows import NOT_AN_INTEGER, SYNTAX_ERROR, LocalRows
+from raftkv.clients.rows import LocalRows
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.errors import StorageCorrupt
 
@@ -47,7 +48,7 @@ def bgsave(client: ClientState, argv: list[bytes]) -> Reply:
     replica = client.server.replica
     scheduled = len(argv) == 2 and argv[1].lower() == b"schedule"
     if len(argv) > 1 and not scheduled:
-        return SYNTAX_ERROR
+        return SYNTAX
     if replica.snapshots.is_taking:
         if not scheduled:
             return Error("ERR Background save already in progress")

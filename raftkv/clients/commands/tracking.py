@@ -6,8 +6,9 @@ from typing import Final
 
 from raftkv.clients.member import ClientState
 from raftkv.clients.parts.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
-from raftkv.clients.rows import NOT_AN_INTEGER, SYNTAX_ERROR, LocalRows
+from raftkv.clients.rows import LocalRows
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX
 from raftkv.commands.replies import OK, Error, Reply, SetReply, printable
 from raftkv.machine.interface import changes_of
 
@@ -57,12 +58,12 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
         elif option == b"prefix" and (text := next(words, None)) is not None:
             prefixes.append(text)
         else:
-            return SYNTAX_ERROR
+            return SYNTAX
     if argv[2].lower() == b"off":
         table.on_reset(client)
         return OK
     if argv[2].lower() != b"on":
-        return SYNTAX_ERROR
+        return SYNTAX
     if not changes_of(client.server.replica.machine).reports_changes:
         return REPORTS_NO_CHANGES
     before = client.tracking
@@ -124,7 +125,7 @@ def caching(client: ClientState, argv: list[bytes]) -> Reply:
     if tracking is None:
         return CACHING_WITHOUT_MODE
     if wanted not in (b"yes", b"no"):
-        return SYNTAX_ERROR
+        return SYNTAX
     if wanted == b"yes" and tracking.mode != "optin":
         return CACHING_YES
     if wanted == b"no" and tracking.mode != "optout":

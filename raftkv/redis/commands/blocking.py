@@ -1,6 +1,6 @@
 """BLPOP and the other commands whose client waits until there is an element to take.
 
-This file only says what a client wants: see `Wish`. The waiting itself is done elsewhere:
+This file only says what a client wants: see `Wait`. The waiting itself is done elsewhere:
 
     clients/parts/waiting/clients.py   the client's side: the time limit, CLIENT UNBLOCK, a closed connection
     group/parts/waiting/queue.py     the leader knows who waits, and names clients in the entry that may serve them
@@ -53,7 +53,7 @@ def read_timeout(text: bytes) -> int:
     return milliseconds
 
 
-class Wish(ABC):
+class Wait(ABC):
     """What a blocking command waits for: an element of any of its keys. The first key that has one is used.
 
     keys: the keys, in the client's order.
@@ -93,7 +93,7 @@ class Wish(ABC):
         return None
 
 
-class _Elements(Wish):
+class _Elements(Wait):
     """Elements from one end of a list. `count`: how many at most; None for one element without an array around it."""
 
     value_type = List
@@ -114,7 +114,7 @@ class _Elements(Wish):
         return [b"LPUSH" if self._left else b"RPUSH", reply[0], *reversed(taken)]
 
 
-class _Move(Wish):
+class _Move(Wait):
     """One element, which goes to another list."""
 
     value_type = List
@@ -130,7 +130,7 @@ class _Move(Wish):
         return lists.move(db, name, self._target, from_left=self._from_left, to_left=self._to_left)
 
 
-class _Scored(Wish):
+class _Scored(Wait):
     """Members of a sorted set with the lowest or the highest scores. `count`: as for `_Elements`."""
 
     value_type = SortedSet
@@ -155,7 +155,7 @@ class _Scored(Wish):
         return [b"ZADD", reply[0], b"NX", *(word for member, score in taken for word in (b"%.17g" % score, member))]
 
 
-class _GroupEntries(Wish):
+class _GroupEntries(Wait):
     """Entries of streams that a consumer group has not seen yet. A stream is also ready if it or its group is gone: the
     client then gets an error."""
 
@@ -195,54 +195,54 @@ _GROUP_GONE: Final = Error("NOGROUP the consumer group this client was blocked o
 # What each command wants. These functions get a command with the right number of words, and raise Refused.
 
 
-ReadWish = Callable[[list[bytes]], Wish]
+ReadWait = Callable[[list[bytes]], Wait]
 
-_WISHES: Final[dict[bytes, tuple[int, ReadWish]]] = {}
+_WAITS: Final[dict[bytes, tuple[int, ReadWait]]] = {}
 """Name of a blocking command -> its arity, and the function that reads its arguments."""
 
 
-def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadWish], ReadWish]:
+def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadWait], ReadWait]:
     """Like `command`, for the function that reads the arguments of a blocking command. The handler is made from it."""
 
-    def add(read: ReadWish) -> ReadWish:
+    def add(read: ReadWait) -> ReadWait:
         @command(name, arity, flags, wait_ms=lambda argv: read(argv).timeout_ms, **more)
         def take_now(db: Database, argv: list[bytes]) -> Reply:
-            wish = read(argv)
-            for each in wish.keys:
-                if db.fetch_as(each, wish.value_type) is not None:
-                    return wish.take(db, each)
-            return wish.nothing
+            wait = read(argv)
+            for each in wait.keys:
+                if db.fetch_as(each, wait.value_type) is not None:
+                    return wait.take(db, each)
+            return wait.nothing
 
-        _WISHES[name.encode()] = arity, read
+        _WAITS[name.encode()] = arity, read
         return read
 
     return add
 
 
 @_blocking("blpop", -3, "write noscript blocking", keys="RW access delete at 1 to -2", event="lpop")
-def _blpop(argv: list[bytes]) -> Wish:
+def _blpop(argv: list[bytes]) -> Wait:
     return _Elements(argv[1:-1], read_timeout(argv[-1]), left=True)
 
 
 @_blocking("brpop", -3, "write noscript blocking", keys="RW access delete at 1 to -2", event="rpop")
-def _brpop(argv: list[bytes]) -> Wish:
+def _brpop(argv: list[bytes]) -> Wait:
     return _Elements(argv[1:-1], read_timeout(argv[-1]), left=False)
 
 
 @_blocking("blmpop", -5, "write blocking", keys="RW access delete counted at 2")
-def _blmpop(argv: list[bytes]) -> Wish:
+def _blmpop(argv: list[bytes]) -> Wait:
     names, left, count = lists.read_lmpop(argv[2:])
     return _Elements(names, read_timeout(argv[1]), left=left, count=count)
 
 
 @_blocking("blmove", 6, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2")
-def _blmove(argv: list[bytes]) -> Wish:
+def _blmove(argv: list[bytes]) -> Wait:
     from_left, to_left = lists.read_side(argv[3]), lists.read_side(argv[4])
     return _Move(argv[1], argv[2], read_timeout(argv[5]), from_left=from_left, to_left=to_left)
 
 
 @_blocking("brpoplpush", 4, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2")
-def _brpoplpush(argv: list[bytes]) -> Wish:
+def _brpoplpush(argv: list[bytes]) -> Wait:
     return _Move(argv[1], argv[2], read_timeout(argv[3]), from_left=False, to_left=True)
 
 
@@ -255,7 +255,7 @@ def _brpoplpush(argv: list[bytes]) -> Wish:
     keys="RW access delete at 1 to -2",
     event="zpopmin",
 )
-def _bzpopmin(argv: list[bytes]) -> Wish:
+def _bzpopmin(argv: list[bytes]) -> Wait:
     return _Scored(argv[1:-1], read_timeout(argv[-1]), lowest=True)
 
 
@@ -268,34 +268,34 @@ def _bzpopmin(argv: list[bytes]) -> Wish:
     keys="RW access delete at 1 to -2",
     event="zpopmax",
 )
-def _bzpopmax(argv: list[bytes]) -> Wish:
+def _bzpopmax(argv: list[bytes]) -> Wait:
     return _Scored(argv[1:-1], read_timeout(argv[-1]), lowest=False)
 
 
 @_blocking("bzmpop", -5, "write blocking", group="sorted-set", acl="sortedset", keys="RW access delete counted at 2")
-def _bzmpop(argv: list[bytes]) -> Wish:
+def _bzmpop(argv: list[bytes]) -> Wait:
     names, lowest, count = zsets.read_zmpop(argv[2:])
     return _Scored(names, read_timeout(argv[1]), lowest=lowest, count=count)
 
 
-_WISHES[b"xreadgroup"] = XREADGROUP_ARITY, lambda argv: _GroupEntries(read_options(argv))
+_WAITS[b"xreadgroup"] = XREADGROUP_ARITY, lambda argv: _GroupEntries(read_options(argv))
 
 
-def wish_of(command: list[bytes]) -> Wish | None:
+def wait_of(command: list[bytes]) -> Wait | None:
     """Return what a waiting command wants. None: it is no correct blocking command."""
     if sum(map(len, command)) <= USUAL_BYTES_MAX:
-        return _usual_wish(tuple(command))
-    return _read_wish(command)
+        return _usual_wait(tuple(command))
+    return _read_wait(command)
 
 
 @lru_cache(maxsize=1024)
-def _usual_wish(words: tuple[bytes, ...]) -> Wish | None:
-    """Each member asks several times for the wish of a client that waits. Most clients have sent the same command."""
-    return _read_wish(list(words))
+def _usual_wait(words: tuple[bytes, ...]) -> Wait | None:
+    """Each member asks several times for the wait of a client that waits. Most clients have sent the same command."""
+    return _read_wait(list(words))
 
 
-def _read_wish(command: list[bytes]) -> Wish | None:
-    found = _WISHES.get(command[0].lower()) if command else None
+def _read_wait(command: list[bytes]) -> Wait | None:
+    found = _WAITS.get(command[0].lower()) if command else None
     if found is None or not fits(found[0], len(command)):
         return None
     try:

@@ -139,8 +139,9 @@ class Publishing(Part[Subscriber]):
             return len(self.audiences.of[kind].get(channel, ()))
         audiences = self.audiences.reached_by(kind, channel)
         self._compared += self._comparing
-        self.broadcast.publish(publication, is_awaited=any(audience.elsewhere for _, audience in audiences))
-        if len(self.broadcast.unsent) == 1:  # it may wait for the next tick
+        is_awaited = any(audience.elsewhere for _, audience in audiences)
+        self.broadcast.publish(publication, is_awaited=is_awaited)
+        if not is_awaited and len(self.broadcast.unsent) == 1:  # it waits for the next tick
             self.wake()
         if self._queue or not self._may_send:
             self.deliver([publication])
