@@ -108,14 +108,13 @@ def test_hidden_replies_to_an_exec_with_a_huge_reply(cluster: Cluster) -> None:
 
 
 def test_hello_within_an_exec_with_a_huge_reply(cluster: Cluster) -> None:
-    """HELLO 3 changes only later replies of the connection's own commands. The state machine's replies are all encoded
-    for RESP2."""
+    """As in Redis, HELLO 3 changes the protocol of the later replies, and only of those."""
     client = cluster.connect()
     fill(client)
     client.call(b"HSET", b"h", b"a", b"1")
     queue = ["MULTI", "LPOP l 100", "COMMAND DOCS nosuch", "HELLO 3", "HGETALL h", "COMMAND DOCS nosuch", "EXEC"]
     [items, none, _, pairs, no_docs] = client.pipeline(*queue)[-1]
-    assert (items, none, pairs, no_docs) == (ITEMS, [], [b"a", b"1"], {})
+    assert (items, none, pairs, no_docs) == (ITEMS, [], {b"a": b"1"}, {})
     assert client.ask("HGETALL h") == {b"a": b"1"}
 
 
