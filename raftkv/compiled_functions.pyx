@@ -280,7 +280,7 @@ def encode_shares(list replies not None, list counts not None, bint resp3):
     return shares
 
 
-# ---- commands (clients/connection.py, redis/machine.py, redis/commands/)
+# ---- commands (clients/table.py, redis/machine.py, redis/commands/)
 
 
 def lowest_kind(list commands not None, dict rows not None):
