@@ -10,7 +10,7 @@ import re
 from typing import Final
 
 from raftkv import old_names
-from raftkv.commands.replies import Error
+from raftkv.commands.replies import Error, printable
 
 _is_code: Final = re.compile(r"[A-Z][A-Z0-9_]{2,}").fullmatch
 """Matches the code word at the start of an error text, such as NOTFOUND."""
@@ -40,6 +40,12 @@ NOT_AN_INTEGER: Final = Error("ERR value is not an integer or out of range")
 NOT_A_FLOAT: Final = Error("ERR value is not a valid float")
 NOT_POSITIVE: Final = Error("ERR value is out of range, must be positive")
 OUT_OF_RANGE: Final = Error("ERR value is out of range")
+NOT_FINITE: Final = Error("ERR increment would produce NaN or Infinity")
+NO_KEYS: Final = Error("ERR numkeys should be greater than 0")
+TOO_MANY_KEYS: Final = Error("ERR Number of keys can't be greater than number of args")
+NEGATIVE_LIMIT: Final = Error("ERR LIMIT can't be negative")
+COUNT_TOO_SMALL: Final = Error("ERR COUNT must be > 0")
+WRONG_FOOTER: Final = Error("ERR DUMP payload version or checksum are wrong")
 WOULD_OVERFLOW: Final = Error("ERR increment or decrement would overflow")
 INDEX_OUT_OF_RANGE: Final = Error("ERR index out of range")
 NO_SUCH_KEY: Final = Error("ERR no such key")
@@ -51,3 +57,9 @@ STRING_TOO_LONG: Final = Error("ERR string exceeds maximum allowed size (proto-m
 def invalid_expire_time(name: str) -> Error:
     """The error for an expiry that must be positive and is not, or that does not fit into 64 bits."""
     return Error(f"ERR invalid expire time in '{name}' command")
+
+
+def wrong_words(container: str, subcommand: bytes) -> Error:
+    """The error for a subcommand with words that it does not take, such as an unknown option."""
+    name = printable(subcommand)
+    return Error(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.")

@@ -5,20 +5,24 @@ All functions raise Refused with the error text of Redis. What counts as a numbe
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from typing import Final, TypeVar
 
+from raftkv.commands import refusals
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN, parse_integer
-from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER, SYNTAX, Refused, invalid_expire_time
+from raftkv.commands.refusals import NOT_A_FLOAT, NOT_AN_INTEGER, NOT_POSITIVE, SYNTAX, Refused, invalid_expire_time
 from raftkv.commands.replies import Error
 from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.math.double import parse_double
+from raftkv.redis.math.long_double import LongDouble, parse_long_double
 
 T = TypeVar("T")
 
 EXPIRY_UNITS: Final = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 """Option -> (milliseconds in one unit, whether the time counts from now). EXAT and PXAT count from 1970."""
 
+_NO_COUNT: Final = Error("ERR count should be greater than 0")
 _NO_NEW_EXPIRY: Final = frozenset({b"KEEPTTL", b"PERSIST"})
 _EXCLUDED_BY: Final[dict[bytes, frozenset[bytes]]] = {
     b"NX": frozenset({b"XX"}),
@@ -33,6 +37,28 @@ _EXCLUDED_BY: Final[dict[bytes, frozenset[bytes]]] = {
 def integer(text: bytes, refusal: Error = NOT_AN_INTEGER) -> int:
     """Return a 64-bit integer. Raises Refused(refusal) for anything else."""
     number = parse_integer(text)
+    if number is None:
+        raise Refused(refusal)
+    return number
+
+
+def at_least(lowest: int, text: bytes, refusal: Error = NOT_POSITIVE) -> int:
+    """Return a 64-bit integer from `lowest` on. Raises Refused(refusal) for anything else."""
+    number = parse_integer(text)
+    if number is None or number < lowest:
+        raise Refused(refusal)
+    return number
+
+
+def double(text: bytes, refusal: Error = NOT_A_FLOAT) -> float:
+    number = parse_double(text)
+    if number is None:
+        raise Refused(refusal)
+    return number
+
+
+def long_double(text: bytes, refusal: Error = NOT_A_FLOAT) -> LongDouble:
+    number = parse_long_double(text)
     if number is None:
         raise Refused(refusal)
     return number
@@ -58,8 +84,49 @@ def database_number(text: bytes, databases: int) -> int:
     """Return the number of an existing database."""
     number = integer32(text)
     if not 0 <= number < databases:
-        raise Refused(DATABASE_OUT_OF_RANGE)
+        raise Refused(refusals.DATABASE_OUT_OF_RANGE)
     return number
+
+
+def index_range(start: int, stop: int, length: int) -> tuple[int, int]:
+    """Convert ``start stop`` of a command to (first, end). `stop` is part of the range, and `end` is not. Negative
+    numbers count from the last element. An empty range is (0, 0)."""
+    first = max(0, start + length if start < 0 else start)
+    end = min(length, (stop + length if stop < 0 else stop) + 1)
+    return (first, end) if first < end else (0, 0)
+
+
+def option_pairs(words: list[bytes], *allowed: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield (option in upper case, its value), one at a time, so that the client hears of its first mistake."""
+    for at in range(0, len(words), 2):
+        option = words[at].upper()
+        if option not in allowed or at + 1 == len(words):
+            raise Refused(SYNTAX)
+        yield option, words[at + 1]
+
+
+def random_options(argv: list[bytes], option: bytes) -> tuple[int, bool]:
+    """Read ``count [option]`` of HRANDFIELD and ZRANDMEMBER. Return the count, and whether the option is there."""
+    count, has_option = signed_count(argv[2]), len(argv) > 3
+    if len(argv) > 4 or (has_option and argv[3].upper() != option):
+        raise Refused(SYNTAX)
+    if has_option and abs(count) > INT64_MAX // 2:
+        raise Refused(refusals.OUT_OF_RANGE)
+    return count, has_option
+
+
+def multi_pop_options(words: list[bytes], low_end: bytes, high_end: bytes) -> tuple[list[bytes], bool, int]:
+    """Read ``numkeys key [key ...] low_end|high_end [COUNT count]`` of LMPOP and ZMPOP. Return the keys, whether the
+    low end is meant, and how many elements to remove."""
+    count = at_least(1, words[0], refusals.NO_KEYS)
+    names, rest = words[1 : 1 + count], words[1 + count :]
+    if not rest or (end := rest[0].upper()) not in (low_end, high_end):
+        raise Refused(SYNTAX)
+    if len(rest) == 1:
+        return names, end == low_end, 1
+    if len(rest) != 3 or rest[1].upper() != b"COUNT":
+        raise Refused(SYNTAX)
+    return names, end == low_end, at_least(1, rest[2], _NO_COUNT)
 
 
 _REMEMBERED: Final = 256

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX
-from raftkv.commands.refusals import SYNTAX, Refused
+from raftkv.commands.refusals import SYNTAX, WRONG_FOOTER, Refused
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
@@ -31,7 +31,6 @@ command: Final = Rows("generic")
 
 _BUSY_KEY: Final = Error("BUSYKEY Target key name already exists.")
 _NEGATIVE_TTL: Final = Error("ERR Invalid TTL value, must be >= 0")
-_WRONG_FOOTER: Final = Error("ERR DUMP payload version or checksum are wrong")
 _MALFORMED: Final = Error("ERR Bad data format")
 
 DUMPED_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -84,7 +83,7 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
             db.keyspace.version,
         )
     except WrongFooter:
-        return _WRONG_FOOTER
+        return WRONG_FOOTER
     except Malformed:
         return _MALFORMED
     keyspace = db.keyspace

@@ -11,7 +11,7 @@ from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.glob import glob_matcher
-from raftkv.commands.refusals import Refused
+from raftkv.commands.refusals import WRONG_FOOTER, Refused, wrong_words
 from raftkv.commands.replies import OK, Error, Reply, SetReply, Simple, printable
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
@@ -110,15 +110,10 @@ def delete(db: Database, argv: list[bytes]) -> Reply:
     return OK
 
 
-def _too_many_words(subcommand: bytes) -> Error:
-    name = printable(subcommand)
-    return Error(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP.")
-
-
 @command("function|flush", -2, "write noscript")
 def flush(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 3 and not db.keyspace.is_before(EXACT_ARGUMENTS_SINCE):
-        return _too_many_words(argv[1])
+        return wrong_words("FUNCTION", argv[1])
     if not is_flush_mode(argv):
         return Error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
     db.keyspace.scripts.replace_libraries({}, {})
@@ -176,7 +171,7 @@ def dump(db: Database, _argv: list[bytes]) -> Reply:
 @command("function|restore", -3, "write denyoom noscript")
 def restore(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 4:
-        return _too_many_words(b"restore" if db.keyspace.is_before(EXACT_ARGUMENTS_SINCE) else argv[1])
+        return wrong_words("FUNCTION", b"restore" if db.keyspace.is_before(EXACT_ARGUMENTS_SINCE) else argv[1])
     policy = argv[3].lower() if len(argv) == 4 else b"append"
     if policy not in _POLICIES:
         return Error("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
@@ -188,7 +183,7 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
             texts = [*texts]
         libraries = [(_translated(db, text), text) for text in texts]  # The first wrong library ends this.
     except WrongFooter:
-        return Error("ERR DUMP payload version or checksum are wrong")
+        return WRONG_FOOTER
     except Malformed as error:
         return Error(f"ERR {error}")
     store = db.keyspace.scripts

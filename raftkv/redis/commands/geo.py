@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.refusals import NOT_A_FLOAT, SYNTAX, Refused
+from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply, SpelledDouble
 from raftkv.commands.rows import Rows
+from raftkv.redis.commands.arguments import double
 from raftkv.redis.commands.zsets import zadd
 from raftkv.redis.engine.database import Database
 from raftkv.redis.math import geohash
-from raftkv.redis.math.double import parse_double
 from raftkv.redis.types.sorted_set import SortedSet
 
 command: Final = Rows("geo", acl="geo")
@@ -27,18 +27,10 @@ _NO_UNIT: Final = Error("ERR unsupported unit provided. please use M, KM, FT, MI
 
 def place_of(longitude_text: bytes, latitude_text: bytes) -> tuple[float, float]:
     """Return (longitude, latitude). Raises Refused."""
-    longitude, latitude = number_of(longitude_text, NOT_A_FLOAT), number_of(latitude_text, NOT_A_FLOAT)
+    longitude, latitude = double(longitude_text), double(latitude_text)
     if abs(longitude) > geohash.LONGITUDE_MAX or abs(latitude) > geohash.LATITUDE_MAX:
         raise Refused(Error(f"ERR invalid longitude,latitude pair {longitude:f},{latitude:f}"))
     return longitude, latitude
-
-
-def number_of(text: bytes, refusal: Error) -> float:
-    """Return a floating-point number. Raises Refused(refusal)."""
-    number = parse_double(text)
-    if number is None:
-        raise Refused(refusal)
-    return number
 
 
 def unit_of(text: bytes) -> float:

@@ -19,12 +19,12 @@ from itertools import islice
 from math import inf
 from typing import Final
 
-from raftkv.commands.refusals import SYNTAX, Refused
+from raftkv.commands.refusals import COUNT_TOO_SMALL, SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer
-from raftkv.redis.commands.geo import coordinates, distance_text, number_of, place_of, unit_of
+from raftkv.redis.commands.arguments import double, integer
+from raftkv.redis.commands.geo import coordinates, distance_text, place_of, unit_of
 from raftkv.redis.commands.zset_ranges import store_sorted_set
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.versions import STABLE_ORDER_SINCE
@@ -129,7 +129,7 @@ class Search:
     def by_radius(self, radius: bytes, unit: bytes) -> None:
         if len(self.size) == 2:
             raise Refused(SYNTAX)
-        size = number_of(radius, Error("ERR need numeric radius"))
+        size = double(radius, Error("ERR need numeric radius"))
         if size < 0:
             raise Refused(Error("ERR radius cannot be negative"))
         self.size, self.unit_m = (size,), unit_of(unit)
@@ -137,7 +137,7 @@ class Search:
     def by_box(self, width: bytes, height: bytes, unit: bytes) -> None:
         if len(self.size) == 1:
             raise Refused(SYNTAX)
-        size = number_of(width, Error("ERR need numeric width")), number_of(height, Error("ERR need numeric height"))
+        size = double(width, Error("ERR need numeric width")), double(height, Error("ERR need numeric height"))
         if min(size) < 0:
             raise Refused(Error("ERR height or width cannot be negative"))
         self.size, self.unit_m = size, unit_of(unit)
@@ -147,7 +147,7 @@ class Search:
     def limit(self, count: bytes) -> None:
         self.count = integer(count)
         if self.count <= 0:
-            raise Refused(Error("ERR COUNT must be > 0"))
+            raise Refused(COUNT_TOO_SMALL)
 
     def take_any(self) -> None:
         self.any = True

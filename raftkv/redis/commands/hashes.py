@@ -10,16 +10,16 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN, parse_integer
-from raftkv.commands.refusals import NOT_A_FLOAT, OUT_OF_RANGE, SYNTAX, WOULD_OVERFLOW, Refused
+from raftkv.commands.refusals import NOT_FINITE, WOULD_OVERFLOW
 from raftkv.commands.replies import OK, Error, LazyItems, MapReply, Pairs, Reply, as_replies, wrong_arity
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer, signed_count
+from raftkv.redis.commands.arguments import integer, long_double, random_options
 from raftkv.redis.commands.scan import scan_members
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import FIELDS_COPIED_IN_STEP
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.math.long_double import LongDouble, add, format_long_double, parse_long_double
+from raftkv.redis.math.long_double import add, format_long_double
 from raftkv.redis.types.hash import Hash
 
 command: Final = Rows("hash", acl="hash")
@@ -27,7 +27,6 @@ command: Final = Rows("hash", acl="hash")
 _VALUE_NOT_AN_INTEGER: Final = Error("ERR hash value is not an integer")
 _VALUE_NOT_A_FLOAT: Final = Error("ERR hash value is not a float")
 _INCREMENT_NOT_FINITE: Final = Error("ERR value is NaN or Infinity")
-_RESULT_NOT_FINITE: Final = Error("ERR increment would produce NaN or Infinity")
 
 
 # Write
@@ -118,25 +117,17 @@ def hincrby(db: Database, argv: list[bytes]) -> Reply:
 @command("hincrbyfloat", 4, "write denyoom fast", keys="RW access update", script_steps=16)
 def hincrbyfloat(db: Database, argv: list[bytes]) -> Reply:
     _, name, field, text = argv
-    increment = _long_double(text, NOT_A_FLOAT)
+    increment = long_double(text)
     if isinstance(increment, float):
         return _INCREMENT_NOT_FINITE
     target = _hash_to_write(db, name)
-    total = add(_long_double(target.members.get(field, b"0"), _VALUE_NOT_A_FLOAT), increment)
+    total = add(long_double(target.members.get(field, b"0"), _VALUE_NOT_A_FLOAT), increment)
     if total is None or isinstance(total, float):
-        return _RESULT_NOT_FINITE
+        return NOT_FINITE
     sum_text = format_long_double(total)
     costs.add_digits(db, sum_text)
     _set_field(db, name, target, field, sum_text)
     return sum_text
-
-
-def _long_double(text: bytes, refusal: Error) -> LongDouble:
-    """Read a number. Raises Refused(refusal)."""
-    number = parse_long_double(text)
-    if number is None:
-        raise Refused(refusal)
-    return number
 
 
 # Read
@@ -226,12 +217,7 @@ def hrandfield(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) == 2:
         found = db.peek_as(argv[1], Hash)
         return None if found is None else found.draw(db.keyspace.read_random())
-    count = signed_count(argv[2])
-    with_values = len(argv) == 4 and argv[3].upper() == b"WITHVALUES"
-    if len(argv) > 4 or (len(argv) == 4 and not with_values):
-        return SYNTAX
-    if with_values and abs(count) > INT64_MAX // 2:
-        return OUT_OF_RANGE
+    count, with_values = random_options(argv, b"WITHVALUES")
     found = db.peek_as(argv[1], Hash)
     if found is None:
         return []
@@ -239,8 +225,7 @@ def hrandfield(db: Database, argv: list[bytes]) -> Reply:
         if with_values:
             return Pairs(_lazy_items(db, found))
         return db.keyspace.lazy_items(found, lambda frozen: frozen.members)
-    chance = db.keyspace.read_random()
-    fields = found.choose(chance, count)
+    fields = found.choose(db.keyspace.read_random(), count)
     if not with_values:
         return as_replies(fields)
     return Pairs([(field, found.members[field]) for field in fields])

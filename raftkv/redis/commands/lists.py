@@ -10,11 +10,11 @@ from itertools import islice
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MIN
-from raftkv.commands.refusals import INDEX_OUT_OF_RANGE, NO_SUCH_KEY, NOT_POSITIVE, SYNTAX, Refused
+from raftkv.commands.refusals import INDEX_OUT_OF_RANGE, NO_SUCH_KEY, SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, LazyItems, Reply, as_replies, wrong_arity
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer
+from raftkv.redis.commands.arguments import at_least, index_range, integer, multi_pop_options, option_pairs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_IN_STEP
 from raftkv.redis.engine.values import LISTED_MAX
@@ -23,8 +23,6 @@ from raftkv.redis.types.list import List
 
 command: Final = Rows("list", acl="list")
 
-_NO_KEYS: Final = Error("ERR numkeys should be greater than 0")
-_NO_COUNT: Final = Error("ERR count should be greater than 0")
 _ZERO_RANK: Final = Error(
     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start"
     " from the end of the list"
@@ -73,11 +71,7 @@ def rpushx(db: Database, argv: list[bytes]) -> Reply:
 def _pop(db: Database, argv: list[bytes], *, left: bool) -> Reply:
     if len(argv) > 3:
         return wrong_arity("lpop" if left else "rpop")
-    count = None
-    if len(argv) == 3:
-        count = integer(argv[2], NOT_POSITIVE)
-        if count < 0:
-            return NOT_POSITIVE
+    count = at_least(0, argv[2]) if len(argv) == 3 else None
     target = db.fetch_as(argv[1], List)
     if target is None:
         return None if count is None else NULL_ARRAY
@@ -123,23 +117,7 @@ def rpop(db: Database, argv: list[bytes]) -> Reply:
 
 
 def read_lmpop(words: list[bytes]) -> tuple[list[bytes], bool, int]:
-    """Read ``numkeys key [key ...] LEFT|RIGHT [COUNT count]``. Return the keys, whether the left end is meant, and how
-    many elements to remove. Raises Refused."""
-    count = integer(words[0], _NO_KEYS)
-    if count < 1:
-        raise Refused(_NO_KEYS)
-    names, rest = words[1 : 1 + count], words[1 + count :]
-    if not rest or len(names) < count:
-        raise Refused(SYNTAX)
-    left = read_side(rest[0])
-    count_max = 1
-    if len(rest) > 1:
-        if len(rest) != 3 or rest[1].upper() != b"COUNT":
-            raise Refused(SYNTAX)
-        count_max = integer(rest[2], _NO_COUNT)
-        if count_max < 1:
-            raise Refused(_NO_COUNT)
-    return names, left, count_max
+    return multi_pop_options(words, b"LEFT", b"RIGHT")
 
 
 @command("lmpop", -4, "write", keys="RW access delete counted at 1")
@@ -204,14 +182,6 @@ def _read_index(text: bytes, length: int) -> int | None:
     return index if 0 <= index < length else None
 
 
-def _read_range(start: int, stop: int, length: int) -> tuple[int, int]:
-    """Convert ``start stop`` of a command to (first, end). `stop` is part of the range, and `end` is not. Negative
-    numbers count from the right. An empty range is (0, 0)."""
-    first = max(0, start + length if start < 0 else start)
-    end = min(length, (stop + length if stop < 0 else stop) + 1)
-    return (first, end) if first < end else (0, 0)
-
-
 @command("lindex", 3, "readonly", keys="RO access", script_walk=10_000)
 def lindex(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], List)
@@ -240,7 +210,7 @@ def lrange(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], List)
     if found is None:
         return []
-    first, end = _read_range(start, stop, len(found))
+    first, end = index_range(start, stop, len(found))
     if end - first > LISTED_MAX:
         db.keyspace.spend_on_reply((end - first) // REFERRED_IN_STEP)
         part = found.elements.part(first, end)
@@ -254,7 +224,7 @@ def ltrim(db: Database, argv: list[bytes]) -> Reply:
     target = db.fetch_as(argv[1], List)
     if target is None:
         return OK
-    first, end = _read_range(start, stop, len(target))
+    first, end = index_range(start, stop, len(target))
     if end:
         target.elements.trim(first, end)
         db.touch(argv[1])
@@ -313,11 +283,7 @@ def lpos(db: Database, argv: list[bytes]) -> Reply:
 def _position_options(words: list[bytes]) -> tuple[int, int | None, int]:
     """Return (rank, count, how many elements to look at; 0 for all). Raises Refused."""
     rank, count, length_max = 1, None, 0
-    rest = iter(words)
-    for argument_ in rest:
-        word, text = argument_.upper(), next(rest, None)
-        if text is None:
-            raise Refused(SYNTAX)
+    for word, text in option_pairs(words, b"RANK", b"COUNT", b"MAXLEN"):
         if word == b"RANK":
             rank = integer(text)
             if rank == 0:
@@ -325,18 +291,7 @@ def _position_options(words: list[bytes]) -> tuple[int, int | None, int]:
             if rank == INT64_MIN:  # C cannot negate this number, so Redis skips no match
                 rank = -1
         elif word == b"COUNT":
-            count = _not_negative(text, "COUNT")
-        elif word == b"MAXLEN":
-            length_max = _not_negative(text, "MAXLEN")
+            count = at_least(0, text, Error("ERR COUNT can't be negative"))
         else:
-            raise Refused(SYNTAX)
+            length_max = at_least(0, text, Error("ERR MAXLEN can't be negative"))
     return rank, count, length_max
-
-
-def _not_negative(text: bytes, name: str) -> int:
-    """Return the value of the option `name`. Raises Refused."""
-    refusal = Error(f"ERR {name} can't be negative")
-    number = integer(text, refusal)
-    if number < 0:
-        raise Refused(refusal)
-    return number

@@ -14,7 +14,7 @@ from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer
+from raftkv.redis.commands.arguments import integer, option_pairs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
 
@@ -96,23 +96,14 @@ def freq(db: Database, argv: list[bytes]) -> Reply:
 
 @command("memory|usage", -3, "readonly", group="server", acl="", keys="RO at 2")
 def usage(db: Database, argv: list[bytes]) -> Reply:
-    """``MEMORY USAGE key [SAMPLES count]``: an estimate in bytes, which differs from that of Redis."""
-    samples = _samples(argv[3:])
-    return db.size_bytes(argv[2], samples) or None
-
-
-def _samples(options: list[bytes]) -> int:
-    """Return how many members to look at; 0 means all. Raises Refused."""
+    """``MEMORY USAGE key [SAMPLES count]``: an estimate in bytes, which differs from that of Redis. The count tells
+    how many members to look at; 0 means all."""
     samples = _SAMPLES_DEFAULT
-    rest = iter(options)
-    for word in rest:
-        number = next(rest, None)
-        if word.upper() != b"SAMPLES" or number is None:
-            raise Refused(SYNTAX)
-        samples = integer(number)
+    for _, text in option_pairs(argv[3:], b"SAMPLES"):
+        samples = integer(text)
         if samples < 0:
             raise Refused(SYNTAX)
-    return samples
+    return db.size_bytes(argv[2], samples) or None
 
 
 # HELP

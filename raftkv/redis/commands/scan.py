@@ -16,7 +16,7 @@ from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply, as_replies
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer
+from raftkv.redis.commands.arguments import integer, option_pairs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX, type_name
 from raftkv.redis.engine.versions import LONG_PAGES_COUNT_SINCE
@@ -66,10 +66,7 @@ def scan(db: Database, argv: list[bytes]) -> Reply:
     if not db.values:
         return [b"0", []]
     cursor, page = db.key_index().page(cursor, options.page_size)
-    _count_more(db, len(page) - options.page_size)
-    if options.pattern != b"*":
-        page = _matching(db, options.pattern, page)
-    return [b"%d" % cursor, [name for name in page if options.admits(db, name)]]
+    return [b"%d" % cursor, [name for name in _wanted(db, page, options) if options.admits(db, name)]]
 
 
 def scan_members(db: Database, argv: list[bytes], kind: type[K]) -> tuple[bytes, K | None, list[bytes]]:
@@ -83,17 +80,15 @@ def scan_members(db: Database, argv: list[bytes], kind: type[K]) -> tuple[bytes,
     if options.type is not None:
         raise Refused(SYNTAX)
     cursor, page = collection.page(cursor, options.page_size)
-    _count_more(db, len(page) - options.page_size)
-    if options.pattern != b"*":
-        page = _matching(db, options.pattern, page)
-    return b"%d" % cursor, collection, page
+    return b"%d" % cursor, collection, _wanted(db, page, options)
 
 
-def _count_more(db: Database, names: int) -> None:
-    """Count the names beyond COUNT as work. All names with the same hash come at once, and a client may have chosen a
-    million of them."""
-    if names > 0 and not db.keyspace.is_before(LONG_PAGES_COUNT_SINCE):
-        db.keyspace.budget.add(names)
+def _wanted(db: Database, page: list[bytes], options: _Options) -> list[bytes]:
+    """Return the names of a page that match the pattern. The names beyond COUNT count as work: all names with the same
+    hash come at once, and a client may have chosen a million of them."""
+    if len(page) > options.page_size and not db.keyspace.is_before(LONG_PAGES_COUNT_SINCE):
+        db.keyspace.budget.add(len(page) - options.page_size)
+    return page if options.pattern == b"*" else _matching(db, options.pattern, page)
 
 
 class _Options(NamedTuple):
@@ -112,21 +107,15 @@ class _Options(NamedTuple):
 
 def _read_options(argv: list[bytes], start: int) -> _Options:
     options = _Options()
-    rest = iter(argv[start:])
-    for argument_ in rest:
-        word, value = argument_.upper(), next(rest, None)
-        if value is None:
-            raise Refused(SYNTAX)
+    for word, value in option_pairs(argv[start:], b"COUNT", b"MATCH", b"TYPE"):
         if word == b"COUNT":
             options = options._replace(page_size=integer(value))
             if options.page_size < 1:
                 raise Refused(SYNTAX)
         elif word == b"MATCH":
             options = options._replace(pattern=value)
-        elif word == b"TYPE":
-            options = options._replace(type=value.lower())
         else:
-            raise Refused(SYNTAX)
+            options = options._replace(type=value.lower())
     return options
 
 

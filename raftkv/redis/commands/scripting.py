@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_AN_INTEGER, Refused
+from raftkv.commands.refusals import NOT_AN_INTEGER, TOO_MANY_KEYS, Refused
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
@@ -53,7 +53,7 @@ def split_keys(argv: list[bytes], refusal: Error = NOT_AN_INTEGER) -> tuple[list
     if count is None:
         raise Refused(refusal)
     if count > len(argv) - 3:
-        raise Refused(Error("ERR Number of keys can't be greater than number of args"))
+        raise Refused(TOO_MANY_KEYS)
     if count < 0:
         raise Refused(Error("ERR Number of keys can't be negative"))
     return argv[3 : 3 + count], argv[3 + count :]

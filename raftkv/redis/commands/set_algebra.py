@@ -8,23 +8,21 @@ members of the cluster.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from itertools import chain, islice
 from typing import Any, Final
 
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import SYNTAX, Refused
-from raftkv.commands.replies import Error, Reply, SetReply
+from raftkv.commands.refusals import NEGATIVE_LIMIT, NO_KEYS, TOO_MANY_KEYS
+from raftkv.commands.replies import Reply, SetReply
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer
+from raftkv.redis.commands.arguments import at_least, option_pairs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.set import Set
 
 command: Final = Rows("set", acl="set")
 
-_NO_KEYS: Final = Error("ERR numkeys should be greater than 0")
-_TOO_MANY_KEYS: Final = Error("ERR Number of keys can't be greater than number of args")
-_NEGATIVE_LIMIT: Final = Error("ERR LIMIT can't be negative")
 
 _FILTERS_MAX: Final = 8
 """How many `filter` objects are nested. They are quick, but thousands of them would overflow the stack."""
@@ -84,36 +82,27 @@ def without(names: Iterable[bytes], others: Iterable[Mapping[bytes, Any]]) -> It
     return remaining
 
 
-def _reply_with(combine: Callable[[Sets], Iterable[bytes]]) -> Callable[[Database, list[bytes]], Reply]:
-    """Make the handler of a command that returns the result."""
-
-    def handler(db: Database, argv: list[bytes]) -> Reply:
-        return SetReply([*combine([db.peek_as(name, Set) for name in argv[1:]])])
-
-    return handler
+def _list(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[bytes]) -> Reply:
+    return SetReply([*combine([db.peek_as(name, Set) for name in argv[1:]])])
 
 
-def _store_with(combine: Callable[[Sets], Iterable[bytes]]) -> Callable[[Database, list[bytes]], Reply]:
-    """Make the handler of a command that stores the result. An empty result removes the key."""
-
-    def handler(db: Database, argv: list[bytes]) -> Reply:
-        sets: Sets = [db.fetch_as(name, Set) for name in argv[2:]]
-        members = ever_added = dict.fromkeys(combine(sets))
-        if combine is _difference and _redis_removes(sets):
-            # In this case, Redis first adds all members of the first set to the result, and then removes some. If a
-            # member that is removed later has changed the encoding, the encoding stays changed.
-            assert sets[0] is not None
-            ever_added = dict.fromkeys(sets[0].members)
-            members = dict.fromkeys([member for member in ever_added if member in members])
-        is_small = len(ever_added) <= db.keyspace.thresholds.set_max_intset_entries
-        result = Set(members, is_compact=is_small and all(parse_integer(member) is not None for member in ever_added))
-        if result:
-            db.replace(argv[1], result)
-        elif db.fetch(argv[1]) is not None:
-            db.remove(argv[1])
-        return len(result)
-
-    return handler
+def _store(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[bytes]) -> Reply:
+    """An empty result removes the key."""
+    sets: Sets = [db.fetch_as(name, Set) for name in argv[2:]]
+    members = ever_added = dict.fromkeys(combine(sets))
+    if combine is _difference and _redis_removes(sets):
+        # In this case, Redis first adds all members of the first set to the result, and then removes some. If a
+        # member that is removed later has changed the encoding, the encoding stays changed.
+        assert sets[0] is not None
+        ever_added = dict.fromkeys(sets[0].members)
+        members = dict.fromkeys([member for member in ever_added if member in members])
+    is_small = len(ever_added) <= db.keyspace.thresholds.set_max_intset_entries
+    result = Set(members, is_compact=is_small and all(parse_integer(member) is not None for member in ever_added))
+    if result:
+        db.replace(argv[1], result)
+    elif db.fetch(argv[1]) is not None:
+        db.remove(argv[1])
+    return len(result)
 
 
 def _redis_removes(sets: Sets) -> bool:
@@ -126,51 +115,25 @@ def _redis_removes(sets: Sets) -> bool:
     return len(first) * len(present) // 2 > sum(map(len, present))
 
 
-command("sinter", -2, "readonly", keys="RO access at 1 to -1", cost=costs.sets(first_key=1))(_reply_with(_intersection))
-command("sunion", -2, "readonly", keys="RO access at 1 to -1", cost=costs.sets(first_key=1))(_reply_with(_union))
-command("sdiff", -2, "readonly", keys="RO access at 1 to -1", cost=costs.sets(first_key=1))(_reply_with(_difference))
-command(
-    "sinterstore",
-    -3,
-    "write denyoom",
-    keys="RW update; RO access at 2 to -1",
-    cost=costs.sets(first_key=2),
-    replaces=True,
-)(_store_with(_intersection))
-command(
-    "sunionstore",
-    -3,
-    "write denyoom",
-    keys="OW update; RO access at 2 to -1",
-    cost=costs.sets(first_key=2),
-    replaces=True,
-)(_store_with(_union))
-command(
-    "sdiffstore",
-    -3,
-    "write denyoom",
-    keys="OW update; RO access at 2 to -1",
-    cost=costs.sets(first_key=2),
-    replaces=True,
-)(_store_with(_difference))
+_listing: Final = partial(command, arity=-2, flags="readonly", keys="RO access at 1 to -1", cost=costs.sets(1))
+_listing("sinter")(partial(_list, _intersection))
+_listing("sunion")(partial(_list, _union))
+_listing("sdiff")(partial(_list, _difference))
+
+_storing: Final = partial(command, arity=-3, flags="write denyoom", cost=costs.sets(2), replaces=True)
+_storing("sinterstore", keys="RW update; RO access at 2 to -1")(partial(_store, _intersection))
+_storing("sunionstore", keys="OW update; RO access at 2 to -1")(partial(_store, _union))
+_storing("sdiffstore", keys="OW update; RO access at 2 to -1")(partial(_store, _difference))
 
 
 @command("sintercard", -3, "readonly", keys="RO access counted at 1", cost=costs.counted_sets(count_position=1))
 def sintercard(db: Database, argv: list[bytes]) -> Reply:
     """``SINTERCARD numkeys key [key ...] [LIMIT limit]``. A limit of 0 means no limit."""
-    count = integer(argv[1], _NO_KEYS)
-    if count < 1:
-        return _NO_KEYS
+    count = at_least(1, argv[1], NO_KEYS)
     if count > len(argv) - 2:
-        return _TOO_MANY_KEYS
-    names, rest = argv[2 : 2 + count], argv[2 + count :]
-    limit, words = 0, iter(rest)
-    for word in words:
-        text = next(words, None)
-        if word.upper() != b"LIMIT" or text is None:
-            raise Refused(SYNTAX)
-        limit = integer(text, _NEGATIVE_LIMIT)
-        if limit < 0:
-            return _NEGATIVE_LIMIT
+        return TOO_MANY_KEYS
+    names, limit = argv[2 : 2 + count], 0
+    for _, text in option_pairs(argv[2 + count :], b"LIMIT"):
+        limit = at_least(0, text, NEGATIVE_LIMIT)
     common = _intersection([db.peek_as(name, Set) for name in names])
     return len([*islice(common, limit or None)])

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.refusals import NOT_POSITIVE, SYNTAX
+from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import LazyItems, Reply, SetReply, as_replies
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer, signed_count
+from raftkv.redis.commands.arguments import at_least, signed_count
 from raftkv.redis.commands.scan import scan_members
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
@@ -81,11 +81,7 @@ def spop(db: Database, argv: list[bytes]) -> Reply:
     cluster."""
     if len(argv) > 3:
         return SYNTAX
-    count = None
-    if len(argv) == 3:
-        count = integer(argv[2], NOT_POSITIVE)
-        if count < 0:
-            return NOT_POSITIVE
+    count = at_least(0, argv[2]) if len(argv) == 3 else None
     target = db.fetch_as(argv[1], Set)
     if count is None:
         if target is None:

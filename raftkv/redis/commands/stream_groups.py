@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 from raftkv.commands.command import Kind
 from raftkv.commands.numbers import INT64_MAX
-from raftkv.commands.refusals import NO_SUCH_KEY, SYNTAX, Refused
+from raftkv.commands.refusals import COUNT_TOO_SMALL, NO_SUCH_KEY, SYNTAX, Refused, wrong_words
 from raftkv.commands.replies import (
     NULL_ARRAY,
     OK,
@@ -27,13 +27,7 @@ from raftkv.commands.replies import (
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
-from raftkv.redis.commands.streams import (
-    ReadOptions,
-    parse_id,
-    parse_interval,
-    range_reply,
-    read_options,
-)
+from raftkv.redis.commands.streams import ReadOptions, parse_id, parse_interval, range_reply, read_options
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.engine.versions import BOUNDED_DELIVERY_SINCE, EXACT_ARGUMENTS_SINCE, STREAMS_SINCE
@@ -108,15 +102,10 @@ def _group_of(stream: Stream, argv: list[bytes], *, only_reads: bool = False) ->
     return group
 
 
-def _wrong_words(argv: list[bytes]) -> Error:
-    name = printable(argv[1])
-    return Error(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try XGROUP HELP.")
-
-
 def _check_length(db: Database, argv: list[bytes], longest: int) -> None:
     """Refuse options that are given twice. Redis looks at the key before."""
     if len(argv) > longest and not db.keyspace.is_before(EXACT_ARGUMENTS_SINCE):
-        raise Refused(_wrong_words(argv))
+        raise Refused(wrong_words("XGROUP", argv[1]))
 
 
 def _group_options(argv: list[bytes], *, takes_mkstream: bool) -> tuple[bool, int | None]:
@@ -133,7 +122,7 @@ def _group_options(argv: list[bytes], *, takes_mkstream: bool) -> tuple[bool, in
                 raise Refused(Error("ERR value for ENTRIESREAD must be positive or -1"))
             at += 2
         else:
-            raise Refused(_wrong_words(argv))
+            raise Refused(wrong_words("XGROUP", argv[1]))
     return makes_stream, None if entries_read == -1 else entries_read
 
 
@@ -398,9 +387,9 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
         word = argv[at].upper()
         if word == b"COUNT" and at + 1 < len(argv):
             at += 1
-            count = integer(argv[at], _COUNT_TOO_SMALL)
+            count = integer(argv[at], COUNT_TOO_SMALL)
             if not 1 <= count <= _AUTOCLAIM_COUNT_MAX:
-                return _COUNT_TOO_SMALL
+                return COUNT_TOO_SMALL
         elif word == b"JUSTID":
             just_ids = True
         else:
@@ -432,9 +421,6 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
     return [stream_id_text(next_id), claimed, deleted]
 
 
-_COUNT_TOO_SMALL: Final = Error("ERR COUNT must be > 0")
-
-
 # XINFO
 
 
@@ -444,8 +430,7 @@ def info_stream(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
         words = [word.upper() for word in argv[3:5]]
         if words[0] != b"FULL" or len(argv) == 5 or len(argv) > 6 or (len(argv) == 6 and words[1] != b"COUNT"):
-            text = "ERR unknown subcommand or wrong number of arguments for '{}'. Try XINFO HELP."
-            return Error(text.format(printable(argv[1])))
+            return wrong_words("XINFO", argv[1])
         if len(argv) == 6:
             shown = integer(argv[5])
             shown = _SHOWN_DEFAULT if shown < 0 else shown
@@ -459,11 +444,9 @@ def info_stream(db: Database, argv: list[bytes]) -> Reply:
         b"recorded-first-entry-id": stream_id_text(stream.first_id),
     }
     if len(argv) == 3:
-        first = next(stream.entries(0, ID_MAX), None)
-        last = next(stream.entries(0, ID_MAX, backwards=True), None)
         told[b"groups"] = len(stream.groups)
-        told[b"first-entry"] = first
-        told[b"last-entry"] = last
+        told[b"first-entry"] = next(stream.entries(0, ID_MAX), None)
+        told[b"last-entry"] = next(stream.entries(0, ID_MAX, backwards=True), None)
     else:
         told[b"entries"] = range_reply(stream, 0, ID_MAX, shown or None)
         told[b"groups"] = _listed(
@@ -563,11 +546,7 @@ def info_consumers(db: Database, argv: list[bytes]) -> Reply:
         len(group.consumers),
         group,
         lambda group: (
-            {
-                b"name": name,
-                b"pending": len(consumer.pending),
-                b"idle": max(0, now_ms - consumer.seen_ms),
-            }
+            {b"name": name, b"pending": len(consumer.pending), b"idle": max(0, now_ms - consumer.seen_ms)}
             for name, consumer in sorted(group.consumers.items())
         ),
     )

@@ -23,7 +23,7 @@ from raftkv.commands.replies import (
 from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer
+from raftkv.redis.commands.arguments import integer, option_pairs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.engine.versions import STREAMS_SINCE
@@ -290,16 +290,13 @@ def xsetid(db: Database, argv: list[bytes]) -> Reply:
     last_id = parse_id(argv[2])
     entries_added: int | None = None
     max_deleted_id = 0
-    for at in range(3, len(argv), 2):
-        word = argv[at].upper()
-        if at + 1 == len(argv) or word not in (b"ENTRIESADDED", b"MAXDELETEDID"):
-            return SYNTAX
+    for word, text in option_pairs(argv[3:], b"ENTRIESADDED", b"MAXDELETEDID"):
         if word == b"ENTRIESADDED":
-            entries_added = integer(argv[at + 1])
+            entries_added = integer(text)
             if entries_added < 0:
                 return Error("ERR entries_added must be positive")
         else:
-            max_deleted_id = parse_id(argv[at + 1])
+            max_deleted_id = parse_id(text)
             if last_id < max_deleted_id:
                 return Error("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
     stream = db.fetch_as(argv[1], Stream)

@@ -11,7 +11,14 @@ from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN
-from raftkv.commands.refusals import NOT_A_FLOAT, STRING_TOO_LONG, SYNTAX, WOULD_OVERFLOW, WRONG_TYPE, Refused
+from raftkv.commands.refusals import (
+    NOT_FINITE,
+    STRING_TOO_LONG,
+    SYNTAX,
+    WOULD_OVERFLOW,
+    WRONG_TYPE,
+    Refused,
+)
 from raftkv.commands.replies import OK, Error, Excerpt, Reply, wrong_arity
 from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
@@ -21,12 +28,13 @@ from raftkv.redis.commands.arguments import (
     deadline_from_options,
     extended_options,
     integer,
+    long_double,
     positive_deadline,
 )
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import edit_steps
 from raftkv.redis.engine.values import Value
-from raftkv.redis.math.long_double import LongDouble, add, format_long_double, parse_long_double
+from raftkv.redis.math.long_double import add, format_long_double
 from raftkv.redis.types.rope import Rope, overwritten
 from raftkv.redis.types.string import STRING_BYTES_MAX, string_at, string_for_write
 
@@ -44,7 +52,6 @@ _GETEX_OPTIONS: Final = frozenset({b"PERSIST", *EXPIRY_UNITS})
 _NEGATIVE_LAG: Final = Error("ERR MAXLAG is negative")
 _OFFSET_OUT_OF_RANGE: Final = Error("ERR offset is out of range")
 _DECREMENT_OVERFLOW: Final = Error("ERR decrement would overflow")
-_NOT_FINITE: Final = Error("ERR increment would produce NaN or Infinity")
 
 
 # Read
@@ -301,18 +308,10 @@ def _increase(db: Database, name: bytes, increment: int) -> Reply:
 @command("incrbyfloat", 3, "write denyoom fast", keys="RW access update", script_steps=16)
 def incrbyfloat(db: Database, argv: list[bytes]) -> Reply:
     before = string_for_write(db, argv[1])
-    total = add(_long_double(b"0" if before is None else before[:_NUMBER_BYTES_MAX]), _long_double(argv[2]))
+    total = add(long_double(b"0" if before is None else before[:_NUMBER_BYTES_MAX]), long_double(argv[2]))
     if total is None or isinstance(total, float):
-        return _NOT_FINITE
+        return NOT_FINITE
     text = format_long_double(total)
     costs.add_digits(db, text)
     db.put(argv[1], text)
     return text
-
-
-def _long_double(text: bytes) -> LongDouble:
-    """Read a number. Raises Refused."""
-    number = parse_long_double(text)
-    if number is None:
-        raise Refused(NOT_A_FLOAT)
-    return number

@@ -11,22 +11,20 @@ from itertools import islice
 from math import isnan
 from typing import Final, NamedTuple
 
-from raftkv.commands.refusals import SYNTAX, WRONG_TYPE, Refused
+from raftkv.commands.refusals import NEGATIVE_LIMIT, SYNTAX, WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer
+from raftkv.redis.commands.arguments import at_least, double, integer
 from raftkv.redis.commands.set_algebra import within, without
 from raftkv.redis.commands.zset_ranges import pairs_reply, store_sorted_set
 from raftkv.redis.engine.database import Database
-from raftkv.redis.math.double import parse_double
 from raftkv.redis.types.set import Set
 from raftkv.redis.types.sorted_set import SortedSet
 
 command: Final = Rows("sorted-set", acl="sortedset")
 
 _NOT_A_WEIGHT: Final = Error("ERR weight value is not a float")
-_NEGATIVE_LIMIT: Final = Error("ERR LIMIT can't be negative")
 _SCORE_IN_PLAIN_SET: Final = 1.0
 
 
@@ -84,7 +82,7 @@ def _read_request(db: Database, argv: list[bytes], at: int, allowed: frozenset[b
         if word not in allowed:
             raise Refused(SYNTAX)
         if word == b"WEIGHTS" and left >= count:
-            weights = [_weight(text) for text in words[position : position + count]]
+            weights = [double(text, _NOT_A_WEIGHT) for text in words[position : position + count]]
             position += count
         elif word == b"AGGREGATE" and left and words[position].upper() in _AGGREGATES:
             aggregate = _AGGREGATES[words[position].upper()]
@@ -92,21 +90,12 @@ def _read_request(db: Database, argv: list[bytes], at: int, allowed: frozenset[b
         elif word == b"WITHSCORES":
             with_scores = True
         elif word == b"LIMIT" and left:
-            limit = integer(words[position], _NEGATIVE_LIMIT)
-            if limit < 0:
-                raise Refused(_NEGATIVE_LIMIT)
+            limit = at_least(0, words[position], NEGATIVE_LIMIT)
             position += 1
         else:
             raise Refused(SYNTAX)
     inputs = [_Input(scores, weight) for scores, weight in zip(found, weights, strict=True)]
     return _Request(inputs, aggregate, with_scores, limit)
-
-
-def _weight(text: bytes) -> float:
-    weight = parse_double(text)
-    if weight is None:
-        raise Refused(_NOT_A_WEIGHT)
-    return weight
 
 
 def _scores(db: Database, name: bytes) -> Mapping[bytes, float | None]:
@@ -150,13 +139,16 @@ def _difference(request: _Request) -> dict[bytes, float]:
 
 
 Combine = Callable[[_Request], dict[bytes, float]]
-_COMBINE_OPTIONS: Final = frozenset({b"WEIGHTS", b"AGGREGATE"})
-_LIST_OPTIONS: Final = frozenset({b"WITHSCORES"})
-_NO_OPTIONS: Final[frozenset[bytes]] = frozenset()
+_WEIGHING: Final = frozenset({b"WEIGHTS", b"AGGREGATE"})
+_OPTIONS: Final[dict[Combine, frozenset[bytes]]] = {
+    _union: _WEIGHING,
+    _intersection: _WEIGHING,
+    _difference: frozenset(),
+}
 
 
-def _list(db: Database, argv: list[bytes], combine: Combine, allowed: frozenset[bytes]) -> Reply:
-    request = _read_request(db, argv, 1, allowed)
+def _list(combine: Combine, db: Database, argv: list[bytes]) -> Reply:
+    request = _read_request(db, argv, 1, _OPTIONS[combine] | {b"WITHSCORES"})
     members = combine(request)
     if not db.keyspace.is_scripting:  # a script counts the bytes when it reads the reply
         costs.add_bytes(db, members)  # those with the same score are compared
@@ -164,48 +156,24 @@ def _list(db: Database, argv: list[bytes], combine: Combine, allowed: frozenset[
     return pairs_reply(pairs, with_scores=request.with_scores)
 
 
-def _store(db: Database, argv: list[bytes], combine: Combine, allowed: frozenset[bytes]) -> Reply:
-    return store_sorted_set(db, argv[1], combine(_read_request(db, argv, 2, allowed)))
+def _store(combine: Combine, db: Database, argv: list[bytes]) -> Reply:
+    return store_sorted_set(db, argv[1], combine(_read_request(db, argv, 2, _OPTIONS[combine])))
 
 
-command("zunion", -3, "readonly", keys="RO access counted at 1", cost=costs.sorted_set_union(count_position=1))(
-    partial(_list, combine=_union, allowed=_COMBINE_OPTIONS | _LIST_OPTIONS)
+_reading: Final = partial(command, arity=-3, flags="readonly", keys="RO access counted at 1")
+_reading("zunion", cost=costs.sorted_set_union(count_position=1))(partial(_list, _union))
+_reading("zinter", cost=costs.sorted_set_intersection(count_position=1))(partial(_list, _intersection))
+_reading("zdiff", cost=costs.counted_sets(count_position=1))(partial(_list, _difference))
+
+_storing: Final = partial(
+    command, arity=-4, flags="write denyoom", keys="OW update; RO access counted at 2", replaces=True
 )
-command("zinter", -3, "readonly", keys="RO access counted at 1", cost=costs.sorted_set_intersection(count_position=1))(
-    partial(_list, combine=_intersection, allowed=_COMBINE_OPTIONS | _LIST_OPTIONS)
-)
-command("zdiff", -3, "readonly", keys="RO access counted at 1", cost=costs.counted_sets(count_position=1))(
-    partial(_list, combine=_difference, allowed=_LIST_OPTIONS)
-)
-command(
-    "zunionstore",
-    -4,
-    "write denyoom",
-    keys="OW update; RO access counted at 2",
-    cost=costs.sorted_set_union(count_position=2),
-    replaces=True,
-)(partial(_store, combine=_union, allowed=_COMBINE_OPTIONS))
-command(
-    "zinterstore",
-    -4,
-    "write denyoom",
-    keys="OW update; RO access counted at 2",
-    cost=costs.sorted_set_intersection(count_position=2),
-    replaces=True,
-)(partial(_store, combine=_intersection, allowed=_COMBINE_OPTIONS))
-command(
-    "zdiffstore",
-    -4,
-    "write denyoom",
-    keys="OW update; RO access counted at 2",
-    cost=costs.counted_sets(count_position=2),
-    replaces=True,
-)(partial(_store, combine=_difference, allowed=_NO_OPTIONS))
+_storing("zunionstore", cost=costs.sorted_set_union(count_position=2))(partial(_store, _union))
+_storing("zinterstore", cost=costs.sorted_set_intersection(count_position=2))(partial(_store, _intersection))
+_storing("zdiffstore", cost=costs.counted_sets(count_position=2))(partial(_store, _difference))
 
 
-@command(
-    "zintercard", -3, "readonly", keys="RO access counted at 1", cost=costs.sorted_set_intersection(count_position=1)
-)
+@_reading("zintercard", cost=costs.sorted_set_intersection(count_position=1))
 def zintercard(db: Database, argv: list[bytes]) -> Reply:
     request = _read_request(db, argv, 1, frozenset({b"LIMIT"}))
     smallest, *others = sorted([each.scores for each in request.inputs], key=len)

@@ -16,7 +16,7 @@ from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, LazyItems, Pairs, Reply
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer
+from raftkv.redis.commands.arguments import index_range, integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_IN_STEP
 from raftkv.redis.engine.values import LISTED_MAX
@@ -38,18 +38,14 @@ Places = Callable[[SortedSet], tuple[int, int]]
 # The limits of a range
 
 
-def _by_place(low: bytes, high: bytes) -> Callable[[SortedSet, bool], tuple[int, int]]:
-    """Read ``start stop``. Return a function that gives the range as (first, end). The member at `stop` is included.
-    Negative numbers count from the last member. In reverse, place 0 has the highest score. Raises Refused."""
+def _by_place(low: bytes, high: bytes, *, reverse: bool = False) -> Places:
+    """Read ``start stop`` (see `index_range`). In reverse, place 0 has the highest score. Raises Refused."""
     start, stop = integer(low), integer(high)
 
-    def places(found: SortedSet, reverse: bool) -> tuple[int, int]:
+    def places(found: SortedSet) -> tuple[int, int]:
         length = len(found)
-        first = max(0, start + length if start < 0 else start)
-        end = min(length, (stop + length if stop < 0 else stop) + 1)
-        if first >= end:
-            return 0, 0
-        return (length - end, length - first) if reverse else (first, end)
+        first, end = index_range(start, stop, length)
+        return (length - end, length - first) if reverse and end else (first, end)
 
     return places
 
@@ -132,8 +128,7 @@ def _read_options(words: list[bytes], by: bytes | None, reverse: bool | None, *,
 def _finder(db: Database, options: _RangeOptions, low: bytes, high: bytes) -> Places:
     """Read the two limits, and return a function that finds the range in a sorted set. Raises Refused."""
     if options.by == b"RANK":
-        by_place = _by_place(low, high)
-        return lambda found: by_place(found, options.reverse)
+        return _by_place(low, high, reverse=options.reverse)
     if options.reverse:  # then the client gives the higher limit first
         low, high = high, low
     if options.by == b"SCORE":
@@ -259,8 +254,7 @@ def _count(db: Database, key_name: bytes, places: Places) -> int:
 
 @command("zremrangebyrank", 4, "write", keys="RW delete", script_steps=10)
 def zremrangebyrank(db: Database, argv: list[bytes]) -> Reply:
-    by_place = _by_place(argv[2], argv[3])
-    return _remove_range(db, argv[1], lambda found: by_place(found, False))
+    return _remove_range(db, argv[1], _by_place(argv[2], argv[3]))
 
 
 @command("zremrangebyscore", 4, "write", keys="RW delete", script_steps=10)

@@ -8,16 +8,14 @@ from __future__ import annotations
 from math import isnan
 from typing import Final, NamedTuple
 
-from raftkv.commands.numbers import INT64_MAX
-from raftkv.commands.refusals import NOT_A_FLOAT, NOT_POSITIVE, OUT_OF_RANGE, SYNTAX, Refused
+from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Pairs, Reply, as_replies
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer, signed_count
+from raftkv.redis.commands.arguments import at_least, double, multi_pop_options, random_options
 from raftkv.redis.commands.scan import scan_members
 from raftkv.redis.commands.zset_ranges import pairs_reply, range_reply, remove_places
 from raftkv.redis.engine.database import Database
-from raftkv.redis.math.double import parse_double
 from raftkv.redis.types.sorted_set import Pair, SortedSet
 
 command: Final = Rows("sorted-set", acl="sortedset")
@@ -26,17 +24,7 @@ _NOT_BOTH_XX_NX: Final = Error("ERR XX and NX options at the same time are not c
 _NOT_BOTH_GT_LT: Final = Error("ERR GT, LT, and/or NX options at the same time are not compatible")
 _ONE_PAIR: Final = Error("ERR INCR option supports a single increment-element pair")
 _NOT_A_NUMBER: Final = Error("ERR resulting score is not a number (NaN)")
-_NO_KEYS: Final = Error("ERR numkeys should be greater than 0")
-_NO_COUNT: Final = Error("ERR count should be greater than 0")
 _OPTIONS: Final = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
-
-
-def score_of(text: bytes) -> float:
-    """Read a score. Raises Refused."""
-    score = parse_double(text)
-    if score is None:
-        raise Refused(NOT_A_FLOAT)
-    return score
 
 
 # ZADD
@@ -54,7 +42,7 @@ class _Outcome(NamedTuple):
 @command("zadd", -4, "write denyoom fast", keys="RW update")
 def zadd(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) == 4 and argv[2].upper() not in _OPTIONS:
-        return _add_one(db, argv[1], score_of(argv[2]), argv[3])
+        return _add_one(db, argv[1], double(argv[2]), argv[3])
     at = 2
     words = set()
     while at < len(argv) and (word := argv[at].upper()) in _OPTIONS:
@@ -63,11 +51,14 @@ def zadd(db: Database, argv: list[bytes]) -> Reply:
     pairs = argv[at:]
     if not pairs or len(pairs) % 2:
         return SYNTAX
-    refusal = _conflict(words, len(pairs) // 2)
-    if refusal is not None:
-        return refusal
+    if {b"NX", b"XX"} <= words:
+        return _NOT_BOTH_XX_NX
+    if len(words & {b"GT", b"LT", b"NX"}) > 1:
+        return _NOT_BOTH_GT_LT
+    if b"INCR" in words and len(pairs) > 2:
+        return _ONE_PAIR
     outcome = _add_all(
-        db, argv[1], [(score_of(text), name) for text, name in zip(pairs[::2], pairs[1::2], strict=True)], words
+        db, argv[1], [(double(text), name) for text, name in zip(pairs[::2], pairs[1::2], strict=True)], words
     )
     if b"INCR" in words:
         return outcome.score
@@ -88,16 +79,7 @@ def _add_one(db: Database, key_name: bytes, score: float, name: bytes) -> int:
 
 @command("zincrby", 4, "write denyoom fast", keys="RW access update", event="zincr")
 def zincrby(db: Database, argv: list[bytes]) -> Reply:
-    return _add_all(db, argv[1], [(score_of(argv[2]), argv[3])], {b"INCR"}).score
-
-
-def _conflict(words: set[bytes], count: int) -> Error | None:
-    """The refusal of options that exclude each other; None if they are correct. `count`: the number of members."""
-    if {b"NX", b"XX"} <= words:
-        return _NOT_BOTH_XX_NX
-    if len(words & {b"GT", b"LT", b"NX"}) > 1:
-        return _NOT_BOTH_GT_LT
-    return _ONE_PAIR if b"INCR" in words and count > 1 else None
+    return _add_all(db, argv[1], [(double(argv[2]), argv[3])], {b"INCR"}).score
 
 
 def _add_all(db: Database, key_name: bytes, pairs: list[tuple[float, bytes]], words: set[bytes]) -> _Outcome:
@@ -203,12 +185,7 @@ def zrandmember(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) == 2:
         found = db.peek_as(argv[1], SortedSet)
         return None if found is None else found.draw(db.keyspace.read_random())
-    count = signed_count(argv[2])
-    with_scores = len(argv) == 4 and argv[3].upper() == b"WITHSCORES"
-    if len(argv) > 4 or (len(argv) == 4 and not with_scores):
-        return SYNTAX
-    if with_scores and abs(count) > INT64_MAX // 2:
-        return OUT_OF_RANGE
+    count, with_scores = random_options(argv, b"WITHSCORES")
     found = db.peek_as(argv[1], SortedSet)
     if found is None:
         return []
@@ -237,11 +214,7 @@ def remove_from_end(db: Database, key_name: bytes, target: SortedSet, count: int
 def _pop(db: Database, argv: list[bytes], *, lowest: bool) -> Reply:
     if len(argv) > 3:
         return SYNTAX
-    count = 1
-    if len(argv) == 3:
-        count = integer(argv[2], NOT_POSITIVE)
-        if count < 0:
-            return NOT_POSITIVE
+    count = at_least(0, argv[2]) if len(argv) == 3 else 1
     target = db.fetch_as(argv[1], SortedSet)
     if target is None or count == 0:
         return []
@@ -263,22 +236,7 @@ def zpopmax(db: Database, argv: list[bytes]) -> Reply:
 
 
 def read_zmpop(words: list[bytes]) -> tuple[list[bytes], bool, int]:
-    """Read ``numkeys key [key ...] MIN|MAX [COUNT count]``. Return the keys, whether the lowest scores are meant, and
-    how many members to remove. Raises Refused."""
-    count = integer(words[0], _NO_KEYS)
-    if count < 1:
-        raise Refused(_NO_KEYS)
-    names, rest = words[1 : 1 + count], words[1 + count :]
-    if not rest or len(names) < count or (where := rest[0].upper()) not in (b"MIN", b"MAX"):
-        raise Refused(SYNTAX)
-    count_max = 1
-    if len(rest) > 1:
-        if len(rest) != 3 or rest[1].upper() != b"COUNT":
-            raise Refused(SYNTAX)
-        count_max = integer(rest[2], _NO_COUNT)
-        if count_max < 1:
-            raise Refused(_NO_COUNT)
-    return names, where == b"MIN", count_max
+    return multi_pop_options(words, b"MIN", b"MAX")
 
 
 @command("zmpop", -4, "write", keys="RW access delete counted at 1")
