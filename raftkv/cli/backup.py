@@ -15,13 +15,12 @@ from pathlib import Path
 
 import typer
 from rich.console import Console
-from rich.markup import escape
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
 
 from raftkv.cli.member_asking import leaders_view
 from raftkv.cli.options import full_address
 from raftkv.cli.status import fetch
-from raftkv.cli.tables import print_facts
+from raftkv.cli.tables import print_facts, spinner
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
 from raftkv.cluster.backup import Backup, OnBytes, examine
@@ -84,7 +83,7 @@ def examined(path: str) -> Backup:
 def _make(address: str, password: str, path: str) -> Backup:
     with BlockingConnection(address, TIMEOUT_S, password, as_text=False) as connection:
         _wait_until_current(address, password)
-        with _spinner(f"member at {address} takes a snapshot"):
+        with spinner(f"member at {address} takes a snapshot"):
             index = _take_snapshot(connection, address, password)
         listed = connection.call("RAFT.SNAPSHOT", "LIST")
         size = next((each[b"bytes"] for each in listed if each[b"index"] == index), None)
@@ -121,7 +120,7 @@ def _wait_until_current(address: str, password: str) -> None:
         )
         return
     wanted, patient_until = leader["commit"], time.monotonic() + CATCH_UP_S
-    with _spinner(f"member at {address} catches up"):
+    with spinner(f"member at {address} catches up"):
         while own["applied"] < wanted:
             if time.monotonic() > patient_until:
                 raise NotDone(
@@ -185,13 +184,6 @@ def progress_bar(what: str, size_bytes: int) -> Iterator[OnBytes]:
         task = progress.add_task(what, total=size_bytes)
         yield lambda count: progress.advance(task, count)
         progress.update(task, completed=size_bytes)
-
-
-@contextlib.contextmanager
-def _spinner(text: str) -> Iterator[None]:
-    console = Console(stderr=True)
-    with console.status(escape(text)) if console.is_terminal else contextlib.nullcontext():
-        yield
 
 
 def _date(unix_s: float) -> str:

@@ -6,18 +6,16 @@ terminal shows how much of the log the changed member has.
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import typer
-from rich.console import Console
 from rich.text import Text
 
-from raftkv.cli.member_asking import REACH_S, Tell, carry_out
+from raftkv.cli.member_asking import REACH_S, carry_out
 from raftkv.cli.options import full_address
 from raftkv.cli.status import Status, fetch, print_json
-from raftkv.cli.tables import escape, print_line, print_table
+from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
 
@@ -88,19 +86,8 @@ def transfer(member_id: int | None, at: str, password: str) -> None:
 
 
 def _change(command: Sequence[str], member_id: int | None, at: str, password: str) -> Any:
-    with _spinner(member_id) as tell:
-        return carry_out(command, full_address(at), password, tell)
-
-
-@contextlib.contextmanager
-def _spinner(member_id: int | None) -> Iterator[Tell]:
-    """Show the progress on the error output, if that is a terminal."""
-    console = Console(stderr=True)
-    if not console.is_terminal:
-        yield lambda _status: None
-        return
-    with console.status("waiting until the cluster has done it") as spinner:
-        yield lambda status: spinner.update(escape(progress(status, member_id)))
+    with spinner("waiting until the cluster has done it") as show:
+        return carry_out(command, full_address(at), password, lambda status: show(progress(status, member_id)))
 
 
 def progress(status: Status, member_id: int | None) -> str:

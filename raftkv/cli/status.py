@@ -40,7 +40,6 @@ def show_status(addresses: Sequence[str], password: str, timeout_s: float, *, as
 
 
 def print_json(value: object) -> None:
-    """Print a value for programs."""
     typer.echo(json.dumps(value, indent=2, default=str))
 
 

@@ -8,7 +8,8 @@ Texts may come from a server, so terminal codes in them are shown, and not obeye
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
 from rich import markup
 from rich.console import Console
@@ -50,6 +51,17 @@ def print_facts(title: str, facts: Mapping[str, str]) -> None:
 
 def print_line(text: str, style: str = "") -> None:
     _console().print(Text(visible(text), style))
+
+
+@contextmanager
+def spinner(text: str) -> Iterator[Callable[[str], None]]:
+    """Show a spinner on the error output, if that is a terminal. Yields the function that changes its text."""
+    console = Console(stderr=True)
+    if not console.is_terminal:
+        yield lambda _text: None
+        return
+    with console.status(escape(text)) as status:
+        yield lambda text: status.update(escape(text))
 
 
 def escape(text: str) -> str:

@@ -39,7 +39,6 @@ class ClusterOrigin(msgspec.Struct, frozen=True):
 
 
 def origin_from_settings(settings: Settings) -> ClusterOrigin:
-    """Return the origin that the settings describe."""
     members = settings.cluster.members
     return ClusterOrigin(cluster_id(settings.cluster.name, members), dict(members), settings.cluster.name)
 

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from typing import Final, NamedTuple, Self, cast
 
 from raftkv.commands.numbers import parse_integer
@@ -78,7 +77,7 @@ _DOUBLE_BYTES: Final = 8
 _NOT_NUMBERS: Final = 253
 """A score that is written as text has a length below this. The higher ones are infinities and "not a number"."""
 
-_MODULE_NAME_LETTERS: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+_MODULE_NAME_LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 
 
 class Value(NamedTuple):
@@ -426,7 +425,4 @@ class _ValueWalk:
 
 def _module_name(number: int) -> str:
     """Return the name of a module type. Its number has nine letters of six bits each, and a version of ten bits."""
-    letters = bytes(_MODULE_NAME_LETTERS[number >> 10 + 6 * place & 63] for place in range(8, -1, -1))
-    with suppress(UnicodeDecodeError):
-        return letters.decode()
-    return str(number)
+    return "".join(_MODULE_NAME_LETTERS[number >> 10 + 6 * place & 63] for place in range(8, -1, -1))

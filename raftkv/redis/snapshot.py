@@ -75,8 +75,8 @@ processor's cache."""
 
 SLICE_KEYS_MAX: Final = 512
 """How many keys and members one slice has: about half a millisecond of work if the memory is not in the processor's
-cache. A write usually waits for two or three slices. The median write during a snapshot took 4.3 ms with 1,024 keys,
-and takes 2.9 ms with 512. The whole snapshot takes a tenth longer."""
+cache. A write usually waits for two or three slices. The median write during a snapshot takes 2.9 ms. With 1,024 keys
+it would take 4.3 ms, and the whole snapshot only a tenth less."""
 
 SLICE_BYTES_MAX: Final = 256 * 1024
 """A slice ends after the value with which it grows beyond this size."""
@@ -296,11 +296,7 @@ def _free_old_contents(source: _SourceDatabase) -> Iterator[None]:
 def _slices_of(source: _SourceDatabase) -> Iterator[bytes]:
     """Yield the slices of one database. This is hot: the loop runs once for each key, between two turns of the
     server."""
-    number, old_values, old_deadlines = (
-        source.number,
-        source.old_contents.values,
-        source.old_contents.deadlines,
-    )
+    number, old_values, old_deadlines = source.number, source.old_contents.values, source.old_contents.deadlines
     strings, records = ShortStrings(number, [], [], {}), list[Record]()
     members = size = 0
     take: Callable[[bytes], Value] = source.values.__getitem__
@@ -338,11 +334,7 @@ def _slices_of(source: _SourceDatabase) -> Iterator[bytes]:
 def _digests_of(source: _SourceDatabase) -> Iterator[int]:
     """Yield numbers whose sum stands for one database. Each value is hashed in the form of its snapshot records, which
     are small and equal on all members."""
-    number, old_values, old_deadlines = (
-        source.number,
-        source.old_contents.values,
-        source.old_contents.deadlines,
-    )
+    number, old_values, old_deadlines = source.number, source.old_contents.values, source.old_contents.deadlines
     total = members = size = 0
     take: Callable[[bytes], Value] = source.values.__getitem__
     take_deadline: Callable[[bytes, None], int | None] = source.expires.get
@@ -464,7 +456,6 @@ class _Reader:
         self._end: SnapshotEnd | None = None
 
     def take(self, record: Record) -> None:
-        """Take the next record."""
         if isinstance(record, SnapshotHead):
             self._take_head(record)
         elif self._head is None or self._end is not None:

@@ -195,43 +195,27 @@ _SEARCH_STORE_OPTIONS: Final[_Options] = {**_SEARCH_OPTIONS, b"STOREDIST": (0, S
 # The commands
 
 
-def _georadius(db: Database, argv: list[bytes], *, may_store: bool) -> Reply:
+def _georadius(db: Database, argv: list[bytes], *, may_store: bool, by_member: bool = False) -> Reply:
     search = Search((db.fetch_as if may_store else db.peek_as)(argv[1], SortedSet))
-    search.from_place(argv[2], argv[3])
-    search.by_radius(argv[4], argv[5])
-    search.read(argv[6:], _RADIUS_OPTIONS if may_store else _COMMON_OPTIONS)
-    _check(search, "STORE option in GEORADIUS")
-    return _answer(db, search)
-
-
-def _georadiusbymember(db: Database, argv: list[bytes], *, may_store: bool) -> Reply:
-    search = Search((db.fetch_as if may_store else db.peek_as)(argv[1], SortedSet))
-    if search.source is not None:
+    if not by_member:
+        search.from_place(argv[2], argv[3])
+        search.by_radius(argv[4], argv[5])
+    elif search.source is not None:
         search.from_member(argv[2])
         search.by_radius(argv[3], argv[4])
-    search.read(argv[5:], _RADIUS_OPTIONS if may_store else _COMMON_OPTIONS)
+    search.read(argv[5 if by_member else 6 :], _RADIUS_OPTIONS if may_store else _COMMON_OPTIONS)
     _check(search, "STORE option in GEORADIUS")
     return _answer(db, search)
 
 
-command(
-    "georadius",
-    -6,
-    "write denyoom",
-    keys="RO access; OW update after STORE from 6; OW update after STOREDIST from 6",
-    event="georadiusstore",
-    replaces=True,
-)(partial(_georadius, may_store=True))
+_by_member: Final = partial(_georadius, by_member=True)
+_storing: Final = partial(command, flags="write denyoom", event="georadiusstore", replaces=True)
+_STORED_KEYS: Final = "RO access; OW update after STORE from {0}; OW update after STOREDIST from {0}"
+
+_storing("georadius", -6, keys=_STORED_KEYS.format(6))(partial(_georadius, may_store=True))
 command("georadius_ro", -6, "readonly", keys="RO access")(partial(_georadius, may_store=False))
-command(
-    "georadiusbymember",
-    -5,
-    "write denyoom",
-    keys="RO access; OW update after STORE from 5; OW update after STOREDIST from 5",
-    event="georadiusstore",
-    replaces=True,
-)(partial(_georadiusbymember, may_store=True))
-command("georadiusbymember_ro", -5, "readonly", keys="RO access")(partial(_georadiusbymember, may_store=False))
+_storing("georadiusbymember", -5, keys=_STORED_KEYS.format(5))(partial(_by_member, may_store=True))
+command("georadiusbymember_ro", -5, "readonly", keys="RO access")(partial(_by_member, may_store=False))
 
 
 @command("geosearch", -7, "readonly", keys="RO access")

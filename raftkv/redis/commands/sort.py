@@ -31,7 +31,7 @@ from raftkv.redis.types.rope import ROPE_BYTES_MIN, String
 from raftkv.redis.types.set import Set
 from raftkv.redis.types.sorted_set import SortedSet
 
-command: Final = Rows("generic", acl="set sortedset list dangerous")
+command: Final = Rows("generic", acl="set sortedset list dangerous", cost=costs.sort, script_steps=10)
 
 S = TypeVar("S", list[bytes], range)
 
@@ -42,7 +42,6 @@ _LONG_BYTES_MAX: Final = 1024 * 1024 * 1024
 _TOO_LONG: Final = Error(
     "ERR the strings that BY or GET look up are too long: together more than 1 GB; nothing was sorted"
 )
-_WITHOUT_VALUE: Final = frozenset({b"ASC", b"DESC", b"ALPHA"})
 
 
 class _Options(NamedTuple):
@@ -73,10 +72,10 @@ def _options(words: list[bytes], *, may_store: bool) -> _Options:
     get_patterns: list[bytes] = []
     while at < len(words):
         word, left = words[at].upper(), len(words) - at - 1
-        if word in _WITHOUT_VALUE:
-            options = (
-                options._replace(as_text=True) if word == b"ALPHA" else options._replace(descending=word == b"DESC")
-            )
+        if word == b"ALPHA":
+            options = options._replace(as_text=True)
+        elif word in (b"ASC", b"DESC"):
+            options = options._replace(descending=word == b"DESC")
         elif word == b"LIMIT" and left >= 2:
             options = options._replace(start=integer(words[at + 1]), count_max=integer(words[at + 2]))
             at += 2
@@ -95,7 +94,15 @@ def _options(words: list[bytes], *, may_store: bool) -> _Options:
     return options._replace(get_patterns=get_patterns)
 
 
-def _sort_command(db: Database, argv: list[bytes], *, may_store: bool) -> Reply:
+@command(
+    "sort",
+    -2,
+    "write denyoom",
+    keys="RO access; RO access unknown; OW update unknown",
+    event="l:sortstore",
+    replaces=True,
+)
+def sort(db: Database, argv: list[bytes], *, may_store: bool = True) -> Reply:
     options = _options(argv[2:], may_store=may_store)
     found = db.peek(argv[1])
     if options.is_unsorted and isinstance(found, List | SortedSet):
@@ -235,16 +242,4 @@ def _look_up(db: Database, pattern: bytes, element: bytes) -> String | None:
     return found if isinstance(found, String) else None
 
 
-command(
-    "sort",
-    -2,
-    "write denyoom",
-    keys="RO access; RO access unknown; OW update unknown",
-    cost=costs.sort,
-    event="l:sortstore",
-    replaces=True,
-    script_steps=10,
-)(partial(_sort_command, may_store=True))
-command("sort_ro", -2, "readonly", keys="RO access; RO access unknown", cost=costs.sort, script_steps=10)(
-    partial(_sort_command, may_store=False)
-)
+command("sort_ro", -2, "readonly", keys="RO access; RO access unknown")(partial(sort, may_store=False))

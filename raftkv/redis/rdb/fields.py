@@ -73,9 +73,8 @@ def encoded_length(length: int) -> bytes:
 
 def _short_integer(text: bytes) -> bytes | None:
     """Return the special form of a string that is an integer of at most 32 bits, or None for any other string."""
-    if (
-        not 0 < len(text) <= _INTEGER_TEXT_MAX or text[0] > 0x39
-    ):  # most texts begin with a letter and need no closer look
+    # Most texts begin with a letter and need no closer look.
+    if not 0 < len(text) <= _INTEGER_TEXT_MAX or text[0] > 0x39:
         return None
     number = parse_integer(text)
     if number is None:
@@ -213,6 +212,5 @@ class FieldReader:
         self._unpacking_room -= length
         if self._on_unpacked is not None:
             self._on_unpacked(length)
-        return (
-            decompress(packed, length) if length else b""
-        )  # with the length 0, Redis does not look at the packed bytes
+        # With the length 0, Redis does not look at the packed bytes.
+        return decompress(packed, length) if length else b""

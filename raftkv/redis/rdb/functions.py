@@ -14,7 +14,6 @@ _LIBRARY: Final = 0xF5
 
 
 def libraries_payload(texts: Iterable[bytes]) -> bytes:
-    """Return the payload of these libraries."""
     writer = FieldWriter()
     for text in texts:
         writer.parts.append(bytes((_LIBRARY,)))

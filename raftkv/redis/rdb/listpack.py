@@ -46,7 +46,6 @@ _SMALL_INTEGERS: Final = {b"%d" % number: bytes((number, 1)) for number in range
 
 @has_compiled
 def pack(elements: Iterable[bytes]) -> bytes:
-    """Return the listpack of `elements`."""
     find = _SMALL_INTEGERS.get
     return join([find(element) or entry(element) for element in elements])
 

@@ -24,7 +24,6 @@ from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.list import List
 from raftkv.redis.types.set import Set
 from raftkv.redis.types.sorted_set import SortedSet
-from raftkv.redis.types.stream import Stream
 
 _SCORE_TEXT_MAX: Final = 127
 """Redis reads only this many characters of a score in a listpack."""
@@ -37,6 +36,8 @@ def read_value(type_number: int, reader: FieldReader, thresholds: Thresholds) ->
     """Read the value at the reader's position. Raises Malformed, also for an unknown type."""
     if type_number == type_numbers.STRING:
         return reader.string()
+    if type_number in type_numbers.STREAMS:
+        return read_stream(reader, type_number)
     if type_number not in _READERS:
         raise Malformed(f"unknown type: {type_number}")
     value = _READERS[type_number](reader, thresholds)
@@ -77,8 +78,7 @@ def _list_of_one_ziplist(reader: FieldReader, thresholds: Thresholds) -> List:  
 
 
 def _set(reader: FieldReader, thresholds: Thresholds) -> Set:
-    count = reader.count()
-    return _set_of([reader.string() for _ in range(count)], thresholds)
+    return _set_of([reader.string() for _ in range(reader.count())], thresholds)
 
 
 def _small_set(reader: FieldReader, thresholds: Thresholds) -> Set:
@@ -175,10 +175,6 @@ def _check_count(members: Sized, count: int) -> None:
         raise Malformed("a member comes twice")
 
 
-def _stream_reader(type_number: int) -> Callable[[FieldReader, Thresholds], Stream]:
-    return lambda reader, _thresholds: read_stream(reader, type_number)
-
-
 _READERS: Final[dict[int, Callable[[FieldReader, Thresholds], Collection]]] = {
     type_numbers.LIST: _list,
     type_numbers.SET: _set,
@@ -195,5 +191,4 @@ _READERS: Final[dict[int, Callable[[FieldReader, Thresholds], Collection]]] = {
     type_numbers.HASH_LISTPACK: _hash_from(listpack.unpack),
     type_numbers.ZSET_LISTPACK: _sorted_set_from(listpack.unpack),
     type_numbers.LIST_QUICKLIST_2: _list_of_nodes,
-    **{number: _stream_reader(number) for number in type_numbers.STREAMS},
 }

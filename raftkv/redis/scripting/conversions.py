@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
+from raftkv.commands.numbers import INT64_MIN
 from raftkv.commands.replies import (
     BigNumber,
     Error,
@@ -36,7 +37,6 @@ LONG_BYTES: Final = ROPE_BYTES_MIN
 which has to be joined. All must count the same: otherwise a script that uses up its steps ends at different points."""
 
 _READ_BYTES_PER_STEP: Final = 4096
-_INT64_MIN: Final = -(1 << 63)
 _LINE_ENDS_TO_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
 
 
@@ -191,7 +191,7 @@ def reply_of(value: Value, resp3: bool, runtime: Runtime, depth: int = 0) -> Rep
 def truncated(number: float) -> int:
     """Convert a number as the processors of the x86 family do it: towards zero, and to the smallest integer if the
     number is too large or not a number."""
-    return int(number) if -(2.0**63) <= number < 2.0**63 else _INT64_MIN
+    return int(number) if -(2.0**63) <= number < 2.0**63 else INT64_MIN
 
 
 def _line(text: bytes) -> str:

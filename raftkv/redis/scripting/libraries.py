@@ -20,7 +20,7 @@ from raftkv.lua.engine import Engine, Program
 from raftkv.lua.values import RULES_OF_VERSION_3, LuaError, OutOfSteps, Table, Value, array, type_name
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.script_store import STEPS_MAX, ScriptStore
-from raftkv.redis.scripting.library import loading_fields, redis_fields
+from raftkv.redis.scripting.library import failure, loading_fields, redis_fields
 from raftkv.redis.scripting.runner import Runner, Script, error_text, library_table, translated
 from raftkv.redis.scripting.shebang import FLAGS, NO_WRITES, bad_name, is_name, library_shebang
 
@@ -152,10 +152,10 @@ class Libraries:
         self._runner.runtime.spend_newly(_REGISTRATION_STEPS)
         function = _named(arguments[0]) if len(arguments) == 1 else _by_place(arguments)
         if not is_name(function.name):
-            raise _failure(bad_name())
+            raise failure(bad_name())
         key = function.name.lower()
         if key in self._registered and self._registered[key].name == function.name:
-            raise _failure("Function already exists in the library")
+            raise failure("Function already exists in the library")
         self._registered[key] = function
         return []
 
@@ -165,41 +165,37 @@ def _missing_field(_table: Value = None, name: Value = None, *_: Value) -> Value
     raise LuaError(b"Script attempted to access nonexistent global variable '" + shown + b"'")
 
 
-def _failure(message: str) -> LuaError:
-    return LuaError(Table({b"err": f"ERR {message}".encode()}), 0)
-
-
 def _by_place(arguments: tuple[Value, ...]) -> LibraryFunction:
     if len(arguments) != 2:
-        raise _failure(f"wrong number of arguments to {_REGISTER}")
+        raise failure(f"wrong number of arguments to {_REGISTER}")
     name, callback = arguments
     if not isinstance(name, bytes):
-        raise _failure(f"first argument to {_REGISTER} must be a string")
+        raise failure(f"first argument to {_REGISTER} must be a string")
     if type_name(callback) != b"function":
-        raise _failure(f"second argument to {_REGISTER} must be a function")
+        raise failure(f"second argument to {_REGISTER} must be a function")
     return LibraryFunction(name, callback, None, ())
 
 
 def _named(table: Value) -> LibraryFunction:
     if not isinstance(table, Table):
-        raise _failure(
+        raise failure(
             f"calling {_REGISTER} with a single argument is only applicable to Lua table (representing named"
             " arguments)."
         )
     fields = {name: value for name, value in table.hash.items() if value is not None}
     if fields.keys() - {b"function_name", b"callback", b"description", b"flags"}:
-        raise _failure(f"unknown argument given to {_REGISTER}")
+        raise failure(f"unknown argument given to {_REGISTER}")
     name, callback, description = (fields.get(each) for each in (b"function_name", b"callback", b"description"))
     for field, text in (("function_name", name), ("description", description)):
         if text is not None and not isinstance(text, bytes | float):
-            raise _failure(f"{field} argument given to {_REGISTER} must be a string")
+            raise failure(f"{field} argument given to {_REGISTER} must be a string")
     if callback is not None and type_name(callback) != b"function":
-        raise _failure(f"callback argument given to {_REGISTER} must be a function")
+        raise failure(f"callback argument given to {_REGISTER} must be a function")
     flags = _flags(fields.get(b"flags"))
     if name is None:
-        raise _failure(f"{_REGISTER} must get a function name argument")
+        raise failure(f"{_REGISTER} must get a function name argument")
     if callback is None:
-        raise _failure(f"{_REGISTER} must get a callback argument")
+        raise failure(f"{_REGISTER} must get a callback argument")
     return LibraryFunction(_text(name), callback, None if description is None else _text(description), flags)
 
 
@@ -211,10 +207,10 @@ def _flags(table: Value) -> tuple[str, ...]:
     if table is None:
         return ()
     if not isinstance(table, Table):
-        raise _failure(f"flags argument to {_REGISTER} must be a table representing function flags")
+        raise failure(f"flags argument to {_REGISTER} must be a table representing function flags")
     names = [table.get(float(place)) for place in range(1, table.length + 1)]
     if not set(names) <= {flag.encode() for flag in FLAGS}:
-        raise _failure("unknown flag given")
+        raise failure("unknown flag given")
     return tuple(flag for flag in FLAGS if flag.encode() in names)
 
 

@@ -135,10 +135,10 @@ class Caller:
     def setresp(self, *arguments: Value) -> None:
         """`redis.setresp`: see conversions.py."""
         if len(arguments) != 1:
-            raise _failure("redis.setresp() requires one argument.")
+            raise failure("redis.setresp() requires one argument.")
         version = to_number(arguments[0])
         if version is None or to_integer(version) not in (2, 3):
-            raise _failure("RESP version must be 2 or 3.")
+            raise failure("RESP version must be 2 or 3.")
         self.resp3 = to_integer(version) == 3
 
     def error_reply(self, *arguments: Value) -> Table:
@@ -154,12 +154,12 @@ class Caller:
     def acl_check_cmd(self, *arguments: Value) -> bool:
         """`redis.acl_check_cmd`: whether the user who runs the script may send this command."""
         if not arguments:
-            raise _failure(_NO_ARGUMENTS.text[4:])
+            raise failure(_NO_ARGUMENTS.text[4:])
         if not all(isinstance(word, bytes | float) for word in arguments):
-            raise _failure(_WRONG_ARGUMENT.text[4:])
+            raise failure(_WRONG_ARGUMENT.text[4:])
         argv = [_as_word(word) for word in arguments]
         if argv[0][:_NAME_BYTES_MAX].lower() not in self.commands:  # the name may have 60 MB
-            raise _failure("Invalid command passed to redis.acl_check_cmd()")
+            raise failure("Invalid command passed to redis.acl_check_cmd()")
         return self._denial(argv) is None
 
     def _denial(self, argv: list[bytes]) -> Denial | None:
@@ -236,7 +236,7 @@ def loading_fields() -> dict[bytes, Value]:
     }
 
 
-def _failure(message: str) -> LuaError:
+def failure(message: str) -> LuaError:
     """Return the error for a wrong call. Redis raises these errors as tables."""
     return LuaError(Table({b"err": f"ERR {message}".encode()}), 0)
 
@@ -271,7 +271,7 @@ def sha1hex(runtime: Runtime) -> Value:
 
     def digest(*arguments: Value) -> bytes:
         if len(arguments) != 1:
-            raise _failure("wrong number of arguments")
+            raise failure("wrong number of arguments")
         [text] = arguments
         if isinstance(text, float):
             text = to_text(text)
@@ -286,19 +286,19 @@ def sha1hex(runtime: Runtime) -> Value:
 def set_repl(*arguments: Value) -> list[Value]:
     """`redis.set_repl`: see above."""
     if len(arguments) != 1:
-        raise _failure("redis.set_repl() requires two arguments.")
+        raise failure("redis.set_repl() requires two arguments.")
     if to_integer(to_number(arguments[0]) or 0.0) & ~_TARGETS["REPL_ALL"]:
-        raise _failure("Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")
+        raise failure("Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")
     return []
 
 
 def log(*arguments: Value) -> list[Value]:
     """`redis.log`: see above."""
     if len(arguments) < 2:
-        raise _failure("redis.log() requires two arguments or more.")
+        raise failure("redis.log() requires two arguments or more.")
     level = to_number(arguments[0])
     if level is None:
-        raise _failure("First argument must be a number (log level).")
+        raise failure("First argument must be a number (log level).")
     if not 0 <= to_integer(level) < len(_LEVELS):
-        raise _failure("Invalid debug level.")
+        raise failure("Invalid debug level.")
     return []
