@@ -34,7 +34,7 @@ SEEDS ?= 2000
 SEQUENCES ?= 100
 INPUTS ?= 20000
 
-.PHONY: help env run test test-pure coverage applications differential hostile sanitize try-pythons try-lowest verify fix package bench sim sim-long clean
+.PHONY: help env run test test-long test-pure coverage applications differential hostile sanitize try-pythons try-lowest verify fix package bench sim sim-long clean
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 21
@@ -46,8 +46,11 @@ run: ## start three members on this machine; then: redis-cli -p 7001
 	@.ci/make-env "$(PYTHON)" "$(VENV)"
 	@"$(VENV)/bin/python" -m raftkv dev --data "$(DATA)" $(ARGS)
 
-test: env ## run all tests, or some: make test ARGS="tests/raft -k vote"
-	@$(if $(ARGS),$(PYTEST) $(ARGS),.ci/test $(PYTEST))
+test: env ## run the tests, or some: make test ARGS="tests/raft -k vote"
+	@$(if $(ARGS),$(PYTEST) $(ARGS),.ci/test usual $(PYTEST))
+
+test-long: env ## run the tests that take long: mutants, random runs, killed members, hostile clients
+	@.ci/test long $(PYTEST)
 
 test-pure: env ## run the tests of functions that have a compiled twin, without the twins (raftkv/compiled.py)
 	@RAFTKV_PURE=1 $(PYTEST) tests/wire tests/clients/test_fast_path.py tests/redis_machine/test_strings.py
@@ -55,7 +58,7 @@ test-pure: env ## run the tests of functions that have a compiled twin, without 
 # A failed test must not hide the report.
 coverage: env ## run all tests, or some, and list the lines and branches of raftkv that no test reaches
 	@$(COVERAGE) erase
-	@$(if $(ARGS),$(COVERED_PYTEST) $(ARGS),.ci/test $(COVERED_PYTEST)); code=$$?; \
+	@$(if $(ARGS),$(COVERED_PYTEST) $(ARGS),.ci/test usual $(COVERED_PYTEST) && .ci/test long $(COVERED_PYTEST)); code=$$?; \
 		$(COVERAGE) combine --quiet && $(COVERAGE) report && exit $$code
 
 # arq asks for redis-py 5, but also works with the current one. Of bullmq, only the scripts are read. So both are installed

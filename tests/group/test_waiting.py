@@ -12,7 +12,7 @@ from raftkv.group.parts.waiting.clients import MEMBER_BYTES_MAX
 from raftkv.group.request import TOO_LONG_TO_WAIT, TOO_MANY_WAIT, WAITER_BYTES_MAX
 from raftkv.machine.interface import Waiter
 from raftkv.raft.state import Role
-from raftkv.redis.machine import RedisMachine
+from raftkv.redis.machine import RedisMachine, WaitingForKeys
 from raftkv.wire.peer import NewWaiter, WaitReport
 from tests.group.alone import Alone
 from tests.group.test_hostile_messages import OneOfThree
@@ -71,18 +71,24 @@ def test_a_command_that_waits_for_a_newer_version_is_refused_when_the_version_is
     assert "'blpop' needs version 4 of the machine 'redis' on every member" in str(event.refusal)
 
 
-class CannotTell(RedisMachine):
+class CannotTell(WaitingForKeys):
     def awaited_keys(self, command: list[bytes]) -> list[bytes]:
         raise ZeroDivisionError
 
 
-class CannotServe(RedisMachine):
+class CannotServe(WaitingForKeys):
     def can_serve(self, waiter: Waiter) -> bool:
         raise ZeroDivisionError
 
 
+def machine_with(waiting: type[WaitingForKeys]) -> RedisMachine:
+    machine = RedisMachine()
+    machine.waiting_part = waiting(machine)
+    return machine
+
+
 def test_an_exception_in_awaited_keys_costs_one_command() -> None:
-    alone = leader(CannotTell())
+    alone = leader(machine_with(CannotTell))
     alone.replica.waiting.begin(1, 0, BLPOP)
     [event] = events_of(alone)
     assert isinstance(event, WaitEnded)
@@ -91,7 +97,7 @@ def test_an_exception_in_awaited_keys_costs_one_command() -> None:
 
 
 def test_after_an_exception_in_can_serve_the_client_waits() -> None:
-    alone = leader(CannotServe())
+    alone = leader(machine_with(CannotServe))
     alone.replica.waiting.begin(1, 0, BLPOP)
     assert events_of(alone) == []
     assert alone.reported[0][0] == "can_serve"

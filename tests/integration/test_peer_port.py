@@ -249,7 +249,7 @@ def asked(request: pytest.FixtureRequest, without_first: Cluster) -> Member:
         (frame(b"\x92\x03\xa3abc"), "not decodable"),
         (frame(b""), "not decodable"),
         (frame(b"\x91" * 5000), "not decodable"),
-        (encode_frame(HelloReply(True, "", 1, INSTANCE, "")), "a second handshake"),
+        (encode_frame(HelloReply(True, "", 1, INSTANCE, "")), "a HelloReply does not belong on this link"),
         (HARMLESS * 3 + frame_header(2**31, 0), "frame of 2147483648 bytes, at most 75497472 are allowed"),
         (HARMLESS[:-1] + bytes([HARMLESS[-1] ^ 1]), "checksum is"),
     ],
@@ -265,7 +265,7 @@ def test_broken_frames_from_a_member(
 
 def test_a_second_hello(without_first: Cluster, asked: Member, undisturbed: None) -> None:
     speak(without_first, asked, encode_frame(hello(without_first, 1)))
-    assert logged(asked, "peer_disconnected", "peer=1", "a second handshake")
+    assert logged(asked, "peer_disconnected", "peer=1", "a HelloReply does not belong on this link")
 
 
 def test_a_frame_that_ends_in_the_middle(without_first: Cluster, asked: Member, undisturbed: None) -> None:
