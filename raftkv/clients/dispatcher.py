@@ -132,6 +132,8 @@ class Dispatcher(msgspec.Struct, eq=False):
                 return position
 
             # Refuse it?
+            if row is not None:
+                client.last_command = argv[0]
             refused = refusal(client, row, argv)
             if refused is not None:
                 if _is_web_request(row, argv):
@@ -147,7 +149,6 @@ class Dispatcher(msgspec.Struct, eq=False):
 
             # Queue it for EXEC?
             if client.transaction is not None and row.in_transaction != "at once":
-                client.last_command = argv[0]
                 self._answer(queue(client, client.transaction, row, argv))
                 continue
 

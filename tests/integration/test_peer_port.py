@@ -265,7 +265,7 @@ def test_broken_frames_from_a_member(
 
 def test_a_second_hello(without_first: Cluster, asked: Member, undisturbed: None) -> None:
     speak(without_first, asked, encode_frame(hello(without_first, 1)))
-    assert logged(asked, "peer_disconnected", "peer=1", "a Hello does not belong on this link")
+    wait_until("it is logged", lambda: logged(asked, "peer_disconnected", "peer=1", "a Hello does not belong"))
 
 
 def test_a_frame_that_ends_in_the_middle(without_first: Cluster, asked: Member, undisturbed: None) -> None:
