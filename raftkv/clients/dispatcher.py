@@ -29,6 +29,7 @@ from raftkv.clients.table import LONG_KIND
 from raftkv.clients.transaction import QUEUED, exec_abort, must_go_alone, queue, whole_transaction
 from raftkv.commands.command import DIRTY, LOCAL, Command, Kind
 from raftkv.commands.replies import OK, Encoded, Error, Reply
+from raftkv.group.request import STEP_BYTES
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.settings import HttpSettings, join_address
 
@@ -47,10 +48,6 @@ WATCHED_TOGETHER_MAX: Final = 100
 
 SUBCOMMAND_STEPS: Final = 300
 """The work of COMMAND INFO for a command with many subcommands."""
-
-STEP_BYTES: Final = 40
-"""A long command counts as this many bytes for each microsecond that it may take. An entry of the log is limited in
-bytes (`raft.append_bytes_max`), so it holds the long commands of one pipeline."""
 
 
 _PUBLISHING: Final = frozenset({"publish", "spublish"})
@@ -258,7 +255,6 @@ class Dispatcher(msgspec.Struct, eq=False):
     ) -> bool:
         """Returns False if a part of the command is left for the next pass."""
         client = self.client
-        client.last_command = argv[0]
         if row.subcommands:
             self.steps += SUBCOMMAND_STEPS
         if lag_ms is not None:

@@ -24,14 +24,14 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from raftkv.clients.dispatcher import PIPELINE_STEPS_MAX, STEP_BYTES
+from raftkv.clients.dispatcher import PIPELINE_STEPS_MAX
 from raftkv.clients.member import ClientState, ServingMember
 from raftkv.clients.parts.publishing.subscriptions import CHANNEL
 from raftkv.clients.parts.users import Account
 from raftkv.clients.table import LONG_KIND, lowest_kind
 from raftkv.commands.command import DIRTY, KINDS, LOCAL
 from raftkv.commands.replies import Error, Reply
-from raftkv.group.request import Responder
+from raftkv.group.request import STEP_BYTES, Responder
 from raftkv.net.event_loop import End, EventLoop, receive_each, send_each
 from raftkv.wire.resp_encode import encode_separately, encode_shares
 from raftkv.wire.resp_parse import whole_commands

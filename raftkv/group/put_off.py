@@ -19,12 +19,24 @@ import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Encoded, Error, Reply
-from raftkv.group.request import LEADERSHIP_LOST, LONG_BYTES, Request, Responder, apart, between
+from raftkv.group.request import LEADERSHIP_LOST, LONG_BYTES, STEP_BYTES, Request, Responder, apart, between
 from raftkv.machine.interface import PUT_OFF
 from raftkv.wire.resp_encode import encode
 
 Submit = Callable[[Kind, list[list[bytes]], Mapping[int, int], int, Responder, bool], None]
 """See `Replica.submit`."""
+
+
+def estimating(submit: Submit, steps_of: Callable[[list[bytes], int], int]) -> Submit:
+    """Return a `submit` that first estimates the work anew: the member knows more about these commands by now."""
+
+    def submit_again(
+        kind: Kind, commands: list[list[bytes]], databases: Mapping[int, int], size: int, to: Responder, system: bool
+    ) -> None:
+        steps = sum(steps_of(argv, databases.get(position, 0)) for position, argv in enumerate(commands))
+        submit(kind, commands, databases, max(size, steps * STEP_BYTES), to, system)
+
+    return submit_again
 
 
 def continued(requests: Iterable[Request], submit: Submit) -> list[Request]:
@@ -39,7 +51,7 @@ def continued(requests: Iterable[Request], submit: Submit) -> list[Request]:
 
 
 class _Continuation:
-    """Collects the replies to one client's commands from several entries. `clients`: see `Accounts`."""
+    """Collects the replies to one client's commands from several entries. `clients`: see `Users` in `clients/`."""
 
     remote = False
 

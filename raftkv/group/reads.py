@@ -51,7 +51,7 @@ from raftkv.raft.state import Role
 
 ROUND_BYTES_MAX: Final = 4 * 1024 * 1024
 """The size of the reads of one round, if it has several. Long commands count as many bytes (`STEP_BYTES` in
-`clients/dispatcher.py`). All reads of a round are answered together, and nobody else is served meanwhile."""
+`request.py`). All reads of a round are answered together, and nobody else is served meanwhile."""
 
 
 class LeaderReads:

@@ -61,6 +61,7 @@ from raftkv.group.parts.users import Users
 from raftkv.group.parts.waiting.clients import WaitingClients
 from raftkv.group.parts.waiting.queue import WaitingQueue
 from raftkv.group.proposer import Proposer
+from raftkv.group.put_off import estimating
 from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor
 from raftkv.group.request import LONG_BYTES, Request, Responder, answer
 from raftkv.group.settings import GroupSettings
@@ -173,7 +174,8 @@ class Replica:
         self.reads, self.follower_reads = LeaderReads(group, proposer, self._reader), FollowerReads(state)
         self._timeouts = Timeouts(group, self.reads, self.follower_reads)
         self.users = Users(group, self._timeouts)
-        self._router = Router(group, self.follower_reads, greeted, self.users, self.submit)
+        submit_again = estimating(self.submit, self.steps_of)
+        self._router = Router(group, self.follower_reads, greeted, self.users, submit_again)
         self.waiting = WaitingClients(group, greeted)
         self.snapshots = Snapshots(group, snapshots, cluster_id)
         self.health = HealthExchange(group)
@@ -205,7 +207,7 @@ class Replica:
         for part in group.parts:
             group.handlers.update(part.messages())
         forwarder, applying = self._router.forwarder, applying or Applying()
-        self.applier = Applier(group, proposer.proposals, forwarder, self.submit, applying, skipped)
+        self.applier = Applier(group, proposer.proposals, forwarder, submit_again, applying, skipped)
 
     # ---- the door
 

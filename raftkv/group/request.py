@@ -55,6 +55,10 @@ TOO_MANY_WAIT: Final = Error(
     "ERR too many clients of this member wait; the command was not carried out, try again later"
 )
 
+STEP_BYTES: Final = 40
+"""A long command counts as this many bytes for each microsecond that it may take. An entry of the log is limited in
+bytes (`raft.append_bytes_max`), so it holds the long commands of one pipeline."""
+
 LONG_BYTES: Final = 2 * 1024 * 1024
 """A request of more bytes is long. Work counts as bytes, too: this is about 50 ms."""
 

@@ -113,3 +113,14 @@ def test_a_member_that_was_busy_leaves_time_to_short_requests(lone: Alone, kind:
 def test_an_entry_may_begin_with_deletions_that_no_client_has_sent(lone: Alone) -> None:
     lone.replica.eviction.next_deletion = Deletion([b"DEL", b"n"], 1)
     assert lone.send(Kind.WRITE, list(LONG), list(INCR)).replies == [1, 2]
+
+
+def test_commands_that_are_put_off_are_estimated_anew(lone: Alone) -> None:
+    """The second pipeline has looked short, because its script had never been long."""
+    endless = [b"EVAL", SCRIPT, b"0", b"200000"]
+    three = Together(1, 1, 1)
+    lone.replica.submit(Kind.WRITE, [endless, endless, list(INCR)], {}, 100, three, clients=3)
+    for _ in range(3):
+        lone.replica.on_quiet()
+        lone.run()
+    assert [responder.replies for responder in three.responders] == [[1], [3], [2]]
