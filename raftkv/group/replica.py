@@ -336,6 +336,11 @@ class Replica:
         for part in self.group.parts:
             part.on_settings()
 
+    @property
+    def answers_writes(self) -> bool:
+        """Whether clients may wait for the entries that this member applies."""
+        return self.node.role is Role.LEADER or bool(self._router.forwarder.under_way)
+
     def on_message(self, sender: int, message: PeerMessage) -> None:
         """Raises ProtocolError if no member of this version sends such a message. The link then has to be closed."""
         kind, node = type(message), self.node

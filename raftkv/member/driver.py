@@ -130,9 +130,9 @@ class Driver:
             if replica.needs_turn:
                 turn = replica.turn()
                 self._carry_out(turn)
-                if turn.write is not None and may_postpone and not replica.leads:
+                if turn.write is not None and may_postpone and not replica.answers_writes:
                     # Applying needs the interpreter, and so does the disk thread before it can begin to write. The
-                    # leader waits for that write. So this follower applies when it is done.
+                    # leader waits for that write. So this follower applies when it is done, unless its clients wait.
                     self._has_postponed = True
                     break
             has_more = replica.apply()

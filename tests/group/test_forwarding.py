@@ -76,3 +76,11 @@ def test_a_new_leader_keeps_the_writes_of_a_member_with_version_0_2_0(three: Clu
     leader.on_message(2, Forward(1, int(Kind.WRITE), False, [[b"SET", b"a", b"1"]], {}))
     three.run()
     assert [each.replies for each in answered] == [[b"+OK\r\n"]]
+
+
+def test_a_follower_says_when_its_clients_wait_for_entries(three: Cluster, client: Client) -> None:
+    """The driver then applies committed entries at once, and not after the next disk write."""
+    assert not three.replicas[2].answers_writes
+    three.cut_off.add(1)
+    client.send([b"INCR", b"a"])
+    assert [replica.answers_writes for replica in three.replicas.values()] == [True, True, False]

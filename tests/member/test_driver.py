@@ -29,9 +29,9 @@ class WritingReplica:
     node = SimpleNamespace(awaits_heartbeat_replies=False)
     effects = SimpleNamespace(has_input=False)
 
-    def __init__(self, done: list[str], *, leads: bool) -> None:
+    def __init__(self, done: list[str], *, answers_writes: bool) -> None:
         self.done = done
-        self.leads = leads
+        self.answers_writes = answers_writes
 
     def turn(self) -> Turn:
         self.needs_turn = False
@@ -55,7 +55,7 @@ def driver_of(replica: Any, done: list[str]) -> Driver:
 
 def test_a_leader_applies_while_its_disk_writes() -> None:
     done: list[str] = []
-    driver_of(WritingReplica(done, leads=True), done).turn()
+    driver_of(WritingReplica(done, answers_writes=True), done).turn()
     assert done == ["write", "apply"]
 
 
@@ -63,7 +63,7 @@ def test_a_leader_applies_while_its_disk_writes() -> None:
 def test_a_follower_applies_one_turn_later(quiet: bool) -> None:
     """The next turn comes when the disk is done, or when nothing has arrived for a moment: the disk may be full."""
     done: list[str] = []
-    replica = WritingReplica(done, leads=False)
+    replica = WritingReplica(done, answers_writes=False)
     driver = driver_of(replica, done)
     driver.turn()
     assert done == ["write"]
@@ -75,7 +75,7 @@ def test_a_follower_applies_one_turn_later(quiet: bool) -> None:
 
 def test_a_follower_that_always_gets_new_entries_still_applies() -> None:
     done: list[str] = []
-    replica = WritingReplica(done, leads=False)
+    replica = WritingReplica(done, answers_writes=False)
     driver = driver_of(replica, done)
     for _ in range(4):
         replica.needs_turn = replica.can_answer = True
@@ -108,7 +108,7 @@ def test_a_lease_counts_from_when_the_heartbeat_was_received(monkeypatch: pytest
 
 def test_the_link_to_an_unreachable_machine_is_closed() -> None:
     """Its process may have started again meanwhile, on another machine. That one has a new link."""
-    replica: Any = WritingReplica([], leads=True)
+    replica: Any = WritingReplica([], answers_writes=True)
     replica.on_clock = replica.on_tick = lambda now: None
     replica.node.role = Role.LEADER
     driver = driver_of(replica, [])
