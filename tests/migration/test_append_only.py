@@ -78,6 +78,7 @@ def test_manifests_as_people_save_them(tmp_path: Path) -> None:
 @pytest.mark.parametrize("has_copy", ["yes", "no"])
 def test_the_folder_of_a_real_server(tmp_path: Path, has_copy: str) -> None:
     options = ("--appendonly", "yes", "--aof-use-rdb-preamble", has_copy, "--aof-timestamp-enabled", "yes")
+    options += ("--appendfsync", "always")  # otherwise Redis may put off the last write for two seconds
     with start_redis_server("--dir", str(tmp_path), *options) as port, RespConnection(port) as redis:
         for line in ("SET a 1", "SELECT 3", "RPUSH l 1 2", "PEXPIRE l 100000", "BGREWRITEAOF"):
             redis.call(*line.encode().split())
