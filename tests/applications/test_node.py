@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from tests.integration.cluster import Cluster, Member
+from tests.integration.test_verify import verify
 from tests.support.certificates import Authority, certificate_of
 from tests.support.node import install
 from tests.support.redis_server import start_redis_server
@@ -124,6 +125,7 @@ def test_scripts_of_bullmq(scripts: Path, members: list[Member]) -> None:
     assert len(expected["used"]) > 40
     for member in members[:2]:
         assert carry_out(scripts, "bullmq_scripts.mjs", member.port) == expected
+    assert verify(members[0])["equal"]
 
 
 @pytest.mark.parametrize("dies", ["another", "sender", "receiver"])
