@@ -262,6 +262,7 @@ class LogTime:
             # these seconds again and again, if different members led after several breaks.
             down_ms = date_ms_min - self.applied_date_ms
             self._advance_to(max(self.now_ms, min(self.applied_ms + down_ms, date_ms_min)))
+        self._samples.add(self._ahead_ms)  # otherwise one late message of the next leader would set the time back
         self.date_ahead_ms = self.applied_date_ahead_ms
         self.correct_date(date_ms)
 

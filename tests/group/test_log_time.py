@@ -174,3 +174,12 @@ def test_a_deadline_that_does_not_move_is_due_again_after_a_while() -> None:
     assert reported == ["deadline_ms"]
     time.lead(1001, 1001)
     assert due(1001) == 1000, "the former leader's entry for this deadline may be lost"
+
+
+def test_one_late_message_does_not_set_back_the_time_of_a_former_leader() -> None:
+    """It was paused, and the message of the new leader has lain in the socket meanwhile."""
+    time = LogTime(RedisMachine(), lambda *_: None, clock_ms=0)
+    time.lead(50_000, 50_000)
+    time.on_clock(3000)
+    time.on_told(51_000, by_leader=True)
+    assert time.now_ms == 53_000
