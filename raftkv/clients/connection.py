@@ -27,7 +27,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftkv.clients.access import ADDRESS_UNKNOWN, moved
-from raftkv.clients.dispatcher import STEP_BYTES, Dispatcher, ReplySlots, cut_pipeline
+from raftkv.clients.dispatcher import Dispatcher, ReplySlots, cut_pipeline
 from raftkv.clients.fast_path import RECEIVE_BYTES, FastPath, FastPathClient
 from raftkv.clients.member import HEAVY_BYTES, ServingMember
 from raftkv.clients.parts.audit import AuditedCommand
@@ -36,6 +36,7 @@ from raftkv.clients.transaction import outcome_unknown
 from raftkv.commands.command import DIRTY, KINDS, Kind
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.errors import ProtocolError
+from raftkv.group.request import STEP_BYTES
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import DATA, ROOM
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
