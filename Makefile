@@ -75,11 +75,11 @@ differential: env ## compare random commands with a real redis-server: make diff
 hostile: env ## send absurd commands to three members, and show how long other clients wait
 	@"$(VENV)/bin/python" -m tests.hostile --seed "$(SEED)" --inputs "$(INPUTS)"
 
-sanitize: env ## look for memory errors in the compiled functions
+sanitize: env ## look for memory errors in the compiled code
 	@directory=$$(mktemp -d) && trap 'rm -rf "$$directory"' EXIT && \
 		"$(VENV)/bin/python" hatch_build.py "$$directory" -g -fsanitize=address && \
 		LD_PRELOAD=$$(cc -print-file-name=libasan.so) ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc \
-		PYTHONPATH="$$directory" $(PYTEST) tests/test_compiled.py tests/wire
+		PYTHONPATH="$$directory" $(PYTEST) tests/test_compiled*.py tests/wire
 
 try-pythons: env ## install a wheel with the oldest and the newest Python at hand, and compare their states
 	@.ci/try-pythons "$(VENV)"

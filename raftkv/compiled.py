@@ -1,52 +1,63 @@
-"""Compiled twins of the hottest functions.
+"""Compiled code: twins of the hottest functions, and containers.
+
+Each file `compiled_NAME.pyx` (Cython) becomes a module of its own. `pip install` builds them (`hatch_build.py`).
+Everything also works without them. RAFTKV_PURE=1 turns them off. The name of a built module ends with a checksum of its
+source. So a checkout never uses a module of another version.
 
 A function with the decorator `has_compiled` stays in its place, and is the one to read and to change. If its twin in
-`compiled_functions.pyx` (Cython) is built, the twin is called instead. Nobody else needs to know about twins.
+`compiled_functions.pyx` is built, the twin is called instead. Nobody else needs to know about twins.
 
 A twin does the usual cases only. It passes everything else on to the Python function, so no rule is written twice. Both
 give the same results (`tests/test_compiled.py`).
-
-`pip install` builds the twins (`hatch_build.py`). Everything also works without them. RAFTKV_PURE=1 turns them off.
-
-The name of the built module ends with a checksum of its source. So a checkout never uses twins of another version.
 """
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import os
-import pkgutil
 import zlib
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def _load() -> tuple[Any, str]:
-    """Return the built module and "yes", or None and the reason."""
+def _load() -> tuple[dict[str, Any], str]:
+    """Return the built modules by their names, and "yes" or the reason why some are missing."""
     if os.environ.get("RAFTKV_PURE", "") not in ("", "0"):
-        return None, "no, turned off by RAFTKV_PURE"
-    try:
-        source = pkgutil.get_data("raftkv", "compiled_functions.pyx") or b""
-        return importlib.import_module(f"_raftkv_{zlib.crc32(source):08x}"), "yes"
-    except (ImportError, OSError):
-        return None, "no, raftkv was installed without a C compiler, or before its source has changed"
+        return {}, "no, turned off by RAFTKV_PURE"
+    sources = list(Path(__file__).parent.glob("compiled_*.pyx"))
+    modules = {}
+    for source in sources:
+        with contextlib.suppress(ImportError, OSError):
+            built = importlib.import_module(f"_raftkv_{zlib.crc32(source.read_bytes()):08x}")
+            modules[source.stem.removeprefix("compiled_")] = built
+    if modules and len(modules) == len(sources):
+        return modules, "yes"
+    return modules, "no, raftkv was installed without a C compiler, or before its source has changed"
 
 
-_module, STATUS = _load()
-"""STATUS says for people whether the twins are in use."""
+_modules, STATUS = _load()
+"""STATUS says for people whether the compiled code is in use."""
 
 TWINS: Final[dict[str, tuple[Callable[..., Any], Callable[..., Any]]]] = {}
 """Name -> (Python function, twin), for tests."""
 
 
+def module(name: str) -> Any:
+    """Return the module that is built from `compiled_NAME.pyx`, or None."""
+    return _modules.get(name)
+
+
 def has_compiled(function: F) -> F:
     """Return the compiled twin of `function`, if it is built, and otherwise `function`."""
-    if _module is None:
+    functions = module("functions")
+    if functions is None:
         return function
     name = function.__name__
-    twin = getattr(_module, name)
-    _module.python[name] = function
+    twin = getattr(functions, name)
+    functions.python[name] = function
     TWINS[name] = function, twin
     return twin  # type: ignore[no-any-return]
