@@ -16,25 +16,27 @@ from __future__ import annotations
 import contextlib
 import importlib
 import os
+import pkgutil
 import zlib
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any, Final, TypeVar
 
 F = TypeVar("F", bound=Callable[..., Any])
+
+NAMES: Final = ("functions",)
+"""The NAME of each file `compiled_NAME.pyx`. A new file must be added here."""
 
 
 def _load() -> tuple[dict[str, Any], str]:
     """Return the built modules by their names, and "yes" or the reason why some are missing."""
     if os.environ.get("RAFTKV_PURE", "") not in ("", "0"):
         return {}, "no, turned off by RAFTKV_PURE"
-    sources = list(Path(__file__).parent.glob("compiled_*.pyx"))
     modules = {}
-    for source in sources:
+    for name in NAMES:
         with contextlib.suppress(ImportError, OSError):
-            built = importlib.import_module(f"_raftkv_{zlib.crc32(source.read_bytes()):08x}")
-            modules[source.stem.removeprefix("compiled_")] = built
-    if modules and len(modules) == len(sources):
+            source = pkgutil.get_data("raftkv", f"compiled_{name}.pyx") or b""
+            modules[name] = importlib.import_module(f"_raftkv_{zlib.crc32(source):08x}")
+    if len(modules) == len(NAMES):
         return modules, "yes"
     return modules, "no, raftkv was installed without a C compiler, or before its source has changed"
 
@@ -48,6 +50,7 @@ TWINS: Final[dict[str, tuple[Callable[..., Any], Callable[..., Any]]]] = {}
 
 def module(name: str) -> Any:
     """Return the module that is built from `compiled_NAME.pyx`, or None."""
+    assert name in NAMES, f"add {name} to NAMES in compiled.py"
     return _modules.get(name)
 
 
