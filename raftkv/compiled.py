@@ -23,7 +23,7 @@ from typing import Any, Final, TypeVar
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-NAMES: Final = ("functions",)
+NAMES: Final = ("functions", "order")
 """The NAME of each file `compiled_NAME.pyx`. A new file must be added here."""
 
 

@@ -284,6 +284,16 @@ def test_older_entries_keep_the_members_that_they_drew() -> None:
     assert left(9) != left(8) == left(7)
 
 
+def test_older_entries_keep_the_member_that_they_drew_from_a_large_set() -> None:
+    def drawn(version: int) -> list[bytes]:
+        client = MachineClient()
+        client.call(b"SADD", b"s", *(b"m%d" % number for number in range(3000)))
+        return [_reply_in(client, version, "SPOP s"), *_reply_in(client, version, "SPOP s 2").items]
+
+    assert drawn(10) == [b"m2234", b"m775", b"m1938"]
+    assert drawn(11) == [b"m231", b"m232", b"m377"]
+
+
 def test_older_entries_keep_the_steps_of_an_order() -> None:
     """A script that runs out of steps leaves another state."""
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
 from raftkv.commands.replies import OK, Error, SetReply, Simple
+from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.types.set import Set
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, Case, MachineClient, cases, error, run_on_machine
@@ -190,6 +193,31 @@ def test_spop_removes_the_same_members_on_a_restored_member(count: int) -> None:
         assert client.call(b"SPOP", b"s", b"%d" % count) == other.call(b"SPOP", b"s", b"%d" % count)
         assert client.call(b"SPOP", b"s") == other.call(b"SPOP", b"s")
     assert client.machine.state_hash() == again.state_hash()
+
+
+def test_spop_draws_by_the_order_of_the_members_whatever_the_history() -> None:
+    chance, names = Random(1), [b"m%d" % number for number in range(3000)]
+    used, readers = Set(dict.fromkeys(names), is_compact=False), []
+    for seed in range(60):
+        if seed % 7 == 0:  # changes are kept aside for a while
+            readers = [] if readers else [(used.frozen_copy(), used.listed())]
+        for name in chance.sample(names, 400):
+            used.add(name, Thresholds())
+        for name in chance.sample(names, 20):
+            used.discard(name)
+        listed, count = used.listed(), chance.choice([2, 50, len(used) // 2])
+        assert used.pop(Random(seed)) == listed.pop(Random(seed).randrange(len(listed)))
+        restored = Set.from_pieces(list(used.pieces()))
+        assert used.pop_many(Random(seed), count) == restored.pop_many(Random(seed), count)
+        assert used.listed() == restored.listed()
+        assert all(frozen.listed() == then for frozen, then in readers)
+
+
+def test_members_have_the_score_1_after_spop() -> None:
+    client = MachineClient()
+    client.call(b"SADD", b"s", *NUMBERS)
+    client.call(b"SPOP", b"s")
+    assert client.call(b"ZUNIONSTORE", b"z", b"1", b"s") == client.call(b"ZCOUNT", b"z", b"1", b"1") == len(NUMBERS) - 1
 
 
 def test_every_member_is_popped_once() -> None:

@@ -19,7 +19,6 @@ from raftkv.commands.replies import LazyItems, MapReply, Pairs, SetReply
 from raftkv.redis.engine import lazy_free
 from raftkv.redis.engine.overlay import Overlay
 from raftkv.redis.engine.values import LISTED_MAX, Collection
-from raftkv.redis.types import sorted_set
 from raftkv.redis.types.dict_collection import DictCollection
 from raftkv.wire.resp_encode import encode, encode_in_pieces
 from tests.redis_machine.casework import MachineClient
@@ -255,32 +254,3 @@ def test_large_collections_in_a_deleted_database_are_freed_in_steps() -> None:
     while lazy_free.free_some():
         left.append(lazy_free.members_waiting())
     assert max(left) > MANY - lazy_free.FREED_MEMBERS_MAX  # and not freed at once, together with the last keys
-
-
-@pytest.mark.parametrize("seed", range(10))
-def test_copies_of_a_sorted_set_share_memory_but_no_changes(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sorted_set._Order, "DEFAULT_LOAD_FACTOR", 4)
-    chance = Random(seed)
-    twins = [(sorted_set._Order([(float(number), b"") for number in range(40)]), [*map(float, range(40))])]
-    for _ in range(300):
-        order, twin = chance.choice(twins)
-        pair = chance.randrange(60) / 1.0, b""
-        if chance.random() < 0.05:
-            twins.append((order.copy(), [*twin]))
-        first = chance.randrange(len(twin) + 1)
-        behind = min(len(twin), first + chance.randrange(30))
-        if first < behind and behind - first < len(twin) and chance.random() < 0.1:
-            order.cut(first, behind)
-            del twin[first:behind]
-            continue
-        order.make_own(pair)
-        if pair[0] in twin:
-            order.remove(pair)
-            twin.remove(pair[0])
-        elif len(twin) < chance.randrange(60):
-            order.add(pair)
-            twin[:] = sorted([*twin, pair[0]])
-        for order, twin in twins:
-            order._check()
-            assert order[len(order) // 2 :] == [(score, b"") for score in twin[len(order) // 2 :]]
-            assert [score for score, _ in order] == twin

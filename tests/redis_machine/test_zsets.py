@@ -287,7 +287,8 @@ def test_large_and_compact_sorted_sets_are_equal() -> None:
         else:
             compact.set_score(name, score, small)
             skip.set_score(name, score, large)
-        assert compact.pairs(0, 99) == list(skip.pairs(0, 99)) == sorted((s, n) for n, s in compact.members.items())
+        assert compact.pairs(0, len(compact)) == skip.pairs(0, len(skip))
+        assert skip.pairs(0, len(skip)) == sorted((s, n) for n, s in compact.members.items())
     assert (compact.encoding, skip.encoding) == ("listpack", "skiplist")
 
 

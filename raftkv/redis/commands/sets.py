@@ -17,7 +17,7 @@ from raftkv.redis.commands.arguments import at_least, signed_count
 from raftkv.redis.commands.scan import scan_members
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import LISTED_DRAWS_SINCE
+from raftkv.redis.engine.versions import DRAWN_PLACES_SINCE, LISTED_DRAWS_SINCE
 from raftkv.redis.types.set import Set
 
 command: Final = Rows("set", acl="set")
@@ -86,8 +86,11 @@ def spop(db: Database, argv: list[bytes]) -> Reply:
     if count is None:
         if target is None:
             return None
-        member = target.draw(db.keyspace.entry_random)
-        target.discard(member)
+        if db.keyspace.is_before(DRAWN_PLACES_SINCE):
+            member = target.draw(db.keyspace.entry_random)
+            target.discard(member)
+        else:
+            member = target.pop(db.keyspace.entry_random)
         db.touch_or_remove(argv[1], target)
         return member
     if target is None or count == 0:
@@ -96,9 +99,12 @@ def spop(db: Database, argv: list[bytes]) -> Reply:
         everything = SetReply(_members_reply(db, target, is_read=False))
         db.remove(argv[1])
         return everything
-    draw_many = target.sample if db.keyspace.is_before(LISTED_DRAWS_SINCE) else target.choose
-    taken = draw_many(db.keyspace.entry_random, count)
-    target.discard_many(taken)
+    if db.keyspace.is_before(DRAWN_PLACES_SINCE):
+        draw_many = target.sample if db.keyspace.is_before(LISTED_DRAWS_SINCE) else target.choose
+        taken = draw_many(db.keyspace.entry_random, count)
+        target.discard_many(taken)
+    else:
+        taken = target.pop_many(db.keyspace.entry_random, count)
     db.touch_or_remove(argv[1], target)
     return SetReply(as_replies(taken))
 

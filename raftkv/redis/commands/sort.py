@@ -142,7 +142,7 @@ def _stored_part(found: List | SortedSet, options: _Options) -> list[bytes]:
     if isinstance(found, List):
         elements = found.elements.range(first, behind)
     else:
-        elements = [name for _, name in found.pairs(first, behind)]
+        elements = found.names(first, behind)
     return elements[::-1] if options.descending else elements
 
 
@@ -155,7 +155,7 @@ def _elements_of(found: Value | None) -> list[bytes]:
     if isinstance(found, Set):
         return found.listed()
     if isinstance(found, SortedSet):
-        return [name for _, name in found.pairs(0, len(found))]
+        return found.names(0, len(found))
     raise Refused(WRONG_TYPE)
 
 

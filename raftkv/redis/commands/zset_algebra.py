@@ -32,13 +32,13 @@ class _Input(NamedTuple):
     """One of the sets, with its weight."""
 
     scores: Mapping[bytes, float | None]
-    """Name -> score; the scores of a plain set are None."""
+    """Name -> score; a plain set has None or an integer there, which is no score."""
 
     weight: float
 
     def weighted(self, name: bytes) -> float:
         score = self.scores[name]
-        return _without_nan(self.weight * (_SCORE_IN_PLAIN_SET if score is None else score))
+        return _without_nan(self.weight * (score if isinstance(score, float) else _SCORE_IN_PLAIN_SET))
 
 
 def _without_nan(value: float) -> float:

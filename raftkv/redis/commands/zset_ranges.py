@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from raftkv.commands.refusals import SYNTAX, Refused
-from raftkv.commands.replies import Error, LazyItems, Pairs, Reply
+from raftkv.commands.replies import Error, LazyItems, Pairs, Reply, as_replies
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import index_range, integer
@@ -98,6 +98,9 @@ class _RangeOptions(NamedTuple):
     count_max: int
 
 
+_PLAIN: Final = _RangeOptions(b"RANK", reverse=False, with_scores=False, offset=0, count_max=-1)
+
+
 def _read_options(words: list[bytes], by: bytes | None, reverse: bool | None, *, stores: bool) -> _RangeOptions:
     """Read the options of ZRANGE or of one of the old commands. `by` and `reverse`: what the old command has fixed;
     None if an option may set it. Raises Refused."""
@@ -151,7 +154,7 @@ def _limit(first: int, end: int, options: _RangeOptions) -> tuple[int, int]:
 
 @command("zrange", -4, "readonly", keys="RO access")
 def _list(db: Database, argv: list[bytes], by: bytes | None = None, reverse: bool | None = None) -> Reply:
-    options = _read_options(argv[4:], by, reverse, stores=False)
+    options = _PLAIN if len(argv) == 4 and by is None else _read_options(argv[4:], by, reverse, stores=False)
     find = _finder(db, options, argv[2], argv[3])
     found = db.peek_as(argv[1], SortedSet)
     if found is None:
@@ -164,15 +167,18 @@ def _list(db: Database, argv: list[bytes], by: bytes | None = None, reverse: boo
 
 def range_reply(found: SortedSet, first: int, end: int, *, reverse: bool, with_scores: bool) -> Reply:
     """The members from place `first` up to `end`, which is not included."""
-    if end - first > LISTED_MAX and not found.is_compact:
-        return pairs_reply(found.lazy_items(first, end, backwards=reverse), with_scores=with_scores)
-    pairs = found.pairs(first, end)
-    if reverse:
-        pairs.reverse()
-    return pairs_reply(pairs, with_scores=with_scores)
+    step = -1 if reverse else 1
+    if end - first <= LISTED_MAX:
+        if with_scores:
+            return Pairs([(name, score) for score, name in found.pairs(first, end)[::step]])
+        return as_replies(found.names(first, end)[::step])
+    if found.is_compact:
+        return pairs_reply(found.pairs(first, end)[::step], with_scores=with_scores)
+    items = found.lazy_items(first, end, backwards=reverse, with_scores=with_scores)
+    return Pairs(items) if with_scores else items
 
 
-def pairs_reply(pairs: list[Pair] | LazyItems, *, with_scores: bool) -> Reply:
+def pairs_reply(pairs: list[Pair], *, with_scores: bool) -> Reply:
     """Make a reply of the pairs. The reply keeps a long list and reads it later, so the caller must not change it."""
     items_of = _names_with_scores if with_scores else _names
     items: list[Any] | LazyItems = (
@@ -272,18 +278,15 @@ def _remove_range(db: Database, key_name: bytes, places: Places) -> int:
     target = db.fetch_as(key_name, SortedSet)
     if target is None:
         return 0
-    return len(remove_places(db, key_name, target, *places(target)))
+    first, end = places(target)
+    remove_places(db, key_name, target, first, end)
+    return end - first
 
 
-def remove_places(db: Database, key_name: bytes, target: SortedSet, first: int, end: int) -> list[Pair]:
-    """Remove the members from place `first` up to `end`, which is not included. Return them in ascending order."""
-    if first == end:
-        return []  # frequent: many applications remove old members before each use of a set
+def remove_places(db: Database, key_name: bytes, target: SortedSet, first: int, end: int) -> None:
+    """Remove the members from place `first` up to `end`, which is not included."""
     if end - first == len(target):
-        pairs = target.pairs(first, end)
         db.remove(key_name)
-        return pairs
-    pairs = target.discard_at(first, end)
-    if pairs:
+    elif first < end:
+        target.discard_at(first, end)
         db.touch(key_name)
-    return pairs

@@ -14,7 +14,7 @@ from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import at_least, double, multi_pop_options, random_options
 from raftkv.redis.commands.scan import scan_members
-from raftkv.redis.commands.zset_ranges import pairs_reply, range_reply, remove_places
+from raftkv.redis.commands.zset_ranges import range_reply, remove_places
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.sorted_set import Pair, SortedSet
 
@@ -79,7 +79,19 @@ def _add_one(db: Database, key_name: bytes, score: float, name: bytes) -> int:
 
 @command("zincrby", 4, "write denyoom fast", keys="RW access update", event="zincr")
 def zincrby(db: Database, argv: list[bytes]) -> Reply:
-    return _add_all(db, argv[1], [(double(argv[2]), argv[3])], {b"INCR"}).score
+    _, key_name, text, name = argv
+    number = double(text)
+    found = db.fetch_as(key_name, SortedSet)
+    if found is None:
+        return _add_all(db, key_name, [(number, name)], set()).score
+    before = found.members.get(name)
+    score = number if before is None else before + number
+    if isnan(score):
+        return _NOT_A_NUMBER
+    if score != before:
+        found.set_score(name, score, db.keyspace.thresholds)
+        db.touch(key_name)
+    return score
 
 
 def _add_all(db: Database, key_name: bytes, pairs: list[tuple[float, bytes]], words: set[bytes]) -> _Outcome:
@@ -199,30 +211,38 @@ def zrandmember(db: Database, argv: list[bytes]) -> Reply:
 # The lowest and the highest scores
 
 
+def _places_at_end(target: SortedSet, count: int, *, lowest: bool) -> tuple[int, int]:
+    """Return the range of up to `count` members with the lowest or the highest scores."""
+    length = len(target)
+    return (0, min(count, length)) if lowest else (max(0, length - count), length)
+
+
 def remove_from_end(db: Database, key_name: bytes, target: SortedSet, count: int, *, lowest: bool) -> list[Pair]:
     """Remove up to `count` members with the lowest or the highest scores. Return the lowest or the highest one
     first."""
-    length = len(target)
-    count = min(count, length)
-    if lowest:
-        return remove_places(db, key_name, target, 0, count)
-    pairs = remove_places(db, key_name, target, length - count, length)
-    pairs.reverse()
+    first, end = _places_at_end(target, count, lowest=lowest)
+    pairs = target.pairs(first, end)
+    remove_places(db, key_name, target, first, end)
+    if not lowest:
+        pairs.reverse()
     return pairs
 
 
 def _pop(db: Database, argv: list[bytes], *, lowest: bool) -> Reply:
     if len(argv) > 3:
         return SYNTAX
-    count = at_least(0, argv[2]) if len(argv) == 3 else 1
+    count = at_least(0, argv[2]) if len(argv) == 3 else None
     target = db.fetch_as(argv[1], SortedSet)
     if target is None or count == 0:
         return []
-    taken = remove_from_end(db, argv[1], target, count, lowest=lowest)
-    if len(argv) == 2:
-        [(score, name)] = taken
+    if count is None:
+        score, name = target.pop_at(0 if lowest else len(target) - 1)
+        db.touch_or_remove(argv[1], target)
         return [name, score]
-    return pairs_reply(taken, with_scores=True)
+    first, end = _places_at_end(target, count, lowest=lowest)
+    reply = range_reply(target, first, end, reverse=not lowest, with_scores=True)
+    remove_places(db, argv[1], target, first, end)
+    return reply
 
 
 @command("zpopmin", -2, "write fast", keys="RW access delete")

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import atexit
 from sys import getrefcount
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 LARGE_MEMBERS: Final = 4096
 """A smaller container is freed at once, which takes at most a quarter of a millisecond."""
@@ -21,11 +21,19 @@ LARGE_MEMBERS: Final = 4096
 FREED_MEMBERS_MAX: Final = 4096
 """One log entry frees at most this many members."""
 
-waiting: Final[list[dict[Any, Any] | list[Any]]] = []
+
+class _Cuttable(Protocol):
+    """A compiled order (`types/order.py`)."""
+
+    def __len__(self) -> int: ...
+    def cut(self, first: int, behind: int, /) -> None: ...
+
+
+waiting: Final[list[dict[Any, Any] | list[Any] | _Cuttable]] = []
 """The containers that are still to be freed."""
 
 
-def free_later(container: dict[Any, Any] | list[Any]) -> None:
+def free_later(container: dict[Any, Any] | list[Any] | _Cuttable) -> None:
     """Take over a container that nobody else refers to. A small one is freed at once."""
     if len(container) > LARGE_MEMBERS:
         waiting.append(container)
@@ -61,9 +69,11 @@ def free_some() -> bool:
         part = min(budget, len(container))
         if isinstance(container, list):
             del container[len(container) - part :]
-        else:
+        elif isinstance(container, dict):
             for _ in range(part):
                 container.popitem()
+        else:
+            container.cut(len(container) - part, len(container))
         budget -= part
         if container:
             waiting.append(container)

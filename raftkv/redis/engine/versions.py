@@ -105,6 +105,9 @@ COUNTED_STREAMS_SINCE: Final = 11
 MEASURED_STEPS_SINCE: Final = 11
 """The steps of a script follow the time that its operations take. Scripts have all of Lua (`Rules.is_complete`)."""
 
+DRAWN_PLACES_SINCE: Final = 11
+"""SPOP draws a place in the order in which the members were added, also in large sets."""
+
 PUT_OFF_SINCE: Final = 11
 """An entry that is much work puts off its last commands."""
 

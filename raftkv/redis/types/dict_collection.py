@@ -1,14 +1,14 @@
 """The common base of hashes, sets and sorted sets. They find their members by name, in a dict.
 
-Two operations need more than a dict: to continue at a position (HSCAN, SSCAN, ZSCAN), and to draw a random member (SPOP
-and similar commands). Both use a `KeyIndex` over the names. It is built at its first use, and each later change updates
-it. A compact collection does not need it: a scan returns all members at once, as in Redis.
+Two operations need more than a dict: to continue at a position (HSCAN, SSCAN, ZSCAN), and to draw a random member
+(SRANDMEMBER and similar commands). Both use a `KeyIndex` over the names. It is built at its first use, and each later
+change updates it. A compact collection does not need it: a scan returns all members at once, as in Redis.
 
 While a reply or a snapshot reads the members piece by piece, an `Overlay` (overlay.py) keeps their dict unchanged and
 takes the changes.
 
 A drawn member depends only on the members and on the given random generator. It never depends on the history of the
-index, which differs between members of the cluster. This is necessary because SPOP changes the state.
+index, which differs between members of the cluster. This is necessary because a script may store what it draws.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from raftkv.redis.engine.values import LISTED_MAX, Collection
 
 V = TypeVar("V")
 
-_LISTED_FOR_EACH: Final = 100
+LISTED_FOR_EACH: Final = 100
 """To list this many members takes as long as to draw one with the index."""
 
 _REBUILT_FOR_EACH: Final = 10
@@ -135,7 +135,7 @@ class DictCollection(Collection, Generic[V]):
         negative, a member may come several times. Like `draw`, this gives the same result on all members of the
         cluster if their generators do."""
         length = len(self.members)
-        if abs(count) * _LISTED_FOR_EACH < length:
+        if abs(count) * LISTED_FOR_EACH < length:
             return self.sample(generator, count) if count >= 0 else [self.draw(generator) for _ in range(-count)]
         names = list(self.members)
         if count >= length:
