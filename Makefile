@@ -32,6 +32,7 @@ COVERED_PYTEST = $(subst -m pytest,-m coverage run -m pytest,$(PYTEST))
 SEED ?= 1
 SEEDS ?= 2000
 SEQUENCES ?= 100
+AGAINST ?= redis-server
 INPUTS ?= 20000
 
 .PHONY: help env run test test-long test-pure coverage applications differential hostile sanitize try-pythons try-lowest verify fix package bench sim sim-long clean
@@ -69,8 +70,9 @@ applications: ## kill members while libraries for Redis work: make applications 
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check --no-deps arq==0.28.0 bullmq==3.4.4
 	@$(PYTEST) tests/applications $(ARGS)
 
-differential: env ## compare random commands with a real redis-server: make differential SEED=1 SEQUENCES=100
-	@"$(VENV)/bin/python" -m tests.redis_machine.long_differential --seed "$(SEED)" --sequences "$(SEQUENCES)"
+differential: env ## compare random commands with a real server: make differential AGAINST=valkey SEED=1 SEQUENCES=100
+	@"$(VENV)/bin/python" -m tests.redis_machine.long_differential --seed "$(SEED)" --sequences "$(SEQUENCES)" \
+		--against "$(AGAINST)" --cache "$(CACHE)" $(ARGS)
 
 hostile: env ## send absurd commands to three members, and show how long other clients wait
 	@"$(VENV)/bin/python" -m tests.hostile --seed "$(SEED)" --inputs "$(INPUTS)"

@@ -1,4 +1,5 @@
-"""The known differences between the Redis machine and Redis 7.0. Every other difference is a bug.
+"""The known differences between the Redis machine and Redis 7.0, and at the end those from newer servers. Every
+other difference is a bug.
 
 The tests that compare raftkv with a real server use the sets below. So this file is the only place that allows a
 difference.
@@ -554,3 +555,112 @@ DIFFERENCES: Final = (
         "they describe raftkv",
     ),
 )
+
+NEWER_FIELDS: Final = frozenset(
+    b"inactive active-time idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates "
+    b"nacked-count".split()
+)
+"""Fields that XINFO has only in newer servers."""
+
+NEWER_ERRORS: Final = (
+    ("timeout is negative", "timeout is out of range"),
+    ("Invalid debug level", "Invalid log level"),
+    ("set_repl() requires two arguments", "set_repl() requires one argument"),
+    ("Unbalanced XREAD list", "Unbalanced 'xread' list"),
+    ("an ID or '$'", "an ID, '+', or '$'"),
+)
+VALKEY_ERRORS: Final = (
+    ("redis.", "server."),
+    ("No matching script. Please use EVAL.", "No matching script."),
+    ("could not decode requested zset member", "member * does not exist"),
+    ("BYRADIUS and BYBOX", "BYRADIUS, BYBOX and BYPOLYGON"),
+    ("this redis lib call", "this call"),
+    ("Lua redis lib command arguments", "Command arguments"),
+    ("This Redis command", "This Valkey command"),
+    ("Unknown Redis command called from script", "unknown subcommand '*'. Try OBJECT HELP."),
+    ("Unknown Redis command", "Unknown command"),
+    ("calling Redis command", "calling command"),
+    ("Unexpected engine in script shebang: #!python", "Could not find scripting engine 'python'"),
+    ("Error registering functions: ERR Library names", "Function names"),
+    ("Error registering functions: ERR Function already", "Function already"),
+)
+"""A part of an error text in raftkv, and what newer servers have in its place. A star stands for an argument."""
+
+_AS_IN_7: Final = "as in Redis 7.0"
+_STORED: Final = "scripts can store the reply, so it must be the same on members of all versions"
+NEWER_DIFFERENCES: Final = (
+    KeyDifference(
+        "DUMP, FUNCTION DUMP",
+        "the payload has version 10 and the forms of Redis 7.0, also for streams and for the texts of scores",
+        "every server from Redis 7.0 on can restore it",
+    ),
+    KeyDifference(
+        "OBJECT ENCODING, OBJECT REFCOUNT",
+        "a short list is `quicklist`, and a small set of words is `hashtable`; there both are `listpack`. A string is "
+        "`embstr` up to 44 bytes; there the limit depends on the key. Small integers are shared",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "scores, coordinates and doubles of scripts",
+        "have 17 digits, as in 0.10000000000000001; there they have the shortest text, 0.1",
+        f"it is the same number, and {_STORED}",
+    ),
+    KeyDifference(
+        "XINFO",
+        "lacks `inactive`, `active-time`, `nacked-count`, and the fields about idempotent producers",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "XREADGROUP, XCLAIM, XAUTOCLAIM that deliver nothing",
+        "do not always create the consumer; there they do",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "some error texts",
+        "have the words of Redis 7.0, with the same code. Valkey's errors of scripts do not name the script",
+        _STORED,
+    ),
+    KeyDifference(
+        "BITCOUNT, BITPOS, and GETEX in Valkey",
+        "look at the key before they check all arguments. Valkey also accepts BITCOUNT with a start and no end",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "SCAN and its relatives",
+        "accept an empty or negative cursor, but no space before it. Valkey refuses an unknown TYPE",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "LINDEX, LSET and the RANK of LPOS with -9223372036854775808",
+        "the index is out of range, and the rank counts from the end. There the index can mean the first element, and "
+        "the rank is refused",
+        "no list is that long",
+    ),
+    KeyDifference(
+        "ZRANK, ZREVRANK with too many words",
+        "are refused when a transaction queues them; there when it runs",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "blocking commands in scripts, `redis.REDIS_VERSION`",
+        "such commands are refused; there they reply at once. The version is that of INFO",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "notifications of a deadline in the past",
+        "SET sends `set` and `expire`; Redis 8 sends `del` or nothing. EXPIRE and its relatives send `del`; Valkey "
+        "sends `expired`",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "scores such as 0x10, MULTI inside MULTI, RESTORE of version 0, in Valkey",
+        "the score and the payload are accepted, and the transaction goes on. Valkey refuses all three",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "RESTORE of a damaged payload, in Valkey",
+        "an error. Some of these payloads end the process of Valkey 9.1",
+        "no payload may break a member",
+    ),
+)
+"""Further differences from Redis 8 and Valkey 9. "There" means these servers."""

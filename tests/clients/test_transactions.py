@@ -25,7 +25,8 @@ from raftkv.commands.replies import NULL_ARRAY, OK, Error, NullArray, Reply, Sim
 from raftkv.group.request import OUTCOME_UNKNOWN, REPLY_TOO_LARGE
 from raftkv.machine import internal_commands
 from tests.clients.test_connection import Desk, replies, send
-from tests.redis_machine.differential import sequences
+from tests.redis_machine.differential import families
+from tests.redis_machine.servers import REDIS_7
 from tests.redis_machine.side_by_side import QUEUED, Sides, with_preparation
 from tests.redis_machine.words import DATABASES, KEYS
 from tests.support.cluster import Client, Cluster
@@ -189,7 +190,7 @@ CHOICES = st.lists(st.tuples(st.integers(0, 1), st.booleans(), ACTIONS), min_siz
 
 @pytest.mark.redis
 @settings(max_examples=50, derandomize=True, suppress_health_check=list(HealthCheck))
-@given(lines=sequences, choices=CHOICES)
+@given(lines=st.one_of(*families(REDIS_7).values()), choices=CHOICES)
 def test_random_sequences_of_two_clients(redis_port: int, lines: Any, choices: Any) -> None:
     """Commands of all families, alone and in transactions. Each reply inside an EXEC is compared."""
     with Sides(redis_port) as sides:

@@ -1,11 +1,13 @@
 """Test cases as readable tables. They run directly on the machine, and on any server that speaks RESP.
 
 A case has a name and steps. A step is a command line and the reply that it must get. Spaces separate words, unless they
-are inside "double quotes". Backslash escapes are those of Python. Three special lines have the reply None:
+are inside "double quotes". Backslash escapes are those of Python. Four special lines have the reply None:
 
 @select 1        changes the database
 @advance 1500    moves the log time by 1500 ms. Such a case runs only on the machine
 @sorted          sorts the next reply before it is compared
+@only valkey     of the real servers, only these kinds get the case (servers.py). Needed where a server has all commands
+                 and options of the case, but gives other replies, or where only the text of a script has them
 """
 
 from __future__ import annotations
@@ -20,6 +22,8 @@ from raftkv.commands.replies import Error, KeyedReplies, stream_id_text
 from raftkv.machine.interface import IN_DATABASE_0, Context, ReadContext
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import COMMANDS
+from tests.redis_machine.newer_servers import as_in_redis_7
+from tests.redis_machine.servers import KINDS, REDIS_7, Server
 from tests.support.redis_server import RespConnection, as_resp2, as_resp3
 
 START_MS = 1_700_000_000_000
@@ -52,6 +56,16 @@ class Case:
     @property
     def commands(self) -> set[str]:
         return {words(line)[0].decode().lower() for line, _ in self.steps if not line.startswith("@")}
+
+    def is_for(self, server: Server) -> bool:
+        """Return whether a real server gets this case."""
+        for line, _ in self.steps:
+            first, *kinds = line.split()
+            if first == "@only":
+                assert set(kinds) <= set(KINDS), (self.name, line)
+                if server.kind not in kinds:
+                    return False
+        return all(server.has(words(line)) for line, _ in self.steps)
 
 
 def cases(table: dict[str, Steps]) -> list[Case]:
@@ -128,12 +142,12 @@ def run_on_machine(case: Case) -> None:
             client.database = int(argv[1])
         elif argv[0] == b"@sorted":
             ordered = True
-        else:
+        elif argv[0] != b"@only":
             _compare(case, line, client.call(*argv), expected, ordered)
             ordered = False
 
 
-def run_on_connection(case: Case, connection: RespConnection, protocol: int = 2) -> None:
+def run_on_connection(case: Case, connection: RespConnection, protocol: int = 2, server: Server = REDIS_7) -> None:
     """Run the case after FLUSHALL and SELECT 0."""
     connection.call(b"FLUSHALL")
     connection.call(b"SELECT", b"0")
@@ -144,10 +158,9 @@ def run_on_connection(case: Case, connection: RespConnection, protocol: int = 2)
             connection.call(b"SELECT", argv[1])
         elif argv[0] == b"@sorted":
             ordered = True
-        else:
-            _compare(
-                case, line, connection.call(*argv), as_resp2(expected) if protocol == 2 else as_resp3(expected), ordered
-            )
+        elif argv[0] != b"@only":
+            seen = as_resp2(expected) if protocol == 2 else as_resp3(expected)
+            _compare(case, line, as_in_redis_7(server, argv, seen, connection.call(*argv)), seen, ordered)
             ordered = False
 
 

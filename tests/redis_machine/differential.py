@@ -13,6 +13,7 @@ a little. side_by_side.py sends the sequences to two servers.
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Any
 
 from hypothesis import strategies as st
@@ -43,9 +44,10 @@ from tests.redis_machine.lines import (
     strings,
     zsets,
 )
+from tests.redis_machine.servers import Server
 from tests.redis_machine.words import DATABASES, KEYS, Argv, line_of_syntax, value
 
-__all__ = ["DATABASES", "FAMILIES", "KEYS", "LINES", "Argv", "same_reply", "sequences"]
+__all__ = ["DATABASES", "FAMILIES", "KEYS", "LINES", "Argv", "families", "same_reply", "sequences"]
 
 TYPES: tuple[Any, ...] = (
     strings,
@@ -74,7 +76,6 @@ for _row in ROWS:
     if _row.name not in LINES and _row.kind is not Kind.DIRTY:
         LINES[_row.name] = _MODULES.get(_row.group, generic).LINES[_row.name] = line_of_syntax(_row)
 
-_EVERY = st.one_of(list(LINES.values()))
 _GENERIC = st.one_of(
     [each for name, each in generic.LINES.items() if name not in generic.SELDOM] + [objects.LINES["object"]]
 )
@@ -96,17 +97,30 @@ _WRONG_COUNTS = (
 _SELECTED = st.sampled_from([0] * 7 + [1])
 
 
-def sequences_about(module: Any) -> st.SearchStrategy[list[tuple[int, Argv]]]:
+def sequences_about(module: Any, server: Server | None) -> st.SearchStrategy[list[tuple[int, Argv]]]:
     """Return a strategy for sequences of (database, line), mostly with the commands of one module of lines/."""
+
+    def has(argv: Argv) -> bool:
+        return server is None or server.has(argv)
+
+    def one_of(table: dict[str, st.SearchStrategy[Argv]]) -> st.SearchStrategy[Argv]:
+        return st.one_of([each for name, each in table.items() if has([name.encode()])])
+
     # The choice has two steps, because `one_of` would flatten the groups into one list without weights.
-    filling, own = st.one_of(module.FILLING), st.one_of(list(module.LINES.values()))
-    weighted = [filling] * 4 + [own] * 7 + [_GENERIC] * 3 + [_EVERY, _WRONG_COUNTS]
+    filling, own = st.one_of(module.FILLING), one_of(module.LINES)
+    weighted = [filling] * 4 + [own] * 7 + [_GENERIC] * 3 + [one_of(LINES), _WRONG_COUNTS]
     lines = st.sampled_from(weighted).flatmap(lambda group: group)
-    return st.lists(st.tuples(_SELECTED, lines), min_size=20, max_size=80)
+    drawn = st.lists(st.tuples(_SELECTED, lines), min_size=20, max_size=80)
+    return drawn.map(lambda sequence: [(database, argv) for database, argv in sequence if has(argv)])
 
 
-FAMILIES = {module.__name__.rpartition(".")[2]: sequences_about(module) for module in TYPES}
-"""Name of the file in lines/ -> its sequences."""
+@cache
+def families(server: Server | None = None) -> dict[str, st.SearchStrategy[list[tuple[int, Argv]]]]:
+    """Return the name of each file in lines/ -> its sequences. With a server, they have only what it has, too."""
+    return {module.__name__.rpartition(".")[2]: sequences_about(module, server) for module in TYPES}
+
+
+FAMILIES = families()
 
 sequences = st.one_of(list(FAMILIES.values()))
 

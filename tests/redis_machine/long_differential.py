@@ -1,5 +1,5 @@
-"""`make differential` compares raftkv with a real redis-server: many random sequences of each family in each mode, and
-all tables of cases.
+"""`make differential` compares raftkv with a real server: many random sequences of each family in each mode, their
+notifications, and all tables of cases. The server is Redis 7.0, Redis 8 or Valkey 9.
 
 Prints how many sequences and commands there were, and for each difference the shortest sequence that shows it. Another
 seed gives other sequences. The exit code is 1 if there was any difference.
@@ -9,16 +9,20 @@ from __future__ import annotations
 
 import argparse
 import sys
+from pathlib import Path
 
 from hypothesis import HealthCheck, given, seed, settings
-from hypothesis import strategies as st
 
 from tests.redis_machine.casework import run_on_connection, run_on_machine
-from tests.redis_machine.differential import FAMILIES
+from tests.redis_machine.differential import FAMILIES, families
+from tests.redis_machine.newer_servers import OPTIONS
+from tests.redis_machine.servers import Server
 from tests.redis_machine.side_by_side import MARKS, MODES, Marks, Mode, Sides
 from tests.redis_machine.test_against_redis import CASES
+from tests.redis_machine.test_notifications import compare
 from tests.redis_machine.words import DATABASES, Argv
 from tests.support.redis_server import RespConnection, start_redis_server
+from tests.support.server_programs import server_program
 
 Sequence = list[tuple[int, Argv]]
 
@@ -36,31 +40,33 @@ class Tally:
         self.failures += other.failures
 
 
-def play_cases(port: int, protocol: int) -> Tally:
-    """Run all tables on the machine and on redis-server. Both must give the replies of the table."""
+def play_cases(port: int, server: Server, protocol: int) -> Tally:
+    """Run all tables on the machine and on the server. Both must give the replies of the table."""
     tally = Tally()
     for case in CASES:
+        if not case.is_for(server):
+            continue
         tally.sequences += 1
         tally.commands += sum(not line.startswith("@") for line, _ in case.steps)
         with RespConnection(port, protocol=protocol) as connection:
             try:
                 run_on_machine(case)
-                run_on_connection(case, connection, protocol)
+                run_on_connection(case, connection, protocol, server)
             except AssertionError as error:
                 tally.failures.append(str(error))
     return tally
 
 
-def play_random(port: int, mode: Mode, strategy: st.SearchStrategy[Sequence], seed_number: int, most: int) -> Tally:
+def play_random(port: int, server: Server, mode: Mode, family: str, seed_number: int, most: int) -> Tally:
     tally = Tally()
     is_shrinking = False
 
     @seed(seed_number)
     @settings(max_examples=most, deadline=None, database=None, suppress_health_check=list(HealthCheck))
-    @given(sequence=strategy, marks=MARKS)
+    @given(sequence=families(server)[family], marks=MARKS)
     def play(sequence: Sequence, marks: Marks) -> None:
         nonlocal is_shrinking
-        with Sides(port, mode.at) as sides:
+        with Sides(port, mode.at, server) as sides:
             try:
                 sides.play(mode, sequence, marks)
             except AssertionError:
@@ -78,24 +84,41 @@ def play_random(port: int, mode: Mode, strategy: st.SearchStrategy[Sequence], se
     return tally
 
 
+def play_notifications(port: int, server: Server, family: str, seed_number: int, most: int) -> Tally:
+    tally = Tally()
+    try:
+        tally.commands, tally.sequences = compare(port, family, seed_number, most, server), most
+    except AssertionError as error:
+        tally.failures.append(f"notifications of {family}: {error}")
+    return tally
+
+
 def main() -> int:
     options = argparse.ArgumentParser(description=__doc__)
     options.add_argument("--seed", type=int, default=1)
     options.add_argument("--sequences", type=int, default=100, help="of each family in each mode")
     options.add_argument("--family", choices=FAMILIES, help="this one alone")
+    options.add_argument("--against", default="redis-server", help="redis8, valkey, or the path of a server")
+    options.add_argument("--cache", type=Path, default=Path.home() / ".cache/raftkv", help="for installed servers")
     given_options = options.parse_args()
-    total = Tally()
+    program = server_program(given_options.against, given_options.cache)
+    total, most = Tally(), given_options.sequences
     print(f"{'family':16} {'mode':15} {'sequences':>9} {'commands':>9} {'failures':>8}")
-    with start_redis_server("--databases", str(DATABASES), "--hz", "500") as port:
+    with start_redis_server("--databases", str(DATABASES), "--hz", "500", program=program) as port:
+        server = Server.at(port)
+        with RespConnection(port) as connection:
+            for name, text in OPTIONS.items() if server.kind != "redis7" else ():
+                connection.call(b"CONFIG", b"SET", name.encode(), text.encode())
         for protocol in (2, 3) if given_options.family is None else ():
-            _show("tables of cases", f"RESP{protocol}", play_cases(port, protocol), total)
-        for family, strategy in FAMILIES.items():
+            _show("tables of cases", f"RESP{protocol}", play_cases(port, server, protocol), total)
+        for family in FAMILIES:
             if given_options.family not in (None, family):
                 continue
             for number, mode in enumerate(MODES):
                 seed_number = given_options.seed * len(MODES) + number
-                _show(family, mode.name, play_random(port, mode, strategy, seed_number, given_options.sequences), total)
-    _show("all", f"seed {given_options.seed}", total, Tally())
+                _show(family, mode.name, play_random(port, server, mode, family, seed_number, most), total)
+            _show(family, "notifications", play_notifications(port, server, family, given_options.seed, most), total)
+    _show(server.kind, f"seed {given_options.seed}", total, Tally())
     for failure in total.failures:
         print(f"\n{failure}")
     return 1 if total.failures else 0

@@ -19,8 +19,9 @@ from hypothesis import strategies as st
 from raftkv.commands.replies import OK, Simple
 from raftkv.redis.differences import OVERDUE_COUNTED
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.registry import ONLY_HERE
 from tests.redis_machine.differential import same_reply
+from tests.redis_machine.newer_servers import as_in_redis_7, prepared
+from tests.redis_machine.servers import REDIS_7, Server
 from tests.redis_machine.words import DATABASES, KEYS, Argv
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection
@@ -67,8 +68,8 @@ MARKS: Final[st.SearchStrategy[Marks]] = st.lists(
 class Pair:
     """`count` is the number of commands that were sent. `sent_names` has the names of the commands of all clients."""
 
-    def __init__(self, ours: Client, theirs: RespConnection, sent_names: set[str]) -> None:
-        self.ours, self.theirs, self.sent_names = ours, theirs, sent_names
+    def __init__(self, ours: Client, theirs: RespConnection, sent_names: set[str], server: Server) -> None:
+        self.ours, self.theirs, self.sent_names, self._server = ours, theirs, sent_names, server
         self.count = 0
         self._queue: list[Argv] = []
 
@@ -88,7 +89,8 @@ class Pair:
         else:
             judged = zip([list(argv)], [ours], [theirs], strict=True)
         for words, left, right in judged:
-            assert same_reply(words, left, right, self.sent_names), (words, left, right)
+            known = as_in_redis_7(self._server, words, left, right)
+            assert same_reply(words, left, known, self.sent_names), (words, left, right)
             self.sent_names.add(words[0].decode(errors="replace").lower())
         if argv[0] in (b"EXEC", b"DISCARD"):
             self._queue.clear()
@@ -108,9 +110,9 @@ class Sides:
     """`redis_port` belongs to a redis-server with DATABASES databases, which nobody else uses at this time. `at` has
     the same meaning as in `Mode`."""
 
-    def __init__(self, redis_port: int, at: int = 1) -> None:
+    def __init__(self, redis_port: int, at: int = 1, server: Server = REDIS_7) -> None:
         self._cluster = Cluster(voters=3, at=at, newest=True)
-        self._redis_port = redis_port
+        self._redis_port, self._server = redis_port, server
         self._pairs: list[Pair] = []
         self._watchers: dict[bytes, Pair] = {}
         self._sent_names: set[str] = set()
@@ -123,7 +125,7 @@ class Sides:
     def pair(self, *, resp3: bool = False) -> Pair:
         """Connect another client."""
         theirs = RespConnection(self._redis_port, protocol=2 + resp3)
-        self._pairs.append(Pair(self._cluster.connect(resp3), theirs, self._sent_names))
+        self._pairs.append(Pair(self._cluster.connect(resp3), theirs, self._sent_names, self._server))
         return self._pairs[-1]
 
     @property
@@ -142,10 +144,10 @@ class Sides:
                 client.call(b"SELECT", b"%d" % database)
                 for key in _keys_seen(argv):
                     client.exchange(key, client.ours if number % 2 else client.theirs)
-                for words in with_preparation(argv):
+                for words in with_preparation(argv, self._server):
                     client.call(*words)
         else:
-            for argv in _script(sequence, marks if mode.in_multi else []):
+            for argv in _script(self._server, sequence, marks if mode.in_multi else []):
                 client.call(*argv)
                 for key in _keys_seen(argv) if not mode.in_multi else ():
                     client.call(*LOOKS[0], key)
@@ -158,7 +160,7 @@ class Sides:
             watcher.call(b"SELECT", b"%d" % database)
             watcher.call(b"WATCH", key)
         client.call(b"SELECT", b"%d" % database)
-        for words in with_preparation(argv):
+        for words in with_preparation(argv, self._server):
             client.call(*words)
         for key in watched:
             self._watchers[key].call(b"MULTI")
@@ -192,17 +194,21 @@ class Sides:
         self.close()
 
 
-def _script(sequence: list[tuple[int, Argv]], marks: Marks) -> Iterator[Argv]:
+def _script(server: Server, sequence: list[tuple[int, Argv]], marks: Marks) -> Iterator[Argv]:
     """Return all commands of a client, in order."""
     selected = 0
     before = iter(marks)
+    is_queuing = False
     for database, argv in sequence:
-        if mark := next(before, b""):
+        mark = next(before, b"")
+        # In Valkey, a second MULTI spoils the transaction.
+        if mark and not (mark == b"MULTI" and is_queuing and server.kind == "valkey"):
+            is_queuing = mark == b"MULTI"
             yield [mark]
         if database != selected:
             selected = database
             yield [b"SELECT", b"%d" % database]
-        yield from with_preparation(argv)
+        yield from with_preparation(argv, server)
     if marks:
         yield [b"EXEC"]
 
@@ -211,12 +217,8 @@ def _keys_seen(argv: Argv) -> list[bytes]:
     return sorted(SEEN & set(argv[1:]))
 
 
-def with_preparation(argv: Argv) -> Iterator[Argv]:
-    """Return the line, and before it a command that makes both servers see the same keys, if one is needed. Return
-    nothing if Redis does not have the command."""
-    name = argv[0].decode(errors="replace").lower()
-    if name in ONLY_HERE:
-        return
-    if name in OVERDUE_COUNTED:
+def with_preparation(argv: Argv, server: Server = REDIS_7) -> Iterator[Argv]:
+    """Return the line, and before it a command that makes both servers see the same keys, if one is needed."""
+    if argv[0].decode(errors="replace").lower() in OVERDUE_COUNTED:
         yield [b"EXISTS", *KEYS]  # this removes expired keys
-    yield argv
+    yield from prepared(server, argv)

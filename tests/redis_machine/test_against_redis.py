@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftkv.redis.registry import ONLY_HERE, ROWS
+from raftkv.redis.registry import ROWS
 from tests.redis_machine import (
     test_bitmaps,
     test_dumping,
@@ -27,6 +27,7 @@ from tests.redis_machine import (
     test_zsets,
 )
 from tests.redis_machine.casework import Case, run_on_connection
+from tests.redis_machine.servers import REDIS_7, Server
 from tests.support.redis_server import RespConnection, start_redis_server
 
 pytestmark = pytest.mark.redis
@@ -51,7 +52,7 @@ MODULES = (
     test_zsets,
 )
 CASES = [case for module in MODULES for case in module.CASES]
-SHARED = [case for case in CASES if not case.commands & ONLY_HERE]
+SHARED = [case for case in CASES if case.is_for(REDIS_7)]
 
 
 @pytest.fixture(scope="module")
@@ -70,6 +71,10 @@ def protocol(request: pytest.FixtureRequest) -> int:
 def test_case(case: Case, port: int, protocol: int) -> None:
     with RespConnection(port, protocol=protocol) as connection:
         run_on_connection(case, connection, protocol)
+
+
+def test_the_rows_say_what_redis_7_lacks(port: int) -> None:
+    assert Server.at(port) == REDIS_7, "a newer command needs `in_redis=False`, and a newer option its version"
 
 
 def test_every_command_has_a_case() -> None:

@@ -12,6 +12,7 @@ import pytest
 from tests.redis_machine.changed_cases import differences
 from tests.redis_machine.differential import FAMILIES
 from tests.redis_machine.long_differential import play_random
+from tests.redis_machine.servers import REDIS_7
 from tests.redis_machine.side_by_side import MODES, Mode
 from tests.redis_machine.words import DATABASES
 from tests.support.redis_server import start_redis_server
@@ -32,5 +33,5 @@ def test_changed_cases_have_the_same_replies(redis_port: int) -> None:
 @pytest.mark.parametrize("mode", MODES, ids=lambda mode: mode.name)
 @pytest.mark.parametrize("family", FAMILIES)
 def test_raftkv_and_redis_give_the_same_replies(redis_port: int, family: str, mode: Mode) -> None:
-    tally = play_random(redis_port, mode, FAMILIES[family], MODES.index(mode), 4)
+    tally = play_random(redis_port, REDIS_7, mode, family, MODES.index(mode), 4)
     assert not tally.failures, "\n".join(tally.failures)

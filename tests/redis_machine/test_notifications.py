@@ -19,7 +19,9 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.redis.notifications import EVENTS, normal_form
 from raftkv.redis.registry import ROWS
 from tests.redis_machine.casework import context
-from tests.redis_machine.differential import FAMILIES
+from tests.redis_machine.differential import FAMILIES, families
+from tests.redis_machine.newer_servers import same_events
+from tests.redis_machine.servers import REDIS_7, Server
 from tests.redis_machine.side_by_side import with_preparation
 from tests.redis_machine.words import DATABASES, Argv
 from tests.support.redis_server import RespConnection, start_redis_server
@@ -74,8 +76,9 @@ def _without_expired(messages: list[Message]) -> list[Message]:
     return [(channel, text) for channel, text in messages if b"expired" not in (text, channel[-7:])]
 
 
-def compare(port: int, family: str, seed_number: int, most: int) -> None:
-    """Play random sequences. Raises AssertionError at the first difference."""
+def compare(port: int, family: str, seed_number: int, most: int, server: Server = REDIS_7) -> int:
+    """Play random sequences, and return the number of their lines. Raises AssertionError at the first difference."""
+    count = 0
 
     @seed(seed_number)
     @settings(
@@ -85,18 +88,21 @@ def compare(port: int, family: str, seed_number: int, most: int) -> None:
         database=None,
         suppress_health_check=list(HealthCheck),
     )
-    @given(sequence=FAMILIES[family])
+    @given(sequence=families(server)[family])
     def play(sequence: list[tuple[int, Argv]]) -> None:
+        nonlocal count
+        count += len(sequence)
         listener = Listener(port)
         try:
             for database, line in sequence:
-                for argv in with_preparation(line):
+                for argv in with_preparation(line, server):
                     from_raftkv, from_redis = listener.from_raftkv(database, argv), listener.from_redis(database, argv)
-                    assert from_raftkv == from_redis, (argv, from_raftkv, from_redis)
+                    assert same_events(server, argv, from_raftkv, from_redis), (argv, from_raftkv, from_redis)
         finally:
             listener.close()
 
     play()
+    return count
 
 
 @pytest.fixture(scope="module")

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from raftkv.commands.replies import NullArray
-from raftkv.redis.registry import ONLY_HERE
 from tests.redis_machine.casework import words
+from tests.redis_machine.servers import REDIS_7
 from tests.redis_machine.test_transactions import Client
 from tests.support.redis_server import RespConnection, start_redis_server
 
@@ -252,7 +252,7 @@ def test_redis_sees_the_same_changes(redis_port: int) -> None:
     wrong = []
     with RespConnection(redis_port) as watcher, RespConnection(redis_port) as other:
         for key, line, is_change in judged:
-            if line.startswith("@") or line.split()[0].lower() in ONLY_HERE:
+            if line.startswith("@") or not REDIS_7.has(words(line)):
                 continue
             other.pipeline([words(setup) for setup in ("FLUSHALL", *SETUP)])
             watcher.call(b"WATCH", key.encode())

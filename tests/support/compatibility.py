@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftkv.clients.command_table import LOCAL_COMMANDS
-from raftkv.redis.differences import DIFFERENCES, LEFT_OUT
+from raftkv.redis.differences import DIFFERENCES, LEFT_OUT, NEWER_DIFFERENCES
 from raftkv.redis.registry import ONLY_HERE, ROWS
 
 LIST = Path(__file__).with_name("redis_commands.txt")
@@ -91,8 +91,10 @@ def document() -> str:
             for reason in dict.fromkeys(each.reason for each in mine if each.state == state):
                 names = ", ".join(_shown(each) for each in mine if (each.state, each.reason) == (state, reason))
                 lines.append(f"- {state}: {names}{f': {reason}' if reason else ''}")
-    lines += ["", "## All differences", "", "| about | here | why |", "|---|---|---|"]
-    lines += [f"| {each.about} | {each.here} | {each.reason} |" for each in DIFFERENCES]
+    tables = {"All differences": DIFFERENCES, "Further differences from Redis 8 and Valkey 9": NEWER_DIFFERENCES}
+    for title, table in tables.items():
+        lines += ["", f"## {title}", "", "| about | here | why |", "|---|---|---|"]
+        lines += [f"| {each.about} | {each.here} | {each.reason} |" for each in table]
     return "\n".join(lines) + "\n"
 
 

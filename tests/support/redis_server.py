@@ -34,10 +34,10 @@ _READY = b"Ready to accept connections"
 
 
 @contextlib.contextmanager
-def start_redis_server(*options: str) -> Iterator[int]:
+def start_redis_server(*options: str, program: str = "redis-server") -> Iterator[int]:
     """Start a redis-server and yield its port. `options`: more flags, such as "--databases", "4"."""
     with tempfile.TemporaryDirectory() as directory:
-        process, port = _start(directory, options)
+        process, port = _start(program, directory, options)
         try:
             yield port
         finally:
@@ -45,13 +45,13 @@ def start_redis_server(*options: str) -> Iterator[int]:
             process.communicate()
 
 
-def _start(directory: str, options: tuple[str, ...]) -> tuple[subprocess.Popen[bytes], int]:
+def _start(program: str, directory: str, options: tuple[str, ...]) -> tuple[subprocess.Popen[bytes], int]:
     # raftkv does not compress the result of DUMP. So redis-server must not do it either.
     options = ("--rdbcompression", "no", *options)
     [port] = free_ports(1)
     fixed = ["--port", str(port), "--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", directory]
     process = subprocess.Popen(
-        ["redis-server", *fixed, "--enable-debug-command", "yes", *options],
+        [program, *fixed, "--enable-debug-command", "yes", *options],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
     )
@@ -59,7 +59,7 @@ def _start(directory: str, options: tuple[str, ...]) -> tuple[subprocess.Popen[b
     if any(_READY in line for line in process.stdout):
         return process, port
     process.communicate()
-    raise RuntimeError("redis-server does not start")
+    raise RuntimeError(f"{program} does not start")
 
 
 @contextlib.contextmanager

@@ -1,0 +1,137 @@
+"""Recognises the differences between raftkv and servers that are newer than Redis 7.0.
+
+`NEWER_DIFFERENCES` in raftkv/redis/differences.py names each difference and its reason. A rule here takes one of them
+out of the server's reply. The rest is compared as usual, so any other fault in the same reply still shows. Where a
+difference would leave the servers with different data, `prepared` or servers.py avoids it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+from raftkv.commands.replies import Error
+from raftkv.redis.differences import NEWER_ERRORS, NEWER_FIELDS, VALKEY_ERRORS
+from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.rdb.payload import FOOTER_BYTES, payload_of, value_of, with_footer
+from raftkv.redis.rdb.type_numbers import STREAMS, ZSET_LISTPACK
+from raftkv.redis.registry import COMMANDS
+from tests.redis_machine.servers import Server
+from tests.redis_machine.words import Argv
+
+OPTIONS: Final = {"set-max-listpack-entries": "0"}
+"""With these settings, a newer server stores values as Redis 7.0 does."""
+
+_BAD_ARGUMENT: Final = ("ERR syntax error", "ERR value is not an integer")
+
+
+def as_in_redis_7(server: Server, argv: Argv, ours: Any, theirs: Any) -> Any:
+    """Return the server's reply without the known differences."""
+    if server.kind == "redis7":
+        return theirs
+    line = [word.lower() for word in argv]
+    theirs = _fields(theirs) if line[0] == b"xinfo" else _dump(line, theirs)
+    theirs = _digits(line, ours, _object(line, ours, theirs))
+    return _other_checks(line, ours, _error_texts(ours, theirs, server.kind), server.kind)
+
+
+def _dump(line: Argv, theirs: Any) -> Any:
+    if not (line[0] == b"dump" or line[:2] == [b"function", b"dump"]) or not isinstance(theirs, bytes):
+        return theirs
+    if line[0] == b"dump" and theirs[0] in (*STREAMS, ZSET_LISTPACK):
+        return payload_of(value_of(theirs, Thresholds()))
+    return with_footer(theirs[:-FOOTER_BYTES])
+
+
+def _object(line: Argv, ours: Any, theirs: Any) -> Any:
+    if line[:2] == [b"object", b"encoding"]:
+        is_known = (ours, theirs) in ((b"quicklist", b"listpack"), (b"embstr", b"raw"), (b"raw", b"embstr"))
+        return ours if is_known else theirs
+    return ours if line[:2] == [b"object", b"refcount"] and (ours, theirs) == (2**31 - 1, 1) else theirs
+
+
+def _digits(line: Argv, ours: Any, theirs: Any) -> Any:
+    row = COMMANDS.get(line[0])
+    if row is None or row.group not in ("sorted-set", "geo", "scripting"):
+        return theirs
+    if isinstance(ours, list) and isinstance(theirs, list) and len(ours) == len(theirs):
+        return [_digits(line, *pair) for pair in zip(ours, theirs, strict=True)]
+    if type(ours) is not type(theirs) or not isinstance(theirs, bytes | float):
+        return theirs
+    try:
+        number = float(theirs)
+    except ValueError:
+        return theirs
+    texts = [b"%.17g" % number, *([(b"%.17f" % number).rstrip(b"0")] if row.group == "geo" else [])]
+    return ours if ours in (*texts, *map(float, texts)) else theirs
+
+
+def _fields(theirs: Any) -> Any:
+    if isinstance(theirs, dict):
+        return {name: _fields(each) for name, each in theirs.items() if name not in NEWER_FIELDS}
+    if not isinstance(theirs, list):
+        return theirs
+    named = {at for at in range(0, len(theirs), 2) if isinstance(theirs[at], bytes) and theirs[at] in NEWER_FIELDS}
+    return [_fields(each) for at, each in enumerate(theirs) if at - at % 2 not in named]
+
+
+def _error_texts(ours: Any, theirs: Any, kind: str) -> Any:
+    if not (isinstance(ours, Error) and isinstance(theirs, Error)):
+        return theirs
+    wanted, text = ours.text, theirs.text
+    if kind == "valkey":
+        wanted = re.sub(r" script: \w+, on @", " script: on @", wanted)
+    for here, there in NEWER_ERRORS + (VALKEY_ERRORS if kind == "valkey" else ()):
+        if here in wanted:
+            text = re.sub(re.escape(there).replace(r"\*", ".*"), here, text)
+    return ours if text == wanted else theirs
+
+
+def _other_checks(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
+    said, here = (each.text if isinstance(each, Error) else "" for each in (theirs, ours))
+    match line:
+        case [b"bitcount", _, _] if kind == "valkey":
+            is_known = here == "ERR syntax error" or (ours == 0 and said.startswith(_BAD_ARGUMENT))
+        case [b"bitcount" | b"bitpos", *_]:
+            is_known = said.startswith(_BAD_ARGUMENT) and (
+                ours in (0, -1) or here.startswith(("WRONGTYPE", *_BAD_ARGUMENT))
+            )
+        case [b"getex", *_] if kind == "valkey":
+            is_known = said.startswith(("ERR invalid expire time", "ERR value is not an integer")) and (
+                ours is None or here.startswith("WRONGTYPE")
+            )
+        case [b"lpos", *options]:
+            is_known = b"-9223372036854775808" in options and said.startswith("ERR value is out of range")
+        case [b"scan", cursor, *_] | [b"hscan" | b"sscan" | b"zscan", _, cursor, *_] if cursor[:1] in b"- ":
+            is_known = "ERR invalid cursor" in (said, here)
+        case [b"scan", *_] if kind == "valkey":
+            is_known = re.fullmatch("ERR unknown type name '(x|nothing)'", said) is not None
+        case [b"eval" | b"eval_ro", script, *_]:
+            is_known = re.search(rb"redis_version|call\('blpop'|call\('xread', 'block'", script) is not None
+        case _:
+            is_known = False
+    return ours if is_known else theirs
+
+
+def prepared(server: Server, argv: Argv) -> Iterator[Argv]:
+    """Yield the lines after which a newer server has the same data as raftkv has after `argv`."""
+    match [word.lower() for word in argv[:2]] if server.kind != "redis7" else []:
+        case [b"xreadgroup", b"group"] if b"STREAMS" in argv[4:]:
+            rest = argv[argv.index(b"STREAMS", 4) + 1 :]
+            yield from ([b"XGROUP", b"CREATECONSUMER", key, *argv[2:4]] for key in rest[: len(rest) // 2])
+        case [b"xclaim" | b"xautoclaim", _]:
+            yield [b"XGROUP", b"CREATECONSUMER", *argv[1:4]]
+    yield argv
+
+
+def same_events(server: Server, argv: Argv, ours: list[tuple[bytes, bytes]], theirs: list[tuple[bytes, bytes]]) -> bool:
+    """Return whether the notifications of a line are equal, or differ because its deadline is in the past."""
+    if ours == theirs or server.kind == "redis7":
+        return ours == theirs
+    here, there = ([text for channel, text in each if channel.startswith(b"__keyspace")] for each in (ours, theirs))
+    name, *rest = (word.lower() for word in argv)
+    if name == b"set" and {b"exat", b"pxat"} & set(rest) and b"1" in rest[3:]:
+        return here[-2:] == [b"set", b"expire"] and there in ([], [b"del"])
+    is_expiring = name in (b"expire", b"pexpire", b"expireat", b"pexpireat", b"getex", b"restore")
+    return server.kind == "valkey" and is_expiring and (here, there) == ([b"del"], [])

@@ -1,0 +1,121 @@
+"""The real servers that raftkv is compared with, and which command lines each of them has.
+
+A server says itself which commands and options it has (COMMAND DOCS). If a line has a command or a fixed word that
+raftkv documents and the server does not, the server does not get this line. `ONLY` is for all that the documentation
+cannot tell.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final, NamedTuple, Self
+
+from raftkv.redis.registry import COMMANDS, ONLY_HERE, ROWS
+from tests.redis_machine.rdb.made import REFUSED
+from tests.support.redis_server import RespConnection
+
+KINDS: Final = ("redis7", "redis8", "valkey")
+
+ONLY: Final[dict[str, str]] = {}
+"""A command, or a command and one of its words -> the kinds of servers that get such lines. For example
+`"XREAD +": "redis8 valkey"`."""
+
+_DAMAGED: Final = frozenset(REFUSED.values())
+"""Payloads that RESTORE must refuse. Some of them end the process of Valkey 9.1."""
+
+_RUN_LINES: Final = frozenset(b"eval evalsha eval_ro evalsha_ro fcall fcall_ro".split())
+"""Their arguments may end with another line, which the script runs."""
+
+
+class Server(NamedTuple):
+    """`missing` has what raftkv has and the server has not: (command,) or (command, word), in lower case."""
+
+    kind: str
+    missing: frozenset[tuple[bytes, ...]]
+
+    @classmethod
+    def at(cls, port: int) -> Self:
+        """Ask a running server."""
+        with RespConnection(port, protocol=3) as connection:
+            hello, docs = connection.call(b"HELLO"), connection.call(b"COMMAND", b"DOCS")
+        kind = "valkey" if hello[b"server"] == b"valkey" else "redis7" if hello[b"version"] < b"7.2" else "redis8"
+        theirs = {name: set(_their_words(about)) for name, about in docs.items()}
+        missing: set[tuple[bytes, ...]] = set()
+        for row in ROWS:
+            name = row.name.encode()
+            if name in theirs:
+                missing |= {(name, word) for word, _ in _our_words(row) if word not in theirs[name]}
+            else:
+                missing.add((name,))
+        return cls(kind, frozenset(missing))
+
+    def has(self, argv: list[bytes]) -> bool:
+        """Return whether this line may be sent to the server."""
+        if self.kind != "redis7" and _is_avoided(self.kind, argv):
+            return False
+        name, *rest = (word.lower() for word in argv)
+        for part in [(name,), *((name, word) for word in rest)]:
+            if part in self.missing or self.kind not in _ONLY.get(part, KINDS):
+                return False
+        inner = range(3, len(argv)) if name in _RUN_LINES else ()
+        return all(self.has(argv[at:]) for at in inner if argv[at].lower() in COMMANDS)
+
+
+_ONLY: Final = {tuple(text.lower().encode().split()): kinds.split() for text, kinds in ONLY.items()}
+
+
+def _is_avoided(kind: str, argv: list[bytes]) -> bool:
+    """Return whether a difference in NEWER_DIFFERENCES could leave a newer server with other data after this line."""
+    row = COMMANDS.get(argv[0].lower())
+    match [word.lower() for word in argv]:
+        case [b"lindex" | b"lset", _, b"-9223372036854775808", *_]:
+            return True
+        case [b"zrank" | b"zrevrank", _, _, *more] if more:
+            return more != [b"withscore"] or row is None or row.arity == 3
+        case [b"restore", _, _, _, *_]:
+            return kind == "valkey" and argv[3] in _DAMAGED
+        case words if kind == "valkey" and row is not None and row.group in ("sorted-set", "geo"):
+            return any(word.lstrip(b"(-").startswith(b"0x") for word in words)
+    return False
+
+
+def _their_words(about: Mapping[bytes, Any]) -> Iterator[bytes]:
+    """Yield the fixed words in the documentation of a command or of an argument."""
+    if b"token" in about:
+        yield about[b"token"].lower()
+    for argument in about.get(b"arguments", ()):
+        yield from _their_words(argument)
+    for name, subcommand in about.get(b"subcommands", {}).items():
+        yield name.partition(b"|")[2]
+        yield from _their_words(subcommand)
+
+
+def _our_words(row: Any) -> Iterator[tuple[bytes, str]]:
+    """Yield the fixed words of a command, each with the version that added it."""
+    yield from _tokens(row.arguments, row.since)
+    for subcommand in row.subcommands:
+        yield subcommand.name.partition("|")[2].encode(), subcommand.since
+        yield from _our_words(subcommand)
+
+
+def _tokens(arguments: Iterable[Mapping[str, Any]], since: str) -> Iterator[tuple[bytes, str]]:
+    for argument in arguments:
+        if "token" in argument:
+            yield argument["token"].lower().encode(), argument.get("since", since)
+        yield from _tokens(argument.get("arguments", ()), argument.get("since", since))
+
+
+REDIS_7: Final = Server(
+    "redis7",
+    frozenset(
+        {(name.encode(),) for name in ONLY_HERE}
+        | {
+            (row.name.encode(), word)
+            for row in ROWS
+            if row.name not in ONLY_HERE
+            for word, since in _our_words(row)
+            if since >= "7.2"
+        }
+    ),
+)
+"""Redis 7.0, which `make test` uses. Tests are chosen before a server runs, so this comes from raftkv's own rows."""
