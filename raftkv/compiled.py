@@ -5,7 +5,7 @@ Everything also works without them. RAFTKV_PURE=1 turns them off. The name of a 
 source. So a checkout never uses a module of another version.
 
 A function with the decorator `has_compiled` stays in its place, and is the one to read and to change. If its twin in
-`compiled_functions.pyx` is built, the twin is called instead. Nobody else needs to know about twins.
+one of these files is built, the twin is called instead. Nobody else needs to know about twins.
 
 A twin does the usual cases only. It passes everything else on to the Python function, so no rule is written twice. Both
 give the same results (`tests/test_compiled.py`).
@@ -23,7 +23,7 @@ from typing import Any, Final, TypeVar
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-NAMES: Final = ("functions", "order")
+NAMES: Final = ("functions", "order", "packed")
 """The NAME of each file `compiled_NAME.pyx`. A new file must be added here."""
 
 
@@ -56,11 +56,11 @@ def module(name: str) -> Any:
 
 def has_compiled(function: F) -> F:
     """Return the compiled twin of `function`, if it is built, and otherwise `function`."""
-    functions = module("functions")
-    if functions is None:
-        return function
     name = function.__name__
-    twin = getattr(functions, name)
-    functions.python[name] = function
+    home = next((each for each in _modules.values() if hasattr(each, name)), None)
+    if home is None:
+        return function
+    twin = getattr(home, name)
+    home.python[name] = function
     TWINS[name] = function, twin
     return twin  # type: ignore[no-any-return]

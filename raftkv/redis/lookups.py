@@ -38,7 +38,7 @@ def count_missing(
         if argv[0] in _GET:
             missing += reply is None
         elif argv[0] in _SPELLINGS:
-            missing += keyspace.databases[databases.get(position, 0)].peek(argv[1]) is None
+            missing += keyspace.databases[databases.get(position, 0)].peek_stored(argv[1]) is None
     keyspace.meter.keys_missing += missing
     keyspace.meter.keys_found -= missing  # `fields` adds all calls of these commands
 
@@ -59,7 +59,7 @@ def counting(row: Command, handler: Handler) -> Handler:
 
     def read(db: Database, argv: list[bytes]) -> Reply:
         keys = keys_of(row, argv) or []
-        missing = sum(db.peek(key) is None for key, _ in keys)
+        missing = sum(db.peek_stored(key) is None for key, _ in keys)
         meter = db.keyspace.meter
         meter.keys_missing += missing
         meter.keys_found += len(keys) - missing
@@ -74,7 +74,7 @@ def _counting_at(positions: slice, handler: Handler) -> Handler:
     def read(db: Database, argv: list[bytes]) -> Reply:
         meter = db.keyspace.meter
         for key in argv[positions]:
-            if db.peek(key) is None:
+            if db.peek_stored(key) is None:
                 meter.keys_missing += 1
             else:
                 meter.keys_found += 1

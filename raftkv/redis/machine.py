@@ -38,8 +38,9 @@ from raftkv.redis.engine.lazy_free import free_some
 from raftkv.redis.engine.limits import BATCH_STEPS_MAX, Budget
 from raftkv.redis.engine.notifier import Notifier
 from raftkv.redis.engine.overlay import Overlay
+from raftkv.redis.engine.packed import unpacked
 from raftkv.redis.engine.thresholds import changed
-from raftkv.redis.engine.values import Value, type_name
+from raftkv.redis.engine.values import Packed, Stored, type_name
 from raftkv.redis.engine.versions import NEWEST, SCRIPTS_SINCE, STREAMS_SINCE, WAITING_SINCE
 from raftkv.redis.eviction import KeyEvictor, evict
 from raftkv.redis.notifications import MISSING, notifying
@@ -486,11 +487,11 @@ def _digest_parts(number: int, database: Database) -> Iterator[bytes]:
         yield from _value_parts(value)
 
 
-def _value_parts(value: Value) -> Iterator[bytes]:
+def _value_parts(value: Stored) -> Iterator[bytes]:
     if isinstance(value, String):
         yield value[:]
     else:
-        yield from value.digest_parts()
+        yield from (unpacked(value) if isinstance(value, Packed) else value).digest_parts()
 
 
 def _sizes(database: Database) -> str:

@@ -106,7 +106,7 @@ def _telling_misses(row: Command, handler: Handler) -> Handler:
         if notifier is not None and notifier.wants(MISSING):
             with db.keyspace.meter.contained("notifications"):
                 for key, flags in keys_of(row, argv) or ():
-                    if "RO" in flags and db.peek(key) is None:
+                    if "RO" in flags and db.peek_stored(key) is None:
                         notifier.publish(MISSING, b"keymiss", db.number, key)
         return handler(db, argv)
 

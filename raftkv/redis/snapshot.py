@@ -53,9 +53,10 @@ import msgspec
 from raftkv.errors import BrokenInvariant, ConfigError, StorageCorrupt
 from raftkv.machine.digests import hash_number, new_hash, part_hash
 from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.packed import packed_from
 from raftkv.redis.engine.script_store import STEPS_MAX, StoredScript
 from raftkv.redis.engine.thresholds import Thresholds
-from raftkv.redis.engine.values import Collection, Value, type_name
+from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
 from raftkv.redis.engine.watches import WatchEntry
 from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.list import List
@@ -299,7 +300,7 @@ def _slices_of(source: _SourceDatabase) -> Iterator[bytes]:
     number, old_values, old_deadlines = source.number, source.old_contents.values, source.old_contents.deadlines
     strings, records = ShortStrings(number, [], [], {}), list[Record]()
     members = size = 0
-    take: Callable[[bytes], Value] = source.values.__getitem__
+    take: Callable[[bytes], Stored] = source.values.__getitem__
     take_deadline: Callable[[bytes, None], int | None] = source.expires.get
     for name in source.take_names():
         if name in old_values:
@@ -336,7 +337,7 @@ def _digests_of(source: _SourceDatabase) -> Iterator[int]:
     are small and equal on all members."""
     number, old_values, old_deadlines = source.number, source.old_contents.values, source.old_contents.deadlines
     total = members = size = 0
-    take: Callable[[bytes], Value] = source.values.__getitem__
+    take: Callable[[bytes], Stored] = source.values.__getitem__
     take_deadline: Callable[[bytes, None], int | None] = source.expires.get
     for name in source.take_names():
         if name in old_values:
@@ -367,14 +368,14 @@ def _digests_of(source: _SourceDatabase) -> Iterator[int]:
         yield total
 
 
-def _pieces(source: _SourceDatabase, name: bytes, value: Value, deadline_ms: int | None) -> Iterator[ValuePieces]:
+def _pieces(source: _SourceDatabase, name: bytes, value: Stored, deadline_ms: int | None) -> Iterator[ValuePieces]:
     """Yield the records of one value. Each has at most the content of one slice. The last one has `more=False`, and may
     be empty."""
     pieces_max = SLICE_KEYS_MAX
     if isinstance(value, String):
         pieces: Iterable[bytes] = _pieces_of_string(value.copy() if isinstance(value, Rope) else value)
         pieces_max = STRING_PIECES_MAX
-    elif name in source.old_contents.values:
+    elif isinstance(value, Packed) or name in source.old_contents.values:
         pieces = value.pieces()
     else:
         # Even a collection with few members may need several slices, because its members may be long. Writes may come
@@ -448,7 +449,7 @@ class _Reader:
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._space = keyspace
-        self._values: list[dict[bytes, Value]] = [{} for _ in keyspace.databases]
+        self._values: list[dict[bytes, Stored]] = [{} for _ in keyspace.databases]
         self._expires: list[dict[bytes, int]] = [{} for _ in keyspace.databases]
         self._watched: list[WatchEntry] = []
         self._unfinished: dict[tuple[int, bytes], list[bytes]] = {}
@@ -506,6 +507,7 @@ class _Reader:
         if record.more:
             return
         del self._unfinished[record.database, record.name]
-        self._values[record.database][record.name] = value_from(record.type_name, pieces)
+        value = packed_from(record.type_name, pieces) or value_from(record.type_name, pieces)
+        self._values[record.database][record.name] = value
         if record.deadline_ms is not None:
             self._expires[record.database][record.name] = record.deadline_ms

@@ -145,7 +145,7 @@ def test_case(case: Case) -> None:
 
 
 def hash_at(client: MachineClient, name: bytes = b"h") -> Hash:
-    found = client.machine.keyspace.databases[0].values[name]
+    found = client.machine.keyspace.databases[0].peek(name)
     assert isinstance(found, Hash)
     return found
 
@@ -171,7 +171,7 @@ def test_the_encoding_is_that_of_redis(steps: list[list[bytes]], encoding: str) 
     assert hash_at(client).encoding == encoding
     restored = RedisMachine()
     restored.restore(iter(list(client.machine.snapshot())))
-    again: Any = restored.keyspace.databases[0].values[b"h"]
+    again: Any = restored.keyspace.databases[0].peek(b"h")
     assert (again.encoding, list(again.members.items())) == (encoding, list(hash_at(client).members.items()))
 
 

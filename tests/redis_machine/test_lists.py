@@ -189,7 +189,7 @@ def test_a_snapshot_restores_a_long_list() -> None:
     again = RedisMachine()
     again.restore(iter(list(client.machine.snapshot())))
     assert again.state_hash() == client.machine.state_hash()
-    found = again.keyspace.databases[0].values[b"l"]
+    found = again.keyspace.databases[0].peek(b"l")
     assert isinstance(found, List)
     assert found.encoding == "quicklist"
     assert found.elements.get(2500) == b"x"

@@ -23,8 +23,9 @@ from raftkv.machine.interface import changes_of
 from raftkv.machine.internal_commands import WatchStamp, configure_command, exec_command, watch_command
 from raftkv.redis import snapshot
 from raftkv.redis.engine import database, watches
+from raftkv.redis.engine.packed import unpacked
 from raftkv.redis.engine.thresholds import Thresholds
-from raftkv.redis.engine.values import Value
+from raftkv.redis.engine.values import Packed, Value
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.types.dict_collection import DictCollection
 from raftkv.redis.types.list import List
@@ -140,7 +141,7 @@ def _draws(entry: Entry) -> bool:
 
 def contents(machine: RedisMachine) -> dict[tuple[int, bytes], Any]:
     return {
-        (number, key): (each.expires.get(key), _inside(value))
+        (number, key): (each.expires.get(key), _inside(unpacked(value) if isinstance(value, Packed) else value))
         for number, each in enumerate(machine.keyspace.databases)
         for key, value in each.values.items()
     }
@@ -205,6 +206,7 @@ def test_members_with_different_histories_agree(
             (snapshot, "SLICE_KEYS_MAX"),
             (snapshot, "SLICE_LISTED_MAX"),
             (database, "MERGE_KEYS_MAX"),
+            (database, "UNPACKED_KEYS_MAX"),
         ):
             patch.setattr(module, name, chance.randint(1, 3))
         whole, cut = list(leader.machine.snapshot()), len(leader.log)

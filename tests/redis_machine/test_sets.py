@@ -152,7 +152,7 @@ def test_case(case: Case) -> None:
 
 
 def set_at(client: MachineClient, name: bytes = b"s") -> Set:
-    found = client.machine.keyspace.databases[0].values[name]
+    found = client.machine.keyspace.databases[0].peek(name)
     assert isinstance(found, Set)
     return found
 

@@ -61,7 +61,7 @@ def is_lazy(reply: Any) -> int:
 
 
 def order_of(client: MachineClient, key: bytes) -> list[bytes]:
-    value = client.machine.keyspace.databases[0].values[key]
+    value = client.machine.keyspace.databases[0].peek(key)
     assert isinstance(value, Collection)
     return list(value.pieces())
 

@@ -270,7 +270,7 @@ def test_the_encoding_is_that_of_redis(steps: list[list[bytes]], encoding: str) 
     again = RedisMachine()
     again.restore(iter(list(client.machine.snapshot())))
     for machine in (client.machine, again):
-        found = machine.keyspace.databases[0].values[b"z"]
+        found = machine.keyspace.databases[0].peek(b"z")
         assert isinstance(found, SortedSet)
         assert found.encoding == encoding
     assert again.state_hash() == client.machine.state_hash()

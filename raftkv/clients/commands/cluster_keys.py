@@ -94,7 +94,7 @@ class KeyWalk:
     def _look_at(self, database: Database, keys: list[bytes]) -> None:
         slot = self._slot
         for key in keys:
-            if hash_slot(key) == slot and database.peek(key) is not None:
+            if hash_slot(key) == slot and database.peek_stored(key) is not None:
                 if len(self.found) == self._limit:
                     return
                 self.found.append(key)

@@ -28,7 +28,7 @@ from raftkv.commands.replies import Reply
 from raftkv.redis.commands.arguments import remembering
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import NEW_BYTES_IN_STEP, edit_steps
-from raftkv.redis.engine.values import LISTED_MAX, Value
+from raftkv.redis.engine.values import LISTED_MAX, Stored
 from raftkv.redis.engine.versions import (
     BOUNDED_DELIVERY_SINCE,
     COPIES_COUNT_SINCE,
@@ -119,7 +119,7 @@ def counting_unpacked(db: Database, count: Callable[[int], None]) -> Callable[[i
 # Sizes and arguments
 
 
-def length_of(db: Database, value: Value) -> int:
+def length_of(db: Database, value: Stored) -> int:
     """The length of a string, or the number of members of a collection. For a stream, these are its entries and groups.
     `len(stream)` looks at each group, and there may be a million of them."""
     if type(value) is not Stream:
@@ -130,13 +130,13 @@ def length_of(db: Database, value: Value) -> int:
 
 def _members(db: Database, name: bytes) -> int:
     """The number of members of the collection at a key; 0 for a string or a missing key."""
-    value = db.peek(name)
+    value = db.peek_stored(name)
     return 0 if value is None or type(value) is bytes or type(value) is Rope else length_of(db, value)
 
 
 def _string_bytes(db: Database, name: bytes) -> int:
     """The length of the string at a key; 0 for another type or a missing key."""
-    value = db.peek(name)
+    value = db.peek_stored(name)
     return len(value) if type(value) is bytes or type(value) is Rope else 0
 
 
@@ -367,7 +367,7 @@ does not compute this cost again."""
 
 def _edit(db: Database, argv: list[bytes], end: int, edits: int = 1) -> Cost:
     """The cost of edits up to byte number `end`."""
-    value = db.peek(argv[1])
+    value = db.peek_stored(argv[1])
     return Cost(edit_steps(value if type(value) is bytes or type(value) is Rope else b"", end, edits))
 
 
@@ -377,7 +377,7 @@ def setrange(db: Database, argv: list[bytes]) -> Cost:
 
 def setbit(db: Database, argv: list[bytes]) -> Cost:
     end = _number_at(argv, 2) // 8
-    value = db.peek(argv[1])
+    value = db.peek_stored(argv[1])
     if type(value) is Rope and end <= len(value):
         return _BIT_IN_ROPE
     return _edit(db, argv, end)
@@ -401,12 +401,12 @@ def _highest_byte(words: Sequence[bytes]) -> int:
 
 def _stream(db: Database, argv: list[bytes], position: int) -> Stream | None:
     """The stream whose key is at a position; None if there is none, and for entries in which groups do not count."""
-    value = db.peek(argv[position]) if position < len(argv) else None
+    value = db.peek_stored(argv[position]) if position < len(argv) else None
     return value if isinstance(value, Stream) and not db.keyspace.is_before(GROUPS_COUNT_SINCE) else None
 
 
 def _stream_length(db: Database, name: bytes) -> int:
-    value = db.peek(name)
+    value = db.peek_stored(name)
     return value.length if isinstance(value, Stream) else 0
 
 
@@ -478,7 +478,7 @@ def stream_claim(db: Database, argv: list[bytes]) -> Cost:
 
 
 def _pending(db: Database, name: bytes, group_name: bytes) -> int:
-    value = db.peek(name)
+    value = db.peek_stored(name)
     group = value.groups.get(group_name) if isinstance(value, Stream) else None
     return 0 if group is None else len(group.pending)
 

@@ -48,7 +48,7 @@ def pexpireat(db: Database, argv: list[bytes]) -> Reply:
 def _expire(db: Database, argv: list[bytes], unit: bytes, name: str) -> Reply:
     conditions = _conditions(argv)
     deadline_ms = deadline(argv[2], unit, db.keyspace, name)
-    if db.fetch(argv[1]) is None or not _allow(conditions, db.expires.get(argv[1]), deadline_ms):
+    if db.fetch_stored(argv[1]) is None or not _allow(conditions, db.expires.get(argv[1]), deadline_ms):
         return 0
     db.expire_at(argv[1], deadline_ms)
     return 1
@@ -84,7 +84,7 @@ def _allow(conditions: set[bytes], old_deadline_ms: int | None, deadline_ms: int
 
 @command("persist", 2, "write fast", keys="RW update", replaces=True)
 def persist(db: Database, argv: list[bytes]) -> Reply:
-    return int(db.fetch(argv[1]) is not None and db.persist(argv[1]))
+    return int(db.fetch_stored(argv[1]) is not None and db.persist(argv[1]))
 
 
 @command("ttl", 2, "readonly fast", keys="RO access")
@@ -110,7 +110,7 @@ def pexpiretime(db: Database, argv: list[bytes]) -> Reply:
 def _remaining_ms(db: Database, name: bytes, since_ms: int) -> int:
     """The milliseconds from `since_ms` to the deadline. At least 0, because negative numbers mean that there is no key
     or no deadline."""
-    if db.peek(name) is None:
+    if db.peek_stored(name) is None:
         return _NO_KEY
     deadline_ms = db.expires.get(name)
     return _NO_DEADLINE if deadline_ms is None else max(0, deadline_ms - since_ms)

@@ -13,6 +13,7 @@ from raftkv.commands.numbers import INT64_MAX, INT64_MIN, parse_integer
 from raftkv.commands.refusals import NOT_FINITE, WOULD_OVERFLOW
 from raftkv.commands.replies import OK, Error, LazyItems, MapReply, Pairs, Reply, as_replies, wrong_arity
 from raftkv.commands.rows import Rows
+from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer, long_double, random_options
 from raftkv.redis.commands.scan import scan_members
@@ -47,6 +48,7 @@ def _store(db: Database, name: bytes, changed: Hash) -> None:
 
 
 @command("hset", -4, "write denyoom fast", keys="RW update")
+@has_compiled
 def hset(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) % 2:
         return wrong_arity(argv[0].lower().decode())
@@ -54,6 +56,7 @@ def hset(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("hmset", -4, "write denyoom fast", keys="RW update", event="hset")
+@has_compiled
 def hmset(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) % 2:
         return wrong_arity("hmset")
@@ -89,6 +92,7 @@ def _set_field(db: Database, name: bytes, target: Hash, field: bytes, value: byt
 
 
 @command("hdel", -3, "write fast", keys="RW delete")
+@has_compiled
 def hdel(db: Database, argv: list[bytes]) -> Reply:
     target = db.fetch_as(argv[1], Hash)
     if target is None:
@@ -100,6 +104,7 @@ def hdel(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("hincrby", 4, "write denyoom fast", keys="RW access update")
+@has_compiled
 def hincrby(db: Database, argv: list[bytes]) -> Reply:
     _, name, field, text = argv
     increment = integer(text)
@@ -134,12 +139,14 @@ def hincrbyfloat(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("hget", 3, "readonly fast", keys="RO access")
+@has_compiled
 def hget(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     return None if found is None else found.members.get(argv[2])
 
 
 @command("hmget", -3, "readonly fast", keys="RO access")
+@has_compiled
 def hmget(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     if found is None:
@@ -149,6 +156,7 @@ def hmget(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("hlen", 2, "readonly fast", keys="RO")
+@has_compiled
 def hlen(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     return 0 if found is None else len(found.members)
@@ -161,6 +169,7 @@ def hstrlen(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("hexists", 3, "readonly fast", keys="RO")
+@has_compiled
 def hexists(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     return int(found is not None and argv[2] in found.members)
@@ -187,6 +196,7 @@ def hvals(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("hgetall", 2, "readonly", keys="RO access")
+@has_compiled
 def hgetall(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     if found is None:

@@ -28,12 +28,12 @@ _INVALID_SECOND_DATABASE: Final = Error("ERR invalid second DB index")
 @command("touch", -2, "readonly fast", keys="RO at 1 to -1")
 def exists(db: Database, argv: list[bytes]) -> Reply:
     """Counts a key as often as the client names it."""
-    return sum(db.peek(name) is not None for name in argv[1:])
+    return sum(db.peek_stored(name) is not None for name in argv[1:])
 
 
 @command("type", 2, "readonly fast", keys="RO")
 def type_(db: Database, argv: list[bytes]) -> Reply:
-    return Simple(type_name(db.peek(argv[1])))
+    return Simple(type_name(db.peek_stored(argv[1])))
 
 
 # Keys: write
@@ -44,7 +44,7 @@ def type_(db: Database, argv: list[bytes]) -> Reply:
 def del_(db: Database, argv: list[bytes]) -> Reply:
     removed = 0
     for name in argv[1:]:
-        if db.fetch(name) is not None:
+        if db.fetch_stored(name) is not None:
             db.remove(name)
             removed += 1
     return removed
@@ -125,7 +125,7 @@ def _copy_options(db: Database, argv: list[bytes]) -> tuple[Database, bool]:
 def _place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, replace: bool) -> bool:
     """Store a value together with its deadline. Return False, and store nothing, if the key exists and `replace` is
     False."""
-    if db.fetch(name) is not None and not replace:
+    if db.fetch_stored(name) is not None and not replace:
         return False
     db.replace(name, value)
     if deadline_ms is not None:

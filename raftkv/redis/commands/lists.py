@@ -13,6 +13,7 @@ from raftkv.commands.numbers import INT64_MIN
 from raftkv.commands.refusals import INDEX_OUT_OF_RANGE, NO_SUCH_KEY, SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, LazyItems, Reply, as_replies, wrong_arity
 from raftkv.commands.rows import Rows
+from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import at_least, index_range, integer, multi_pop_options, option_pairs
 from raftkv.redis.engine.database import Database
@@ -49,11 +50,13 @@ def _push(db: Database, argv: list[bytes], *, left: bool, only_existing: bool = 
 
 
 @command("lpush", -3, "write denyoom fast", keys="RW insert")
+@has_compiled
 def lpush(db: Database, argv: list[bytes]) -> Reply:
     return _push(db, argv, left=True)
 
 
 @command("rpush", -3, "write denyoom fast", keys="RW insert")
+@has_compiled
 def rpush(db: Database, argv: list[bytes]) -> Reply:
     return _push(db, argv, left=False)
 
@@ -107,11 +110,13 @@ def _remove_many(db: Database, name: bytes, target: List, count: int, *, left: b
 
 
 @command("lpop", -2, "write fast", keys="RW access delete")
+@has_compiled
 def lpop(db: Database, argv: list[bytes]) -> Reply:
     return _pop(db, argv, left=True)
 
 
 @command("rpop", -2, "write fast", keys="RW access delete")
+@has_compiled
 def rpop(db: Database, argv: list[bytes]) -> Reply:
     return _pop(db, argv, left=False)
 
@@ -169,6 +174,7 @@ def move(db: Database, source_name: bytes, target_name: bytes, *, from_left: boo
 
 
 @command("llen", 2, "readonly fast", keys="RO")
+@has_compiled
 def llen(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], List)
     return 0 if found is None else len(found)

@@ -101,7 +101,7 @@ class _Options(NamedTuple):
 
     def admits(self, db: Database, name: bytes) -> bool:
         """Whether the key exists, and has the type that the client wants."""
-        value = db.peek(name)
+        value = db.peek_stored(name)
         return value is not None and (self.type is None or type_name(value).encode() == self.type)
 
 
@@ -140,7 +140,7 @@ def randomkey(db: Database, argv: list[bytes]) -> Reply:
     index, generator = db.key_index(), db.keyspace.read_random()
     for _ in range(_RANDOM_TRIES_MAX):
         name = index.choose(generator)
-        if db.peek(name) is not None:
+        if db.peek_stored(name) is not None:
             return name
     db.keyspace.budget.spend(costs.random_key(db, argv).steps)
-    return next((name for name in db.values if db.peek(name) is not None), None)
+    return next((name for name in db.values if db.peek_stored(name) is not None), None)

@@ -12,6 +12,7 @@ from typing import Final
 from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import LazyItems, Reply, SetReply, as_replies
 from raftkv.commands.rows import Rows
+from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import at_least, signed_count
 from raftkv.redis.commands.scan import scan_members
@@ -27,6 +28,7 @@ command: Final = Rows("set", acl="set")
 
 
 @command("sadd", -3, "write denyoom fast", keys="RW insert")
+@has_compiled
 def sadd(db: Database, argv: list[bytes]) -> Reply:
     name, thresholds = argv[1], db.keyspace.thresholds
     found = db.fetch_as(name, Set)
@@ -42,6 +44,7 @@ def sadd(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("srem", -3, "write fast", keys="RW delete")
+@has_compiled
 def srem(db: Database, argv: list[bytes]) -> Reply:
     target = db.fetch_as(argv[1], Set)
     if target is None:
@@ -113,6 +116,7 @@ def spop(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("sismember", 3, "readonly fast", keys="RO")
+@has_compiled
 def sismember(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Set)
     return int(found is not None and argv[2] in found.members)
@@ -125,6 +129,7 @@ def smismember(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("scard", 2, "readonly fast", keys="RO")
+@has_compiled
 def scard(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Set)
     return 0 if found is None else len(found.members)

@@ -21,7 +21,7 @@ from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.values import Value
+from raftkv.redis.engine.values import Packed, Value
 from raftkv.redis.engine.versions import SORTED_FOR_SCRIPTS_SINCE
 from raftkv.redis.math.double import SHORT, c_text, parse_double
 from raftkv.redis.types.chunked_list import ChunkedList
@@ -236,8 +236,10 @@ def _look_up(db: Database, pattern: bytes, element: bytes) -> String | None:
     after, arrow, field = after.partition(b"->")
     if arrow and not field:
         after += arrow
-    found = db.peek(before + element + after)
+    found = db.peek_stored(before + element + after)
     if field:
+        if isinstance(found, Packed):
+            return found.field(field)
         return found.members.get(field) if isinstance(found, Hash) else None
     return found if isinstance(found, String) else None
 

@@ -33,7 +33,7 @@ from raftkv.redis.commands.arguments import (
 )
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import edit_steps
-from raftkv.redis.engine.values import Value
+from raftkv.redis.engine.values import Stored
 from raftkv.redis.math.long_double import add, format_long_double
 from raftkv.redis.types.rope import Rope, overwritten
 from raftkv.redis.types.string import STRING_BYTES_MAX, string_at, string_for_write
@@ -84,7 +84,7 @@ def dirtyget(db: Database, argv: list[bytes]) -> Reply:
 @command("mget", -2, "readonly fast", keys="RO access at 1 to -1")
 def mget(db: Database, argv: list[bytes]) -> Reply:
     """Keys that do not exist or hold another type have a null in the reply."""
-    return [_string_reply(db.peek(name)) for name in argv[1:]]
+    return [_string_reply(db.peek_stored(name)) for name in argv[1:]]
 
 
 @command("strlen", 2, "readonly fast", keys="RO")
@@ -109,7 +109,7 @@ def getrange(db: Database, argv: list[bytes]) -> Reply:
     return Excerpt(value.frozen_copy() if isinstance(value, Rope) else value, first, stop)
 
 
-def _string_reply(value: Value | None) -> Reply:
+def _string_reply(value: Stored | None) -> Reply:
     """The string as a reply; null for a missing key and for other types. A rope stays in chunks, because joining them
     could copy 512 MB."""
     if isinstance(value, Rope):

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Pairs, Reply, as_replies
 from raftkv.commands.rows import Rows
+from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import at_least, double, multi_pop_options, random_options
 from raftkv.redis.commands.scan import scan_members
@@ -65,6 +66,7 @@ def zadd(db: Database, argv: list[bytes]) -> Reply:
     return outcome.added + outcome.changed if b"CH" in words else outcome.added
 
 
+@has_compiled
 def _add_one(db: Database, key_name: bytes, score: float, name: bytes) -> int:
     """The most frequent form of ZADD: one member and no options."""
     found = db.fetch_as(key_name, SortedSet)
@@ -141,6 +143,7 @@ def _new_score(before: float | None, number: float, words: set[bytes]) -> float 
 
 
 @command("zrem", -3, "write fast", keys="RW delete")
+@has_compiled
 def zrem(db: Database, argv: list[bytes]) -> Reply:
     target = db.fetch_as(argv[1], SortedSet)
     if target is None:
@@ -152,6 +155,7 @@ def zrem(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("zscore", 3, "readonly fast", keys="RO access")
+@has_compiled
 def zscore(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], SortedSet)
     return None if found is None else found.members.get(argv[2])
@@ -164,6 +168,7 @@ def zmscore(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("zcard", 2, "readonly fast", keys="RO")
+@has_compiled
 def zcard(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], SortedSet)
     return 0 if found is None else len(found)

@@ -22,7 +22,9 @@ heap, which differs on a member that was restored from a snapshot.
 Rules for command handlers:
 
 - A command that only reads uses `peek`. A command that writes uses `fetch`, which also removes an overdue key.
-- Only a collection from `fetch` may be changed in place. After the change, call `touch` or `touch_or_remove`.
+- Only a collection from `fetch` may be changed in place. After the change, call `touch` or `touch_or_remove`. Keep the
+  collection in a variable until then: one that nobody refers to may be packed (packed.py).
+- `peek_stored` and `fetch_stored` do not unpack. They are quicker if only existence, type or length matter.
 
 Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py), watched keys
 (watches.py), awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
@@ -50,10 +52,11 @@ from raftkv.redis.engine.lazy_free import free_later, free_some
 from raftkv.redis.engine.limits import CHANGES_IN_STEP, ENTRY_STEPS_MAX, Budget, unlimited
 from raftkv.redis.engine.notifier import Notifier, Touch
 from raftkv.redis.engine.overlay import Overlay
+from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, pack_oldest, packed, unpacked
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.thresholds import Thresholds
-from raftkv.redis.engine.values import Collection, Value
+from raftkv.redis.engine.values import Collection, Packed, Stored, Value
 from raftkv.redis.engine.versions import LIMITED_SINCE, NEWEST, PUT_OFF_SINCE
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.rope import Rope
@@ -279,7 +282,7 @@ class OldContents:
     __slots__ = ("deadlines", "held_bytes", "values")
 
     def __init__(self) -> None:
-        self.values: dict[bytes, Value | None] = {}
+        self.values: dict[bytes, Stored | None] = {}
         self.deadlines: dict[bytes, int] = {}
         self.held_bytes = 0
 
@@ -300,6 +303,7 @@ class Database:
         "old_contents",
         "old_deadlines",
         "overdue",
+        "unpacked_keys",
         "values",
         "watched",
     )
@@ -331,7 +335,10 @@ class Database:
 
     def _reset(self) -> None:
         """Begin with empty contents."""
-        self.values: MutableMapping[bytes, Value] = {}
+        self.values: MutableMapping[bytes, Stored] = {}
+        self.unpacked_keys: OrderedDict[bytes, None] = OrderedDict()
+        """Keys whose collections are to be packed later, the oldest first."""
+
         self.expires: dict[bytes, int] = {}
         self.deadlines: list[tuple[int, bytes]] = []
         self.old_deadlines: list[tuple[int, bytes]] = []
@@ -349,12 +356,13 @@ class Database:
             return
         self._report_all()
         for key in (*self.watched, *other.watched):
-            mine, theirs = self.fetch(key), other.fetch(key)
+            mine, theirs = self.fetch_stored(key), other.fetch_stored(key)
             if mine is not None or theirs is not None:
                 self.touch(key)
                 other.touch(key)
         for slot in (
             *("values", "expires", "deadlines", "old_deadlines", "deadline_sum_ms", "overdue", "index", "old_contents"),
+            "unpacked_keys",
         ):
             mine, theirs = getattr(self, slot), getattr(other, slot)
             setattr(self, slot, theirs)
@@ -368,13 +376,25 @@ class Database:
     # Keys
 
     def peek(self, key: bytes) -> Value | None:
-        """Return the value, or None. This changes nothing."""
+        """Return the value, or None. This does not change the state."""
+        if self.overdue and self.is_due(key):
+            return None
+        value = self.values.get(key)
+        return self._unpack(key, value) if type(value) is Packed else value
+
+    def peek_stored(self, key: bytes) -> Stored | None:
+        """Like `peek`, but a packed value stays packed."""
         if self.overdue and self.is_due(key):
             return None
         return self.values.get(key)
 
     def fetch(self, key: bytes) -> Value | None:
         """Return the value, or None. For commands that write: an overdue key is removed."""
+        value = self.fetch_stored(key) if self.has_observers else self.values.get(key)
+        return self._unpack(key, value) if type(value) is Packed else value
+
+    def fetch_stored(self, key: bytes) -> Stored | None:
+        """Like `fetch`, but a packed value stays packed."""
         if self.has_observers:
             self._preserve(key)
             if self.overdue and self.is_due(key):
@@ -396,12 +416,27 @@ class Database:
             return value
         raise Refused(WRONG_TYPE)
 
+    def _unpack(self, key: bytes, value: Packed) -> Collection:
+        collection = self.values[key] = unpacked(value)
+        self._pack_later(key)
+        return collection
+
+    def _pack_later(self, key: bytes) -> None:
+        keys = self.unpacked_keys
+        keys[key] = None
+        if len(keys) > UNPACKED_KEYS_MAX:
+            pack_oldest(self.values, keys)
+            if len(keys) > UNPACKED_KEYS_MAX:  # a command has used more collections than this at once
+                pack_oldest(self.values, keys)
+
     def size_bytes(self, key: bytes, samples: int) -> int:
         """Estimate the memory that a key and its value take. 0: the key does not exist. `samples`: how many members of
         a collection to look at; 0 means all."""
-        value = self.peek(key)
+        value = self.peek_stored(key)
         if value is None:
             return 0
+        if key in self.unpacked_keys:  # the answer must not depend on which command has used the key last
+            value = packed(value) or value
         size = block_bytes(value) if isinstance(value, bytes) else value.size_bytes(samples)
         size += block_bytes(key) + slot_bytes(self.values.base if isinstance(self.values, Overlay) else self.values)
         if key in self.expires:
@@ -455,15 +490,17 @@ class Database:
         else:
             self.remove(key)
 
-    def put(self, key: bytes, value: Value) -> None:
+    def put(self, key: bytes, value: Stored) -> None:
         """Store a value and keep the key's deadline. Call `fetch` before, or set a deadline after."""
         if self.has_observers:
             self.touch(key)
             return self.put_unnoticed(key, value)
         self.values[key] = value
+        if type(value) in PACKED_TYPES:
+            self._pack_later(key)
         return None
 
-    def put_unnoticed(self, key: bytes, value: Value) -> None:
+    def put_unnoticed(self, key: bytes, value: Stored) -> None:
         """Like `put`, but the key does not count as changed for clients that watch it."""
         if self.has_observers:
             self._preserve(key)
@@ -473,6 +510,8 @@ class Database:
             if self.awaited and (is_new or isinstance(value, Collection) or self._ends_waiting(key)):
                 self.serve_waiting(key)
         self.values[key] = value
+        if type(value) in PACKED_TYPES:
+            self._pack_later(key)
 
     def replace(self, key: bytes, value: Value) -> None:
         """Store a value as a new key without a deadline."""
@@ -535,7 +574,7 @@ class Database:
 
     def watch(self, key: bytes) -> None:
         """Note changes of the key from now on, for a limited time."""
-        self.fetch(key)  # an overdue key is already gone for this client: its later removal is no change
+        self.fetch_stored(key)  # an overdue key is already gone for this client: its later removal is no change
         self.keyspace.watches.enter(self.watched, key, self.keyspace.log_time_ms)
         self.has_observers = True
 
@@ -574,7 +613,7 @@ class Database:
 
     # Snapshots
 
-    def load(self, values: dict[bytes, Value], expires: dict[bytes, int]) -> None:
+    def load(self, values: dict[bytes, Stored], expires: dict[bytes, int]) -> None:
         """Replace the contents by those of a snapshot. Overdue keys stay, because they are part of the state until an
         entry removes them."""
         self.clear()
@@ -583,7 +622,7 @@ class Database:
         self._rebuild_heap()
         self.sweep(0)
 
-    def begin_snapshot(self) -> tuple[dict[bytes, Value], OldContents]:
+    def begin_snapshot(self) -> tuple[dict[bytes, Stored], OldContents]:
         """Begin to preserve old contents. Return the dict of all values, and an `OldContents`.
 
         From now on, the first change of a key puts its old value into the `OldContents`. No key comes into or leaves
@@ -633,6 +672,8 @@ class Database:
             return
         if type(value) is bytes:
             old_contents.held_bytes += block_bytes(value)
+        elif type(value) is Packed:
+            value = value.copy()
         elif isinstance(value, Collection):
             value = self.keyspace.frozen_copy(value)
         old_contents.values[key] = value.copy() if isinstance(value, Rope) else value

@@ -2,7 +2,7 @@
 
 A string is a plain bytes object without a wrapper. So a small key needs only its slot in the dict and two bytes
 objects. A long string becomes a `Rope` at its first edit (rope.py). Every other type is a class that derives from
-`Collection`.
+`Collection`. Small collections may be stored in another form, which handlers do not see (packed.py).
 
 A handler gets a collection from `Database.peek_as` or `fetch_as`. It may change only a collection from `fetch_as`.
 After the change it calls `Database.touch`, or `Database.touch_or_remove` if members may have gone.
@@ -12,8 +12,9 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from typing import ClassVar, Final, Self
+from typing import TYPE_CHECKING, ClassVar, Final, Self, final
 
+from raftkv import compiled
 from raftkv.redis.types.rope import String
 
 
@@ -91,8 +92,29 @@ LISTED_MAX: Final = 1024
 
 Value = String | Collection
 
+if TYPE_CHECKING:
 
-def type_name(value: Value | None) -> str:
+    @final
+    class Packed:
+        """A small collection in one block of memory (packed.py). All but `field` are as in `Collection`."""
+
+        type_name: str
+
+        def __len__(self) -> int: ...
+        def pieces(self) -> list[bytes]: ...
+        def copy(self) -> Self: ...
+        def size_bytes(self, samples: int) -> int: ...
+        def field(self, name: bytes) -> bytes | None:
+            """Return the value of a field. None: there is no such field, or this is no hash."""
+
+else:
+    Packed = getattr(compiled.module("packed"), "Packed", type("Packed", (), {}))
+
+Stored = Value | Packed
+"""A value in the form in which its database has it."""
+
+
+def type_name(value: Stored | None) -> str:
     """Return the type as TYPE replies it: "none" for a missing key."""
     if value is None:
         return "none"

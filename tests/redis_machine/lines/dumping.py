@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from hypothesis import strategies as st
 
-from raftkv.redis.engine.values import Value
 from raftkv.redis.rdb.payload import payload_of
 from tests.redis_machine.casework import MachineClient
 from tests.redis_machine.lines import bitmaps, hashes, hyperloglog, lists, sets, strings, zsets
@@ -16,8 +15,8 @@ def _dumped(*lines: str) -> list[bytes]:
     client = MachineClient()
     for text in lines:
         client.call(*text.encode().split())
-    values: list[Value] = list(client.machine.keyspace.databases[0].values.values())
-    return [payload_of(each) for each in values]
+    database = client.machine.keyspace.databases[0]
+    return [payload_of(database.peek(key)) for key in database.values]
 
 
 _DUMPS = _dumped(

@@ -1,0 +1,509 @@
+# cython: language_level=3, binding=False, wraparound=False, cdivision=True, auto_pickle=False
+"""The packed form of small collections, and the twins of the commands that work on it directly. Read
+`redis/engine/packed.py` first.
+
+A `Packed` has the pieces of its collection (`Collection.pieces`) as words in one block of memory. One byte before each
+word has its length. A hash and a sorted set have two words for each member: the name, then the value or the score.
+
+A twin carries out its command if the key has a packed value, or gets one, and if the result fits. Otherwise it calls
+the Python function (`python[name]`), before it has changed anything.
+"""
+
+cimport cython
+from cpython.bytes cimport PyBytes_AsString, PyBytes_AsStringAndSize, PyBytes_FromStringAndSize, PyBytes_Size
+from cpython.mem cimport PyMem_Free, PyMem_Realloc
+from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
+from libc.string cimport memcmp, memcpy, memmove
+
+from raftkv.commands.replies import OK as _OK
+
+cdef object OK = _OK
+
+python = {}
+"""Name -> the Python function. `has_compiled` fills this."""
+
+
+# ---- the packed form
+
+cdef enum:
+    WORDS_MAX = 64  # A search takes 3 ns for each word, and to unpack and pack again about 100.
+    WORD_BYTES_MAX = 255
+    BYTES_MAX = 2048
+    SCORE_BYTES = 8
+
+MEMBERS_MAX = WORDS_MAX
+
+cdef enum:  # the kinds
+    HASH, SORTED_SET, SET, LIST
+
+cdef tuple TYPE_NAMES = ("hash", "zset", "set", "list")
+cdef tuple ENCODINGS = ((b"hashtable", b"listpack"), (b"skiplist", b"listpack"), (b"hashtable", b"intset"))
+"""Kind -> is_compact -> the first piece. A list has no such piece."""
+
+
+@cython.final
+cdef class Packed:
+    # Methods with `cdef` would add a pointer to each object. So they are functions.
+    cdef unsigned char *data
+    cdef unsigned short size, words
+    cdef unsigned char kind, is_compact
+
+    def __dealloc__(self):
+        PyMem_Free(self.data)
+
+    def __len__(self):
+        return _members(self)
+
+    @property
+    def type_name(self):
+        return TYPE_NAMES[self.kind]
+
+    def pieces(self):
+        cdef Py_ssize_t at = 0
+        cdef list pieces = [] if self.kind == LIST else [ENCODINGS[self.kind][self.is_compact]]
+        while at < self.size:
+            pieces.append(_word(self, at))
+            at = _behind(self, at)
+        return pieces
+
+    def field(self, name):
+        return _value_of(self, name) if self.kind == HASH else None
+
+    def copy(self):
+        return from_pieces(self.type_name, self.pieces())
+
+    def size_bytes(self, samples):
+        return (sizeof(Packed) + 15) // 16 * 16 + (self.size + 15) // 16 * 16
+
+
+def from_pieces(type_name, list pieces not None):
+    cdef Py_ssize_t first, size, number, length
+    if type_name not in TYPE_NAMES or not pieces:
+        return None
+    cdef Packed packed = _empty(TYPE_NAMES.index(type_name))
+    first = packed.kind != LIST
+    if first:
+        if pieces[0] not in ENCODINGS[packed.kind]:
+            return None
+        packed.is_compact = pieces[0] == ENCODINGS[packed.kind][1]
+    if len(pieces) == first or (len(pieces) - first) % _width(packed):
+        return None
+    size = _room_for(packed, pieces, first)
+    if size < 0:
+        return None
+    _resize(packed, size)
+    for number in range(first, len(pieces)):
+        piece = pieces[number]
+        length = PyBytes_Size(piece)
+        packed.data[packed.size] = length
+        memcpy(packed.data + packed.size + 1, PyBytes_AsString(piece), length)
+        packed.size += 1 + length
+        packed.words += 1
+    return packed
+
+
+cdef Packed _empty(int kind):
+    cdef Packed packed = Packed.__new__(Packed)
+    packed.kind, packed.is_compact = kind, True
+    return packed
+
+
+cdef inline Py_ssize_t _width(Packed packed) noexcept:
+    """Return the number of words for each member."""
+    return 2 if packed.kind == HASH or packed.kind == SORTED_SET else 1
+
+
+cdef inline Py_ssize_t _members(Packed packed) noexcept:
+    return packed.words // _width(packed)
+
+
+cdef inline Py_ssize_t _behind(Packed packed, Py_ssize_t at) noexcept:
+    """Return the position behind the word at `at`."""
+    return at + 1 + packed.data[at]
+
+
+cdef inline object _word(Packed packed, Py_ssize_t at):
+    return PyBytes_FromStringAndSize(<char *>packed.data + at + 1, packed.data[at])
+
+
+cdef Py_ssize_t _find(Packed packed, name) except -2:
+    """Return the position of a member, or -1."""
+    cdef char *text
+    cdef Py_ssize_t length, at = 0
+    cdef bint has_values = _width(packed) == 2
+    PyBytes_AsStringAndSize(name, &text, &length)
+    while at < packed.size:
+        # Names often begin alike. So their last bytes are compared first.
+        if packed.data[at] == length and (
+            length == 0
+            or (packed.data[at + length] == <unsigned char>text[length - 1]
+                and not memcmp(packed.data + at + 1, text, length))
+        ):
+            return at
+        at = _behind(packed, at)
+        if has_values:
+            at = _behind(packed, at)
+    return -1
+
+
+cdef object _value_of(Packed packed, name):
+    cdef Py_ssize_t at = _find(packed, name)
+    return None if at < 0 else _word(packed, _behind(packed, at))
+
+
+cdef Py_ssize_t _room_for(Packed packed, list words, Py_ssize_t first) except -2:
+    """Return how many bytes the words from number `first` on need, or -1 if `packed` has no room for them."""
+    cdef Py_ssize_t number, length, size = 0
+    if packed.words + len(words) - first > WORDS_MAX:
+        return -1
+    for number in range(first, len(words)):
+        length = PyBytes_Size(words[number])
+        if length > WORD_BYTES_MAX:
+            return -1
+        size += 1 + length
+    return size if packed.size + size <= BYTES_MAX else -1
+
+
+cdef int _resize(Packed packed, Py_ssize_t size) except -1:
+    cdef void *data = PyMem_Realloc(packed.data, size)
+    if data == NULL:
+        raise MemoryError
+    packed.data = <unsigned char *>data
+    return 0
+
+
+cdef int _splice(Packed packed, Py_ssize_t at, bint removes, word) except -1:
+    """Remove the word at `at` if `removes`, and insert `word` there unless it is None. Ask `_room_for` before."""
+    cdef Py_ssize_t old = 1 + packed.data[at] if removes else 0
+    cdef Py_ssize_t new = 0 if word is None else 1 + PyBytes_Size(word)
+    if new > old:
+        _resize(packed, packed.size + new - old)
+    memmove(packed.data + at + new, packed.data + at + old, packed.size - at - old)
+    if new:
+        packed.data[at] = new - 1
+        memcpy(packed.data + at + 1, PyBytes_AsString(word), new - 1)
+    packed.size += new - old
+    packed.words += (new > 0) - (old > 0)
+    if new < old:
+        _resize(packed, packed.size)
+    return 0
+
+
+cdef bint _put(Packed packed, name, value) except -1:
+    """Like `DictCollection.put`. `value` is None for a set. Return whether the member is new."""
+    cdef Py_ssize_t at = _find(packed, name)
+    if at < 0:
+        _splice(packed, packed.size, False, name)
+    if value is not None:
+        _splice(packed, packed.size if at < 0 else _behind(packed, at), at >= 0, value)
+    return at < 0
+
+
+cdef bint _integer(word, int64_t *number) except -1:
+    """Like `parse_integer`. Set `number`, and return whether the word is an integer."""
+    cdef char *text
+    cdef Py_ssize_t at, length
+    cdef uint64_t value = 0
+    PyBytes_AsStringAndSize(word, &text, &length)
+    cdef bint is_negative = length > 0 and text[0] == c'-'
+    if not 0 < length - is_negative <= 19 or (text[is_negative] == c'0' and length > 1):
+        return False
+    for at in range(is_negative, length):
+        if not c'0' <= text[at] <= c'9':
+            return False
+        value = 10 * value + (text[at] - c'0')
+    if value > <uint64_t>INT64_MAX + is_negative:
+        return False
+    number[0] = -<int64_t>(value - 1) - 1 if is_negative else <int64_t>value
+    return True
+
+
+# ---- keys (redis/engine/database.py)
+
+cdef inline object _get(values, key):
+    return (<dict>values).get(key) if type(values) is dict else values.get(key)
+
+
+cdef Packed _peek(db, key, int kind):
+    """Like `Database.peek_as`. Return None if the key has no packed value of this kind."""
+    value = _get(db.values, key)
+    if type(value) is Packed and (<Packed>value).kind == kind and not db.overdue:
+        return <Packed>value
+    return None
+
+
+cdef Packed _fetch(db, key, int kind, bint creates):
+    """Like `_peek`, for a write. If `creates`, return an empty value for a missing key, which is not stored yet."""
+    value = db.fetch_stored(key) if db.has_observers else _get(db.values, key)
+    if value is None and creates:
+        return _empty(kind)
+    return <Packed>value if type(value) is Packed and (<Packed>value).kind == kind else None
+
+
+cdef int _changed(db, key, Packed packed, bint is_new) except -1:
+    """Call this after a value from `_fetch` was changed. `is_new`: whether it was empty before."""
+    if packed.words == 0:
+        db.remove(key)
+    elif is_new:
+        db.put(key, packed)
+    elif db.has_observers:
+        db.touch(key)
+    return 0
+
+
+cdef object _length(db, list argv, int kind, name):
+    cdef Packed packed = _peek(db, argv[1], kind)
+    return python[name](db, argv) if packed is None else _members(packed)
+
+
+cdef object _has(db, list argv, int kind, name):
+    cdef Packed packed = _peek(db, argv[1], kind)
+    return python[name](db, argv) if packed is None else (0 if _find(packed, argv[2]) < 0 else 1)
+
+
+cdef object _discard(db, list argv, int kind, name):
+    cdef Py_ssize_t number, at, removed = 0
+    cdef Packed packed = _fetch(db, argv[1], kind, False)
+    if packed is None:
+        return python[name](db, argv)
+    for number in range(2, len(argv)):
+        at = _find(packed, argv[number])
+        if at >= 0:
+            removed += 1
+            for _ in range(_width(packed)):
+                _splice(packed, at, True, None)
+    if removed:
+        _changed(db, argv[1], packed, False)
+    return removed
+
+
+# ---- hashes (redis/commands/hashes.py)
+
+def hget(db, list argv not None):
+    cdef Packed packed = _peek(db, argv[1], HASH)
+    return python["hget"](db, argv) if packed is None else _value_of(packed, argv[2])
+
+
+def hmget(db, list argv not None):
+    cdef Py_ssize_t number
+    cdef Packed packed = _peek(db, argv[1], HASH)
+    if packed is None:
+        return python["hmget"](db, argv)
+    return [_value_of(packed, argv[number]) for number in range(2, len(argv))]
+
+
+def hgetall(db, list argv not None):
+    cdef Py_ssize_t at = 0, value_at
+    cdef Packed packed = _peek(db, argv[1], HASH)
+    if packed is None:
+        return python["hgetall"](db, argv)
+    cdef dict fields = {}
+    while at < packed.size:
+        value_at = _behind(packed, at)
+        fields[_word(packed, at)] = _word(packed, value_at)
+        at = _behind(packed, value_at)
+    return fields
+
+
+def hexists(db, list argv not None):
+    return _has(db, argv, HASH, "hexists")
+
+
+def hlen(db, list argv not None):
+    return _length(db, argv, HASH, "hlen")
+
+
+def hdel(db, list argv not None):
+    return _discard(db, argv, HASH, "hdel")
+
+
+def hset(db, list argv not None):
+    cdef Py_ssize_t created = _set_fields(db, _fetch_hash(db, argv), argv)
+    return python["hset"](db, argv) if created < 0 else created
+
+
+def hmset(db, list argv not None):
+    return python["hmset"](db, argv) if _set_fields(db, _fetch_hash(db, argv), argv) < 0 else OK
+
+
+cdef Packed _fetch_hash(db, list argv):
+    return None if len(argv) % 2 else _fetch(db, argv[1], HASH, True)
+
+
+cdef Py_ssize_t _set_fields(db, Packed packed, list argv) except -2:
+    """Carry out HSET, and return the number of new fields. Return -1 if this is no usual case."""
+    cdef Py_ssize_t number, longest, created = 0
+    if packed is None or _room_for(packed, argv, 2) < 0:
+        return -1
+    if packed.is_compact:  # The encoding must stay.
+        thresholds = db.keyspace.thresholds
+        if (packed.words + len(argv) - 2) // 2 > <int64_t>thresholds.hash_max_listpack_entries:
+            return -1
+        longest = min(<int64_t>thresholds.hash_max_listpack_value, WORD_BYTES_MAX)
+        for number in range(2, len(argv)):
+            if PyBytes_Size(argv[number]) > longest:
+                return -1
+    cdef bint is_new = packed.words == 0
+    for number in range(2, len(argv), 2):
+        created += _put(packed, argv[number], argv[number + 1])
+    _changed(db, argv[1], packed, is_new)
+    return created
+
+
+def hincrby(db, list argv not None):
+    cdef int64_t increment, before = 0
+    cdef Packed packed = _fetch(db, argv[1], HASH, True) if _integer(argv[3], &increment) else None
+    if packed is not None:
+        text = _value_of(packed, argv[2])
+        if (text is None or _integer(text, &before)) and (
+            before <= INT64_MAX - increment if increment >= 0 else before >= INT64_MIN - increment
+        ):
+            total = <object>(before + increment)
+            if _set_fields(db, packed, [None, argv[1], argv[2], b"%d" % total]) >= 0:
+                return total
+    return python["hincrby"](db, argv)
+
+
+# ---- sets (redis/commands/sets.py)
+
+def sadd(db, list argv not None):
+    cdef Py_ssize_t number, added = 0
+    cdef int64_t unused
+    cdef Packed packed = _fetch(db, argv[1], SET, True)
+    if packed is None or _room_for(packed, argv, 2) < 0:
+        return python["sadd"](db, argv)
+    cdef bint is_new = packed.words == 0
+    for number in range(2, len(argv)):
+        if _put(packed, argv[number], None):
+            added += 1
+            if packed.is_compact:  # as in `Set.add`
+                packed.is_compact = (
+                    _integer(argv[number], &unused)
+                    and packed.words <= <int64_t>db.keyspace.thresholds.set_max_intset_entries
+                )
+    if added:
+        _changed(db, argv[1], packed, is_new)
+    return added
+
+
+def srem(db, list argv not None):
+    return _discard(db, argv, SET, "srem")
+
+
+def sismember(db, list argv not None):
+    return _has(db, argv, SET, "sismember")
+
+
+def scard(db, list argv not None):
+    return _length(db, argv, SET, "scard")
+
+
+# ---- sorted sets (redis/commands/zsets.py)
+
+cdef double _score_at(Packed packed, Py_ssize_t at) except? -1:
+    """Return the score of the member at `at`. Its highest byte comes first."""
+    cdef uint64_t bits = 0
+    cdef double score
+    cdef Py_ssize_t number
+    at = _behind(packed, at)
+    if packed.data[at] != SCORE_BYTES:
+        raise ValueError("a score does not have 8 bytes")
+    for number in range(SCORE_BYTES):
+        bits = bits << 8 | packed.data[at + 1 + number]
+    memcpy(&score, &bits, SCORE_BYTES)
+    return score
+
+
+cdef object _score_word(double score):
+    cdef uint64_t bits
+    cdef unsigned char word[SCORE_BYTES]
+    cdef Py_ssize_t number
+    memcpy(&bits, &score, SCORE_BYTES)
+    for number in range(SCORE_BYTES):
+        word[SCORE_BYTES - 1 - number] = bits >> 8 * number & 0xFF
+    return PyBytes_FromStringAndSize(<char *>word, SCORE_BYTES)
+
+
+def _add_one(db, key, score, name):
+    cdef Packed packed = _fetch(db, key, SORTED_SET, True)
+    if packed is None or not packed.is_compact:
+        return python["_add_one"](db, key, score, name)
+    cdef Py_ssize_t at = _find(packed, name)
+    cdef bint is_new = packed.words == 0
+    if at >= 0 and _score_at(packed, at) == <double>score:
+        return 0
+    word = _score_word(<double>score + 0.0)  # -0 becomes 0, as in `SortedSet.set_score`
+    if at < 0:
+        thresholds = db.keyspace.thresholds
+        if (
+            _room_for(packed, [name, word], 0) < 0
+            or _members(packed) >= <int64_t>thresholds.zset_max_listpack_entries
+            or PyBytes_Size(name) > <int64_t>thresholds.zset_max_listpack_value
+        ):
+            return python["_add_one"](db, key, score, name)
+    _put(packed, name, word)
+    _changed(db, key, packed, is_new)
+    return 1 if at < 0 else 0
+
+
+def zrem(db, list argv not None):
+    return _discard(db, argv, SORTED_SET, "zrem")
+
+
+def zscore(db, list argv not None):
+    cdef Packed packed = _peek(db, argv[1], SORTED_SET)
+    if packed is None:
+        return python["zscore"](db, argv)
+    cdef Py_ssize_t at = _find(packed, argv[2])
+    return None if at < 0 else <object>_score_at(packed, at)
+
+
+def zcard(db, list argv not None):
+    return _length(db, argv, SORTED_SET, "zcard")
+
+
+# ---- lists (redis/commands/lists.py)
+
+def lpush(db, list argv not None):
+    return _push(db, argv, True, "lpush")
+
+
+def rpush(db, list argv not None):
+    return _push(db, argv, False, "rpush")
+
+
+cdef object _push(db, list argv, bint left, name):
+    cdef Py_ssize_t number
+    cdef Packed packed = _fetch(db, argv[1], LIST, True)
+    if packed is None or _room_for(packed, argv, 2) < 0:
+        return python[name](db, argv)
+    cdef bint is_new = packed.words == 0
+    for number in range(2, len(argv)):
+        _splice(packed, 0 if left else packed.size, False, argv[number])
+    _changed(db, argv[1], packed, is_new)
+    return packed.words
+
+
+def lpop(db, list argv not None):
+    return _pop(db, argv, True, "lpop")
+
+
+def rpop(db, list argv not None):
+    return _pop(db, argv, False, "rpop")
+
+
+cdef object _pop(db, list argv, bint left, name):
+    cdef Py_ssize_t at = 0
+    cdef Packed packed = _fetch(db, argv[1], LIST, False) if len(argv) == 2 else None
+    if packed is None:
+        return python[name](db, argv)
+    while not left and _behind(packed, at) < packed.size:
+        at = _behind(packed, at)
+    element = _word(packed, at)
+    _splice(packed, at, True, None)
+    _changed(db, argv[1], packed, False)
+    return element
+
+
+def llen(db, list argv not None):
+    return _length(db, argv, LIST, "llen")

@@ -1,0 +1,73 @@
+"""Small hashes, sets, sorted sets and lists are stored packed: in one compiled object with one block of memory.
+
+A `Packed` has the pieces that a snapshot would have of its collection. So a type needs no code for packing, and a
+collection that is unpacked is like one that is restored. The form is no part of the state: members pack at different
+times, and without the compiled module they never do.
+
+Handlers do not see this form. `Database.peek` and `fetch` unpack a value in its place. The collections that were
+unpacked or created last stay so, and each further one packs the oldest. So a key that is used all the time is rarely
+unpacked. The most frequent commands have twins that work on the packed form directly (`compiled_packed.pyx`).
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Mapping, MutableMapping
+from sys import getrefcount
+from typing import Any, Final
+
+from raftkv import compiled
+from raftkv.redis.engine.values import Collection, Packed, Stored
+from raftkv.redis.types.hash import Hash
+from raftkv.redis.types.list import List
+from raftkv.redis.types.set import Set
+from raftkv.redis.types.sorted_set import SortedSet
+
+UNPACKED_KEYS_MAX: Final = 1024
+"""So many collections of a database stay unpacked though they could be packed: a few megabytes at most."""
+
+_module: Final = compiled.module("packed")
+
+_TYPES: Final[dict[str, type[Collection]]] = {kind.type_name: kind for kind in (Hash, List, Set, SortedSet)}
+
+PACKED_TYPES: Final = frozenset(_TYPES.values() if _module else ())
+
+
+def packed_from(type_name: str, pieces: list[bytes]) -> Packed | None:
+    """Return the packed form of the value with these pieces. None: it is too large, or has no such form."""
+    return _module.from_pieces(type_name, pieces) if _module else None
+
+
+def packed(value: Any) -> Packed | None:
+    """Like `packed_from`, for any value."""
+    if type(value) in PACKED_TYPES and len(value) <= _module.MEMBERS_MAX:
+        return packed_from(value.type_name, list(value.pieces()))
+    return None
+
+
+def unpacked(value: Packed) -> Collection:
+    return _TYPES[value.type_name].from_pieces(value.pieces())
+
+
+def pack_oldest(values: MutableMapping[bytes, Stored], keys: OrderedDict[bytes, None]) -> None:
+    """Take the first of the `keys` out, and pack its value if possible.
+
+    A collection that somebody else refers to goes to the end instead. A handler may be about to change it, and this
+    change would be lost.
+    """
+    key, _ = keys.popitem(last=False)
+    if type(values.get(key)) not in PACKED_TYPES:
+        return
+    if _references(values, key) > _ALONE:
+        keys[key] = None
+    elif (small := packed(values[key])) is not None:
+        values[key] = small
+
+
+def _references(values: Mapping[bytes, object], key: bytes) -> int:
+    return getrefcount(values[key])
+
+
+_ALONE: Final = _references({b"": []}, b"")
+"""The reference count of a value that only its database has. It is measured, because it differs between versions of
+Python."""

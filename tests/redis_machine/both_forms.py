@@ -1,0 +1,130 @@
+"""Carry out random commands on small collections, and print everything that a client or another member could see.
+
+    python -m tests.redis_machine.both_forms SEED
+
+The output must be the same with RAFTKV_PURE=1, which packs nothing (`tests/test_compiled_packed.py`).
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from itertools import islice
+from random import Random
+from zlib import crc32
+
+from raftkv.commands.command import Kind
+from raftkv.machine.interface import ReadContext, Waiter, changes_of
+from raftkv.machine.internal_commands import configure_command, exec_command, watch_command
+from raftkv.redis import snapshot
+from raftkv.redis.engine import database
+from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.machine import RedisMachine
+from raftkv.redis.registry import COMMANDS
+from raftkv.wire.resp_encode import encode_together
+from tests.redis_machine.casework import START_MS, context
+
+# H, S, Z, L: a key that is mostly a hash, a set, a sorted set or a list. K: any key. N: a name. V: a value. I: an
+# integer. F: a score. C: a count. The words behind "*" come several times.
+DIRECT = """
+hset H * N V; hset H N V; hset H N V N; hmset H * N V; hincrby H N I; hdel H * N; hget H N; hmget H * N; hgetall H
+hexists H N; hlen H; sadd S * N; sadd S * I; sadd S I; srem S * N; srem S * I; sismember S N; scard S; zadd Z F N
+zadd Z F N; zrem Z * N; zscore Z N; zcard Z; lpush L * V; rpush L * V; rpush L V; lpop L; rpop L; llen L
+"""
+OTHERS = """
+hsetnx H N V; hincrbyfloat H N F; hkeys H; hscan H 0; hrandfield H C; smembers S; spop S; spop S C; smove S S N
+srandmember S C; sscan S 0; sunionstore S S S; sinter S S; zadd Z * F N; zincrby Z F N; zrange Z 0 -1 withscores
+zpopmin Z; zrandmember Z C; zscan Z 0; zunionstore Z 2 Z S; zrank Z N; lrange L 0 -1; lpop L C; lmove L L left right
+ltrim L 1 C; lset L 0 V; sort L alpha by h*->1 get h*->2 get s*->1; sort S alpha store L; object encoding K; dump K
+type K; exists K K; mget K K; get K; set K V; del K; rename K K; copy K K replace; move K 1; pexpire K 50; pttl K
+scan 0 type hash; swapdb 0 1
+"""
+WAITING = "blpop L L 0; blmove L L left right 0; bzpopmin Z 0"
+
+KEYS = {letter: [b"%b%d" % (letter.lower().encode(), number) for number in range(1, 4)] for letter in "HSZL"}
+ALL_KEYS = [key for keys in KEYS.values() for key in keys]
+INTEGERS = b"0 1 2 3 -1 -0 01 +1 - 1a 9223372036854775807 9223372036854775808 -9223372036854775808".split()
+INTEGERS += [b"-9223372036854775809", b"18446744073709551617"]
+ODD = [b"", b"\0", b"a\xff", b"b\xff", *(b"x" * length for length in (64, 65, 254, 255, 255, 256))]
+SCORES = b"0 -0 1 -1 1.5 inf -inf 1e300 nan".split()
+
+EMPTY_PARTS = (0, b"\x90")
+STORING = b"local reply = redis.pcall(unpack(ARGV)) redis.call('SET', 'reply', cmsgpack.pack(reply)) return reply"
+
+
+def word(chance: Random, template: str) -> bytes:
+    is_odd = chance.random() < 0.06
+    if template in KEYS or template == "K":
+        return chance.choice(ALL_KEYS if is_odd or template == "K" else KEYS[template])
+    if template in ("N", "V") and is_odd:
+        return chance.choice(ODD + INTEGERS)
+    if template == "I" and chance.random() < 0.3:
+        return chance.choice(INTEGERS)
+    if template in ("N", "V", "I", "C"):
+        return b"%d" % chance.randrange(chance.choice((4, 4, 100)))
+    return chance.choice(SCORES) if template == "F" else template.encode()
+
+
+def command(chance: Random, templates: str) -> list[bytes]:
+    once, _, repeated = chance.choice(templates.strip().replace("\n", ";").split(";")).partition(" * ")
+    return [word(chance, each) for each in once.split() + repeated.split() * chance.choice((1, 1, 1, 2, 2, 3, 30))]
+
+
+def digest(replies) -> str:
+    encoded = encode_together(list(replies), resp3=True)
+    return f"{crc32(encoded):08x} {encoded[:60]!r}"
+
+
+def run(chance: Random, entries: int) -> Iterator[str]:
+    """Yield a line for each thing that can be seen of a new machine."""
+    database.UNPACKED_KEYS_MAX = chance.choice((0, 0, 1, 3))
+    snapshot.SLICE_KEYS_MAX = snapshot.SLICE_LISTED_MAX = chance.choice((2, 512))
+    machine, time_ms, watched, parts, walk = RedisMachine(), START_MS, [], [], ()
+    if chance.random() < 0.3:
+        changes_of(machine).report_events("AKEnm", lambda _channel, _message: None)
+        changes_of(machine).report_changes(set(ALL_KEYS))
+    for index in range(1, entries + 1):
+        commands = [command(chance, DIRECT if chance.random() < 0.75 else OTHERS) for _ in range(chance.randint(1, 4))]
+        time_ms += chance.choice((0, 1, 20))
+        entry, what = context(index, time_ms), chance.random()
+        if what < 0.1:
+            commands = [[b"eval", STORING, b"0", *argv] for argv in commands]
+        elif what < 0.15:
+            commands, watched = [exec_command(commands, {}, watched)], []
+        elif what < 0.17:
+            commands = [watch_command([chance.choice(ALL_KEYS)])]
+        elif what < 0.18:
+            commands = [
+                configure_command({chance.choice(Thresholds.__struct_fields__[:5]): chance.choice((0, 3, 600))})
+            ]
+        elif what < 0.25:
+            entry.waiters = [Waiter(ticket, 0, command(chance, WAITING)) for ticket in range(3)]
+        if all((row := COMMANDS.get(argv[0])) and row.kind is Kind.READ for argv in commands):
+            replies = machine.handle_read(ReadContext(time_ms, {}, 0), commands)
+        else:
+            replies = machine.handle_write(entry, commands)
+        if 0.15 <= what < 0.17:
+            watched.append((0, commands[0][1], replies[0]))
+        assert not entry.exceptions, entry.exceptions
+        seen = machine.keyspace.budget.steps, entry.changed, entry.published, entry.removed
+        yield f"{commands!r:.300} {digest(replies)} {digest(map(list, entry.served))} {seen}"
+
+        # A snapshot or a digest is read while the commands go on. The number of its empty parts has no meaning.
+        parts += islice(walk, chance.choice((0, 1, 1)))
+        if index % 25 == 0:
+            yield f"parts {crc32(repr([part for part in (*parts, *walk) if part not in EMPTY_PARTS]).encode())}"
+            yield f"state {machine.state_hash().hex()} {machine.info()}"
+            if chance.random() < 0.2:
+                machine.restore(iter(list(machine.snapshot())))
+            parts, walk = [], chance.choice((machine.snapshot, machine.digests, tuple))()
+
+
+def main(seed: int) -> None:
+    chance = Random(seed)
+    for _ in range(30):
+        database.SWEEP_KEYS_MAX = chance.choice((0, 1000, 1000))  # 0: keys stay overdue
+        print("\n".join(run(chance, 400)))
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]))
