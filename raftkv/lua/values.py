@@ -47,8 +47,7 @@ _FIRST_CALL_DEPTH_MAX: Final = 150
 class Rules(NamedTuple):
     """What has changed since the first scripts. An old log entry runs with the rules of its time, and ends as it did.
 
-    is_first: long strings in replies take no steps, fewer calls may be inside each other, and `for` refuses the limit
-        -inf.
+    is_first: fewer calls may be inside each other, and `for` refuses the limit -inf.
     copied_bytes: how many bytes of a text are copied in one step. This also limits the memory of a script that keeps
         all copies.
     moved_elements: how many elements `table.insert`, `table.remove` and `unpack` move in one step.
@@ -72,7 +71,7 @@ class Rules(NamedTuple):
 
 
 RULES: Final = Rules()
-RULES_OF_VERSION_8: Final = Rules(
+RULES_OF_VERSION_10: Final = Rules(
     copied_bytes=64,
     moved_elements=4,
     passed_values=16,
@@ -81,9 +80,9 @@ RULES_OF_VERSION_8: Final = Rules(
     steps_in_microsecond=4,
     is_complete=False,
 )
-"""For log entries of the versions 8 to 10 of the Redis machine."""
-RULES_OF_VERSION_3: Final = RULES_OF_VERSION_8._replace(is_first=True)
-"""For older log entries."""
+"""For log entries of version 10 of the Redis machine."""
+LOADING_RULES: Final = RULES_OF_VERSION_10._replace(is_first=True)
+"""For the code that loads a function library, in all versions."""
 
 
 class LuaError(Exception):

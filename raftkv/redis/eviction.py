@@ -33,7 +33,7 @@ from raftkv.machine.internal_commands import EXEC, MALFORMED, ON_BEHALF, command
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
 from raftkv.redis.engine.lazy_free import members_waiting
-from raftkv.redis.engine.versions import WAITING_SINCE
+from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.registry import ROWS
 
 KEYS_MAX: Final = 4096
@@ -67,7 +67,7 @@ _MEMBER_BYTES: Final = 80
 
 
 class KeyEvictor(Evictor):
-    version = WAITING_SINCE
+    version = SECOND_RELEASE
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.is_on = False

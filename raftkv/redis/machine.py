@@ -40,7 +40,7 @@ from raftkv.redis.engine.notifier import Notifier
 from raftkv.redis.engine.overlay import Overlay
 from raftkv.redis.engine.thresholds import changed
 from raftkv.redis.engine.values import Value, type_name
-from raftkv.redis.engine.versions import NEWEST, SCRIPTS_SINCE, STREAMS_SINCE, WAITING_SINCE
+from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.eviction import KeyEvictor, evict
 from raftkv.redis.notifications import MISSING, notifying
 from raftkv.redis.registry import COMMANDS, ROWS
@@ -260,7 +260,7 @@ class KeyChanges(Changes):
     """CLIENT TRACKING and notifications. They are no part of the state, so they outlive a keyspace."""
 
     reports_changes = True
-    knows_origins_since = WAITING_SINCE
+    knows_origins_since = SECOND_RELEASE
 
     def __init__(self, machine: RedisMachine) -> None:
         self._machine = machine
@@ -435,11 +435,11 @@ def _configure(db: Database, argv: list[bytes]) -> Reply:
     """Carry out the internal command CONFIGURE. Its arguments are names and values in turn."""
     keyspace, words = db.keyspace, argv[1:]
     steps_max: int | None = keyspace.scripts.steps_max
-    if SCRIPT_STEPS in words[::2] and keyspace.entry is not None and keyspace.entry.version >= SCRIPTS_SINCE:
+    if SCRIPT_STEPS in words[::2] and not keyspace.is_first_version:
         place = 2 * words[::2].index(SCRIPT_STEPS)
         steps_max = parse_integer(b"".join(words[place + 1 : place + 2]))
         del words[place : place + 2]
-    if keyspace.is_before(STREAMS_SINCE):
+    if keyspace.is_first_version:
         words = [b"unknown" if word.startswith(b"stream_") else word for word in words]
     thresholds = changed(keyspace.thresholds, words)
     if thresholds is None or steps_max is None or steps_max < 1:

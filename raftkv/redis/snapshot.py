@@ -136,9 +136,8 @@ class ValuePieces(msgspec.Struct, array_like=True, tag="pieces"):
 
 
 class Scripts(msgspec.Struct, array_like=True, tag="scripts"):
-    """Scripts and function libraries, and the limit of their steps. Members without version 3 of the machine cannot
-    read this record. So a snapshot has it only if there is something to tell, which is impossible before that
-    version."""
+    """Scripts and function libraries, and the limit of their steps. Members with version 1 of the machine cannot
+    read this record. So a snapshot has it only if there is something to tell, which is impossible in that version."""
 
     steps_max: int
     scripts: list[StoredScript]

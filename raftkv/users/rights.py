@@ -229,9 +229,9 @@ class Rights:
 
     # ---- completely
 
-    def denial(self, argv: list[bytes], *, like_redis: bool = False) -> Denial | None:
+    def denial(self, argv: list[bytes]) -> Denial | None:
         """Why the user may not send this command, or the one in a RAFT.ONCE. None: the user may, or there is no such
-        command. `like_redis`: overlook the keys that Redis overlooks."""
+        command."""
         row, parent = self._find(argv[0]), None
         if row is not None and row.subcommands and len(argv) > 1:
             row, parent = row.subcommand(argv[1]), row
@@ -241,8 +241,7 @@ class Rights:
             return inner
         found = keys_of(row, argv) if row.takes(len(argv)) else None
         keys = list(_with_needs(found or ()))
-        if not like_redis:
-            keys += [(key, WRITE) for key in _overlooked(row.name, argv)]
+        keys += [(key, WRITE) for key in _overlooked(row.name, argv)]
         denials = [scope.denial(row, parent, argv, keys) for scope in self._scopes]
         if None not in denials:
             return max((each for each in denials if each is not None), key=_rank)

@@ -9,10 +9,6 @@ from typing import Any, Final
 import pytest
 
 from raftkv.commands.replies import OK, Error, Simple
-from raftkv.machine.interface import Context
-from raftkv.machine.internal_commands import limited_command
-from raftkv.redis.engine.versions import ALL_KEYS_SINCE
-from raftkv.redis.machine import RedisMachine
 from raftkv.users.rules import sha256
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
@@ -266,15 +262,6 @@ def test_keys_that_redis_overlooks(make_cluster: MakeCluster, line: str) -> None
     assert admin.ask("get b") == b"secret"
     assert admin.ask("acl setuser app ~b") == OK
     assert not isinstance(client.ask(line.replace("pfmerge b", "pfmerge a3")), Error)
-
-
-def test_scripts_in_old_logs_may_do_what_they_could_then() -> None:
-    """Otherwise the members would have different states in a rolling upgrade."""
-    argv = limited_command(b"on ~a +@all", [b"EVAL", b"return redis.call('PFMERGE', 'b')", b"0"])
-    for version, is_allowed in ((ALL_KEYS_SINCE - 1, True), (ALL_KEYS_SINCE, False)):
-        context = Context(index=1, term=1, time_ms=1, seed=1, version=version)
-        [reply] = RedisMachine().handle_write(context, [argv])
-        assert (reply == OK) is is_allowed
 
 
 def test_unrestricted_scripts_stay_as_they_are(cluster: Cluster) -> None:

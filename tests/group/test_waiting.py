@@ -68,7 +68,7 @@ def test_a_command_that_waits_for_a_newer_version_is_refused_when_the_version_is
     alone.advance(10)
     [event] = events_of(alone)
     assert isinstance(event, WaitEnded)
-    assert "'blpop' needs version 4 of the machine 'redis' on every member" in str(event.refusal)
+    assert "'blpop' needs version 10 of the machine 'redis' on every member" in str(event.refusal)
 
 
 class CannotTell(WaitingForKeys):
@@ -112,7 +112,7 @@ def test_a_command_that_older_members_lack_does_not_wait() -> None:
     alone.replica.waiting.begin(1, 0, BLPOP)
     [event] = events_of(alone)
     assert isinstance(event, WaitEnded)
-    assert "needs version 4" in str(event.refusal)
+    assert "needs version 10" in str(event.refusal)
 
 
 @pytest.mark.parametrize(

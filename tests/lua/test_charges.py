@@ -11,7 +11,7 @@ from operator import length_hint
 import pytest
 
 from raftkv.lua.engine import Engine
-from raftkv.lua.values import RULES, RULES_OF_VERSION_3, RULES_OF_VERSION_8, Runtime
+from raftkv.lua.values import LOADING_RULES, RULES, RULES_OF_VERSION_10, Runtime
 from tests.lua.comparing import STEPS, run
 
 ORDINARY = {
@@ -57,7 +57,7 @@ def test_ordinary_loops_are_not_ended(text: str) -> None:
 def test_the_steps_of_operations(before: str, operation: str, steps: int, older: int) -> None:
     engine = Engine({}, Runtime())
     taken = []
-    for rules in (RULES, RULES_OF_VERSION_8, RULES_OF_VERSION_3):
+    for rules in (RULES, RULES_OF_VERSION_10, LOADING_RULES):
         left = []
         for times in (0, 1):
             program = engine.load(f"{before} for _ = 1, {times} do {operation} end".encode(), b"user_script")

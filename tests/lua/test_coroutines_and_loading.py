@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from raftkv.lua.engine import Engine
-from raftkv.lua.values import RULES, RULES_OF_VERSION_8, LuaError, OutOfSteps, Runtime
+from raftkv.lua.values import RULES, RULES_OF_VERSION_10, LuaError, OutOfSteps, Runtime
 from tests.lua.comparing import STEPS, run, script
 from tests.redis_machine.casework import MachineClient
 
@@ -127,7 +127,7 @@ def test_a_million_tail_calls() -> None:
 def test_older_entries_keep_their_errors(text: str, error: str) -> None:
     engine = Engine({}, Runtime())
     with pytest.raises(LuaError) as caught:
-        engine.run(engine.load(text.encode(), b"user_script"), [], [], STEPS, 1, RULES_OF_VERSION_8)
+        engine.run(engine.load(text.encode(), b"user_script"), [], [], STEPS, 1, RULES_OF_VERSION_10)
     assert caught.value.value == f"user_script:1: {error}".encode()
 
 

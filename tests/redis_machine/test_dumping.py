@@ -189,7 +189,7 @@ def test_payloads_of_newer_versions_are_read(client: MachineClient) -> None:
 
 @pytest.mark.parametrize(
     ("machine_version", "version", "reply"),
-    [(5, 10, BAD), (5, 11, WRONG_FOOTER), (10, 12, OK), (10, 13, WRONG_FOOTER), (10, 80, WRONG_FOOTER)],
+    [(1, 10, BAD), (1, 11, WRONG_FOOTER), (10, 12, OK), (10, 13, WRONG_FOOTER), (10, 80, WRONG_FOOTER)],
 )
 def test_members_of_an_older_version_refuse_newer_payloads(machine_version: int, version: int, reply: Error) -> None:
     entry = context(1)

@@ -318,5 +318,5 @@ def test_older_entries_keep_the_places_that_they_stored() -> None:
         client.machine.handle_write(entry, [words])
         return client.call(b"ZRANGE", b"d", b"0", b"-1")
 
-    assert len(stored(8)) == len(stored(9)) == 30
-    assert stored(8) != stored(9)
+    assert len(stored(1)) == len(stored(10)) == 30
+    assert stored(1) != stored(10)

@@ -446,7 +446,7 @@ def test_entries_of_version_1_accept_values_that_are_refused_now(monkeypatch: py
 )
 def test_scripts_cannot_copy_without_end(script: str, most: int) -> None:
     """With 100 bytes, a client once kept every member busy for four seconds, and took a gigabyte from each. With the
-    other script, for 25 seconds. Entries of older versions must still do what they did."""
+    other script, for 25 seconds."""
     begin = "local text, count = string.rep('x', 100000), 0 "
     source = f"{begin} while count < {most} do count = count + 1 {script} end redis.call('SET', 'ended', 1)"
 
@@ -458,7 +458,7 @@ def test_scripts_cannot_copy_without_end(script: str, most: int) -> None:
         client.machine.handle_write(entry, [[b"EVAL", source.encode(), b"0"]])
         return bool(client.call(b"EXISTS", b"ended") == 1)
 
-    assert (ends(7), ends(8)) == (True, False)
+    assert not ends(10)
 
 
 @pytest.mark.parametrize("start", [b"", b"0x"])

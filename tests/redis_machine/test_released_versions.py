@@ -24,7 +24,7 @@ import msgspec
 import pytest
 
 from raftkv.commands.command import Command, Kind
-from raftkv.commands.replies import OK, Error
+from raftkv.commands.replies import Error
 from raftkv.group.system.commands import ROWS as SYSTEM_ROWS
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine import internal_commands
@@ -33,6 +33,7 @@ from raftkv.redis.commands.costs import Cost
 from raftkv.redis.engine import limits
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import COMMANDS, ROWS
+from raftkv.redis.scripting.runner import translation_steps
 from tests.redis_machine.casework import MachineClient, context
 from tests.redis_machine.rdb import made
 from tests.redis_machine.test_key_index import POLYNOMIAL
@@ -58,18 +59,13 @@ COMMANDS_OF_VERSION: Final = {
         """,
         Kind.DIRTY: "dirtyget",
     },
-    2: {},  # this version has added limits on work, and no commands
-    3: {Kind.WRITE: "eval evalsha fcall function script", Kind.READ: "eval_ro evalsha_ro fcall_ro"},
-    4: {Kind.WRITE: "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin"},
-    5: {
-        Kind.WRITE: "xack xadd xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim",
-        Kind.READ: "xinfo xlen xpending xrange xread xrevrange",
+    10: {
+        Kind.WRITE: """
+            blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin eval evalsha fcall function script xack xadd
+            xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim
+        """,
+        Kind.READ: "eval_ro evalsha_ro fcall_ro xinfo xlen xpending xrange xread xrevrange",
     },
-    6: {},  # RESTORE reads payloads of newer Redis versions, and some commands on streams have limits
-    7: {},  # RESTORE reads streams with the highest IDs, and scripts have the rights of their user for all keys
-    8: {},  # more work of scripts counts, and RESTORE reads streams with any IDs
-    9: {},  # GEOSEARCHSTORE with COUNT has a stable order for many places, and SPOP lists a set to draw many members
-    10: {},  # the error of a script that was ended has another text, and more work counts
     11: {},  # what a step of a script or of RESTORE costs is closer to the time that it takes
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
@@ -95,9 +91,6 @@ INTERNAL_SYSTEM_COMMANDS: Final = {
     b"raft.users",
     b"raft.sessionkey",
 }
-
-_TWICE: Final = "ERR unknown subcommand or wrong number of arguments for '%s'. Try XGROUP HELP."
-_TOO_MANY: Final = "ERR unknown subcommand or wrong number of arguments for '%s'. Try FUNCTION HELP."
 
 STOP_ALL_MEMBERS: Final = (
     "raise PROTOCOL_VERSION and PROTOCOL_VERSION_OLDEST in raftkv/wire/peer.py, so that old and new members refuse"
@@ -206,7 +199,7 @@ def test_members_refuse_the_same_work() -> None:
     names = ("REPEATED_STEPS_MAX", "TRANSACTION_STEPS_MAX", "BATCH_STEPS_MAX")
     assert tuple(getattr(limits, name) for name in names) == pinned, (
         "Older members refuse other commands than upgraded ones would: let the new limits count only for entries whose"
-        " `Context.version` is a new RedisMachine.version, as LIMITED_SINCE does."
+        " `Context.version` is a new RedisMachine.version, as PUT_OFF_SINCE does."
     )
     client = MachineClient()
     client.call(b"SADD", b"s", *(b"%d" % number for number in range(1000)))
@@ -245,33 +238,18 @@ def test_members_choose_the_same_random_members() -> None:
 @pytest.mark.parametrize(
     ("line", "older", "newer"),
     [
-        ("XGROUP CREATE x new 0 ENTRIESREAD 0 ENTRIESREAD 0", OK, _TWICE % "CREATE"),
-        ("XGROUP SETID x g 0 ENTRIESREAD 0 ENTRIESREAD 0", OK, _TWICE % "SETID"),
         ("BITFIELD f GET u8 4294967295", "ERR bit offset is not an integer or out of range", [0]),
         ("BITFIELD_RO f GET u8 4294967295", "ERR bit offset is not an integer or out of range", [0]),
         ("ZREMRANGEBYLEX z [b [b", 0, 1),
-        ("FUNCTION FLUSH SYNC x", "ERR FUNCTION FLUSH only supports SYNC|ASYNC option", _TOO_MANY % "FLUSH"),
-        ("FUNCTION RESTORE x FLUSH x", _TOO_MANY % "restore", _TOO_MANY % "RESTORE"),
-        ("EVAL return(redis.call('sort','s','by','_')[1]) 0", b"b", b"a"),
     ],
 )
 def test_older_entries_keep_their_replies(line: str, older: Any, newer: Any) -> None:
     def ask(version: int) -> Any:
         client = MachineClient()
-        client.call(*b"XGROUP CREATE x g 0 MKSTREAM".split())
         client.call(*b"ZADD z 1 a 2 b".split())
-        client.call(*b"SADD s b a".split())
         return _reply_in(client, version, line)
 
-    assert [ask(8), ask(9)] == [Error(each) if isinstance(each, str) else each for each in (older, newer)]
-
-
-def test_older_entries_keep_the_error_of_a_script_that_was_ended() -> None:
-    def error(version: int) -> str:
-        reply = _reply_in(MachineClient(), version, "EVAL while(true)do(tostring)(1)end 0")
-        return str(reply.text.partition("(script-steps-max). ")[2].partition(":")[0])
-
-    assert [error(9), error(10)] == ["What it has written stays script", "What it had written is kept. Script"]
+    assert [ask(1), ask(10)] == [Error(each) if isinstance(each, str) else each for each in (older, newer)]
 
 
 def test_older_entries_keep_the_members_that_they_drew() -> None:
@@ -281,7 +259,7 @@ def test_older_entries_keep_the_members_that_they_drew() -> None:
         assert len(_reply_in(client, version, "SPOP s 100").items) == 100
         return client.machine.state_hash()
 
-    assert left(9) != left(8) == left(7)
+    assert left(1) != left(10) == left(11)
 
 
 def test_older_entries_keep_the_steps_of_an_order() -> None:
@@ -293,7 +271,7 @@ def test_older_entries_keep_the_steps_of_an_order() -> None:
         _reply_in(client, version, "GEOSEARCHSTORE d g FROMLONLAT 1 1 BYRADIUS 1 km ASC")
         return client.machine.keyspace.budget.steps
 
-    assert steps(8) == 8 * steps(9)
+    assert steps(1) == 8 * steps(10)
 
 
 def test_older_entries_keep_the_steps_of_a_scan() -> None:
@@ -303,10 +281,10 @@ def test_older_entries_keep_the_steps_of_a_scan() -> None:
         client = MachineClient()
         choices = itertools.product([bytes(len(POLYNOMIAL)), POLYNOMIAL], repeat=10)
         client.call(b"SADD", b"s", *map(b"".join, choices))
-        _reply_in(client, version, "EVAL redis.call('SSCAN','s',0,'MATCH','x') 0")
-        return client.machine.keyspace.budget.steps
+        _reply_in(client, version, "SSCAN s 0 MATCH x")
+        return client.machine.keyspace.reading_budget.steps
 
-    assert steps(10) == steps(9) + 1024 - 10
+    assert steps(10) == steps(1) + 1024 - 10
 
 
 def test_older_entries_keep_the_steps_of_scripts() -> None:
@@ -318,7 +296,7 @@ def test_older_entries_keep_the_steps_of_scripts() -> None:
         entry.version = version
         return RedisMachine().handle_write(entry, [[b"EVAL", script, b"0"]]) == [b"done"]
 
-    assert list(map(is_done, (7, 10, 11))) == [False, False, True]
+    assert list(map(is_done, (10, 11))) == [False, True]
 
 
 def test_older_entries_keep_the_steps_of_loads() -> None:
@@ -333,11 +311,11 @@ def test_older_entries_keep_the_steps_of_loads() -> None:
         return client.machine.keyspace.budget.steps
 
     library = b"FUNCTION", b"LOAD", b"#!lua name=a\nwhile true do end"
-    assert steps(10, *library) == steps(9, *library) + 125_000
+    assert steps(10, *library) == translation_steps(library[2]) + 125_000
     packed = b"\x00x" + b"\xe0\xff\x00" * 100
     payload = made.payload(0, b"\xc3", made.length(len(packed)), made.length(26_401), packed)
     restore = b"RESTORE", b"k", b"0", payload
-    assert steps(10, *restore) == steps(9, *restore) + 26_401 // 256
+    assert steps(10, *restore) == steps(1, *restore) + 26_401 // 256
 
 
 def test_older_entries_keep_the_steps_of_flushall() -> None:

@@ -57,7 +57,7 @@ def apply_everywhere(*entries: list[list[bytes]], wants_replies: bool = False) -
         for machine in (leader, follower, newcomer):
             silent = machine is follower and not wants_replies
             about = Context(
-                index=index, term=1, time_ms=START_MS + index, seed=index, version=3, wants_replies=not silent
+                index=index, term=1, time_ms=START_MS + index, seed=index, version=10, wants_replies=not silent
             )
             found = machine.handle_write(about, entry)
             replies = found if machine is leader else replies
@@ -226,7 +226,7 @@ def test_a_malformed_limit_changes_nothing(client: Client, words: list[bytes]) -
 
 def test_the_limit_is_refused_until_all_members_know_scripts() -> None:
     machine = RedisMachine()
-    about = Context(index=1, term=1, time_ms=START_MS, seed=1, version=2)
+    about = Context(index=1, term=1, time_ms=START_MS, seed=1, version=1)
     [reply] = machine.handle_write(about, [configure_command({"script_steps_max": 2000})])
     assert isinstance(reply, Error)
 
@@ -514,29 +514,7 @@ def test_long_strings_take_the_same_steps_on_all_members(line: str, length: int)
         assert client.machine.state_hash() == newcomer.state_hash()
 
 
-@pytest.mark.parametrize(
-    ("text", "before"),
-    [
-        ("local function f(n) return n > 0 and 1 + f(n - 1) or 1 end return f(148)", 149),
-        ("local function f(n) return n > 0 and 1 + f(n - 1) or 1 end return f(149)", "user_script:1: stack overflow"),
-        ("for i = 1, -math.huge do end return 1", "user_script:1: attempt to use a wrong value"),
-        ("for i = 1.5, -math.huge do end return 1", 1),
-    ],
-)
-def test_entries_of_version_7_fail_where_they_did(text: str, before: int | str) -> None:
-    """Members of version 7 may still be in the cluster."""
-    for version in (7, 8):
-        about = context(1)
-        about.version = version
-        [reply] = RedisMachine().handle_write(about, [[b"EVAL", text.encode(), b"0"]])
-        if version == 7 and isinstance(before, str):
-            assert isinstance(reply, Error)
-            assert before in reply.text
-        else:
-            assert isinstance(reply, int)
-
-
-def test_libraries_are_loaded_as_in_version_7(client: Client) -> None:
+def test_libraries_are_loaded_by_rules_of_their_own(client: Client) -> None:
     """A member may load a library again long after FUNCTION LOAD, and must get the same functions."""
     for _ in range(2):
         reply = client.call(b"FUNCTION", b"LOAD", LIBRARY + b" for i = 1, -1 / 0 do end")

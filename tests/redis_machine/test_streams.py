@@ -224,7 +224,7 @@ def test_restore_refuses_numbers_that_a_snapshot_cannot_store(numbers: dict[str,
 def test_restore_refuses_streams_until_all_members_know_them() -> None:
     """Members of an older version refuse the payload with the same error."""
     machine = RedisMachine()
-    entry = Context(index=1, term=1, time_ms=START_MS, seed=1, version=4)
+    entry = Context(index=1, term=1, time_ms=START_MS, seed=1, version=1)
     assert machine.handle_write(entry, [[b"RESTORE", b"s", b"0", payload()]]) == [Error("ERR Bad data format")]
     assert not machine.keyspace.databases[0].values
 
@@ -302,7 +302,7 @@ def test_the_size_of_nodes_decides_what_is_trimmed(client: MachineClient) -> Non
 def test_members_of_an_older_version_do_not_know_the_size_of_nodes() -> None:
     machine = RedisMachine()
     entry = context(1)
-    entry.version = 4
+    entry.version = 1
     [reply] = machine.handle_write(entry, [configure_command({"stream_node_max_entries": 7})])
     assert isinstance(reply, Error)
     assert machine.settings()["stream_node_max_entries"] == 100
@@ -321,14 +321,12 @@ def test_a_command_delivers_a_limited_number_of_entries(client: MachineClient, m
     assert (found[0], len(found[1])) == (b"21-0", 20)
 
 
-@pytest.mark.parametrize(("version", "is_refused"), [(5, False), (6, True)])
-def test_one_xclaim_does_not_name_too_many_entries(version: int, is_refused: bool) -> None:
+def test_one_xclaim_does_not_name_too_many_entries() -> None:
     entry, client = context(3), MachineClient()
-    entry.version = version
     ask(client, "XGROUP CREATE s g 0 MKSTREAM")
     ids = [b"%d" % number for number in range(60_000)]
     [reply] = client.machine.handle_write(entry, [[b"XCLAIM", b"s", b"g", b"ann", b"0", *ids]])
-    assert isinstance(reply, Error) == is_refused
+    assert isinstance(reply, Error)
 
 
 class Counted(int):
@@ -380,18 +378,17 @@ def test_xclaim_of_ids_with_the_same_hash_is_no_more_work(
     assert Counted.times < 100 * len(ids)
 
 
-@pytest.mark.parametrize(("version", "nodes"), [(8, 1), (9, 3)])
-def test_restore_cuts_long_nodes(client: MachineClient, version: int, nodes: int) -> None:
+def test_restore_cuts_long_nodes(client: MachineClient) -> None:
     """Once, each XCLAIM of a few entries took seconds on all members if RESTORE had brought nodes with a million."""
     client.call(*configure_command({"stream_node_max_entries": 0, "stream_node_max_bytes": 0}))
     for number in range(1, 2502):
         ask(client, f"XADD s {number}-1 f v g {number}" if number % 7 else f"XADD s {number}-1 h v")
     ask(client, "XDEL s 5-1 2501-1")
     dumped: Any = client.call(b"DUMP", b"s")
-    entry = Context(index=9999, term=1, time_ms=START_MS, seed=1, version=version)
+    entry = Context(index=9999, term=1, time_ms=START_MS, seed=1, version=10)
     assert client.machine.handle_write(entry, [[b"RESTORE", b"t", b"0", dumped]]) == [OK]
     stream: Any = client.machine.keyspace.databases[0].peek(b"t")
-    assert stream.node_count == nodes
+    assert stream.node_count == 3
     one, other = (list(client.machine.keyspace.databases[0].peek(name).entries(0, ID_MAX)) for name in (b"s", b"t"))  # type: ignore[union-attr]
     assert one == other
     check_alike(client, restored(client))
@@ -461,16 +458,12 @@ def test_groups_and_consumers_count_as_work(client: MachineClient) -> None:
     for number in range(100):
         ask(client, f"XGROUP CREATE s g{number} 0")
         ask(client, f"XGROUP CREATECONSUMER s g c{number}")
-    database = client.machine.keyspace.databases[0]
     for line in (
         *("XINFO GROUPS s", "XINFO CONSUMERS s g", "XINFO STREAM s FULL"),
         *("XPENDING s g", "MEMORY USAGE s", "DUMP s"),
     ):
         argv = line.encode().split()
         assert client.machine.steps_of(argv, 0) >= 100
-        database.keyspace.entry = Context(index=1, term=1, time_ms=START_MS, seed=1, version=8)
-        assert client.machine.steps_of(argv, 0) <= 100  # as members with the version 8 count
-        database.keyspace.entry = None
 
 
 def test_a_script_cannot_copy_the_consumers_of_a_group_without_end(client: MachineClient) -> None:

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Iterator
 from random import Random
 from typing import Any, Final
+from unittest.mock import patch
 
 from raftkv.clients.command_table import LOCAL_COMMANDS
 from raftkv.commands.command import Command
@@ -156,7 +157,8 @@ def differences(redis: RespConnection, random: Random, commands: int) -> Iterato
     for argv, theirs in zip(asked, redis.pipeline([[b"ACL", b"DRYRUN", b"u", *argv] for argv in asked]), strict=True):
         if isinstance(theirs, Error) or keys_of(row_of(argv), argv) is None:
             continue  # the command itself is wrong
-        denial = rights.denial(argv, like_redis=True)
+        with patch("raftkv.users.rights._overlooked", return_value=()):  # Redis does not check these keys
+            denial = rights.denial(argv)
         ours = Simple("OK") if denial is None or denial.reason == "option" else denial.explanation.encode()
         if ours != theirs:
             yield f"{given}\n  {argv}\n  here:  {ours}\n  redis: {theirs}"

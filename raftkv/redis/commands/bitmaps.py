@@ -24,7 +24,6 @@ from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer, remembering
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import edit_steps
-from raftkv.redis.engine.versions import EXACT_ARGUMENTS_SINCE
 from raftkv.redis.types.rope import CHUNK_BYTES, ROPE_BYTES_MIN, Rope, String, overwritten
 from raftkv.redis.types.string import STRING_BYTES_MAX, string_at, string_for_write
 
@@ -372,7 +371,7 @@ def _fit(value: int, each: _Operation) -> int | None:
 def _request(db: Database, argv: list[bytes]) -> tuple[list[_Operation], int]:
     """Return `operations` and `end` of a `_Request`. Raises Refused."""
     operations, end, reads_beyond = _read_request(argv[2:])
-    if reads_beyond and db.keyspace.is_before(EXACT_ARGUMENTS_SINCE):
+    if reads_beyond and db.keyspace.is_first_version:
         raise Refused(_BAD_OFFSET)
     return operations, end
 

@@ -27,13 +27,13 @@ from raftkv.redis.commands.stream_groups import XREADGROUP_ARITY, read_as_group
 from raftkv.redis.commands.streams import USUAL_BYTES_MAX, ReadOptions, read_options
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Collection
-from raftkv.redis.engine.versions import WAITING_SINCE
+from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.math.long_double import parse_long_double
 from raftkv.redis.types.list import List
 from raftkv.redis.types.sorted_set import SortedSet
 from raftkv.redis.types.stream import Stream
 
-command: Final = Rows("list", acl="list", version=WAITING_SINCE)
+command: Final = Rows("list", acl="list", version=SECOND_RELEASE)
 
 _NOT_A_TIMEOUT: Final = Error("ERR timeout is not a float or out of range")
 _NEGATIVE_TIMEOUT: Final = Error("ERR timeout is negative")

@@ -29,15 +29,7 @@ from raftkv.redis.commands.arguments import remembering
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import NEW_BYTES_IN_STEP, edit_steps
 from raftkv.redis.engine.values import LISTED_MAX, Value
-from raftkv.redis.engine.versions import (
-    BOUNDED_DELIVERY_SINCE,
-    COPIES_COUNT_SINCE,
-    DATABASES_COUNT_SINCE,
-    GROUPS_COUNT_SINCE,
-    LONG_MEMBERS_COUNT_SINCE,
-    LONG_NUMBERS_COUNT_SINCE,
-    UNPACKED_BYTES_COUNT_SINCE,
-)
+from raftkv.redis.engine.versions import DATABASES_COUNT_SINCE
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.types.chunked_list import CHUNK_MAX
 from raftkv.redis.types.list import List
@@ -97,21 +89,21 @@ def add_bytes(db: Database, elements: Iterable[bytes], times: int = 1, copies: i
     """Count the work of reading each byte of `elements`, `times` times. Nobody knows this work before the command
     starts, and a script can ask for it thousands of times. `copies`: how often the arguments have each element copied.
     Raises Refused if they do so too often."""
-    if not db.keyspace.is_before(LONG_MEMBERS_COUNT_SINCE):
+    if not db.keyspace.is_first_version:
         size = sum(map(len, elements))
         db.keyspace.budget.add((times + copies) * size // NEW_BYTES_IN_STEP, copies * size // _STRING_BYTES_IN_STEP)
 
 
 def add_digits(db: Database, number: bytes) -> None:
     """Count the work for a number such as 1e4900, which has thousands of digits."""
-    if len(number) > _DIGITS_IN_STEP and not db.keyspace.is_before(LONG_NUMBERS_COUNT_SINCE):
+    if len(number) > _DIGITS_IN_STEP and not db.keyspace.is_first_version:
         db.keyspace.budget.add(len(number) // _DIGITS_IN_STEP)
 
 
 def counting_unpacked(db: Database, count: Callable[[int], None]) -> Callable[[int], None] | None:
     """Return a function that counts each compressed string of a payload as work, before the string is unpacked. The
     string may be a hundred times longer than in the payload. `count`: a method of the budget."""
-    if db.keyspace.is_before(UNPACKED_BYTES_COUNT_SINCE):
+    if db.keyspace.is_first_version:
         return None
     return lambda size: count(size // NEW_BYTES_IN_STEP)
 
@@ -119,19 +111,16 @@ def counting_unpacked(db: Database, count: Callable[[int], None]) -> Callable[[i
 # Sizes and arguments
 
 
-def length_of(db: Database, value: Value) -> int:
+def length_of(value: Value) -> int:
     """The length of a string, or the number of members of a collection. For a stream, these are its entries and groups.
     `len(stream)` looks at each group, and there may be a million of them."""
-    if type(value) is not Stream:
-        return len(value)
-    groups = len(value.groups)
-    return len(value) - groups if db.keyspace.is_before(GROUPS_COUNT_SINCE) else value.length + groups
+    return value.length + len(value.groups) if type(value) is Stream else len(value)
 
 
 def _members(db: Database, name: bytes) -> int:
     """The number of members of the collection at a key; 0 for a string or a missing key."""
     value = db.peek(name)
-    return 0 if value is None or type(value) is bytes or type(value) is Rope else length_of(db, value)
+    return 0 if value is None or type(value) is bytes or type(value) is Rope else length_of(value)
 
 
 def _string_bytes(db: Database, name: bytes) -> int:
@@ -214,7 +203,7 @@ def copy(db: Database, argv: list[bytes]) -> Cost:
     members = _members(db, argv[1])
     if not isinstance(db.peek(argv[1]), List):
         return Cost(members // 5)
-    if db.keyspace.is_before(COPIES_COUNT_SINCE):
+    if db.keyspace.is_first_version:
         return Cost()
     return Cost(min(members, 2 * CHUNK_MAX) // _REFERENCES_IN_STEP + members // _SHARED_IN_STEP)
 
@@ -400,9 +389,9 @@ def _highest_byte(words: Sequence[bytes]) -> int:
 
 
 def _stream(db: Database, argv: list[bytes], position: int) -> Stream | None:
-    """The stream whose key is at a position; None if there is none, and for entries in which groups do not count."""
+    """The stream whose key is at a position; None if there is none."""
     value = db.peek(argv[position]) if position < len(argv) else None
-    return value if isinstance(value, Stream) and not db.keyspace.is_before(GROUPS_COUNT_SINCE) else None
+    return value if isinstance(value, Stream) else None
 
 
 def _stream_length(db: Database, name: bytes) -> int:
@@ -434,11 +423,10 @@ def stream_read(db: Database, argv: list[bytes]) -> Cost:
         at += _OPTION_WORDS.get(word, 1)
     names = argv[at + 1 :]
     del names[len(names) // 2 :]
-    size_of = _stream_length
+    sizes = {name: _stream_length(db, name) for name in names}
     if argv[0].upper() == b"XREADGROUP":  # a group may still know deleted entries
-        is_older = db.keyspace.is_before(GROUPS_COUNT_SINCE)
-        size_of = _members if is_older else lambda db, name: _stream_length(db, name) + _pending(db, name, group_name)
-    sizes = {name: min(count, size_of(db, name)) + 1 for name in names}
+        sizes = {name: size + _pending(db, name, group_name) for name, size in sizes.items()}
+    sizes = {name: min(count, size) + 1 for name, size in sizes.items()}
     steps = sum([sizes[name] for name in names])
     return Cost(_ENTRY_STEPS * steps, _ENTRY_STEPS * (steps - sum(sizes.values())))
 
@@ -469,10 +457,8 @@ def stream_autoclaim(db: Database, argv: list[bytes]) -> Cost:
     return Cost(_ENTRY_STEPS * min(10 * max(0, count), _pending(db, argv[1], argv[2])))
 
 
-def stream_claim(db: Database, argv: list[bytes]) -> Cost:
+def stream_claim(db: Database, argv: list[bytes]) -> Cost:  # noqa: ARG001
     """The cost of XCLAIM. Each ID may be in another node, and the whole node has to be read."""
-    if db.keyspace.is_before(BOUNDED_DELIVERY_SINCE):
-        return Cost()
     steps = _NODE_STEPS * max(0, len(argv) - 5)
     return Cost(steps, steps)
 

@@ -14,18 +14,10 @@ from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import (
-    HIGHEST_IDS_SINCE,
-    LONG_MEMBERS_COUNT_SINCE,
-    RESTORED_MEMBERS_COUNT_SINCE,
-    SHORT_NODES_SINCE,
-    STREAMS_SINCE,
-    WIDE_NODES_SINCE,
-)
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.rdb.payload import WrongFooter, payload_of, value_of
 from raftkv.redis.types.rope import String
-from raftkv.redis.types.stream import SEQUENCE_BITS, SEQUENCE_MAX, Stream
+from raftkv.redis.types.stream import Stream
 
 command: Final = Rows("generic")
 
@@ -54,7 +46,7 @@ def dump(db: Database, argv: list[bytes]) -> Reply:
     if value is None:
         return None
     payload = payload_of(value, db.keyspace.date_ahead_ms)
-    if not db.keyspace.is_before(LONG_MEMBERS_COUNT_SINCE):
+    if not db.keyspace.is_first_version:
         db.keyspace.budget.add(len(payload) // costs.PAYLOAD_BYTES_IN_STEP)
     return payload
 
@@ -72,7 +64,7 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
         return _NEGATIVE_TTL
     try:
         members_max = db.keyspace.budget.members_max(len(payload))
-        on_members = None if db.keyspace.is_before(RESTORED_MEMBERS_COUNT_SINCE) else db.keyspace.budget.add
+        on_members = None if db.keyspace.is_first_version else db.keyspace.budget.add
         value = value_of(
             payload,
             db.keyspace.thresholds,
@@ -87,9 +79,7 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     except Malformed:
         return _MALFORMED
     keyspace = db.keyspace
-    if isinstance(value, Stream) and keyspace.is_before(_read_since(value)):
-        return _MALFORMED  # as members of older versions reply
-    if isinstance(value, Stream) and not keyspace.is_before(SHORT_NODES_SINCE):
+    if isinstance(value, Stream):
         value.cut_long_nodes()
     deadline_ms = ttl_ms + (-keyspace.date_ahead_ms if b"ABSTTL" in options else keyspace.log_time_ms)
     if ttl_ms and (deadline_ms <= keyspace.log_time_ms or deadline_ms + keyspace.date_ahead_ms > INT64_MAX):
@@ -99,15 +89,6 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     if ttl_ms:
         db.expire_at(name, deadline_ms)
     return OK
-
-
-def _read_since(stream: Stream) -> int:
-    """Return the first version whose members can read such a stream."""
-    if stream.has_wide_node():
-        return WIDE_NODES_SINCE
-    ids = stream.first_id, stream.last_id, stream.max_deleted_id, *(group.last_id for group in stream.groups.values())
-    has_highest = any(SEQUENCE_MAX in (each >> SEQUENCE_BITS, each & SEQUENCE_MAX) for each in ids)
-    return HIGHEST_IDS_SINCE if has_highest else STREAMS_SINCE
 
 
 def _options(words: list[bytes]) -> set[bytes]:

@@ -27,12 +27,7 @@ from raftkv.redis.commands.scripting import (
     split_keys,
 )
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import (
-    EXACT_ARGUMENTS_SINCE,
-    LIBRARY_CODE_COUNTS_SINCE,
-    MEASURED_STEPS_SINCE,
-    SCRIPTS_SINCE,
-)
+from raftkv.redis.engine.versions import MEASURED_STEPS_SINCE, SECOND_RELEASE
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.rdb.functions import libraries_in, libraries_payload
 from raftkv.redis.rdb.payload import WrongFooter
@@ -40,7 +35,7 @@ from raftkv.redis.scripting.libraries import NOT_FOUND, REGISTRATIONS_MAX, Libra
 from raftkv.redis.scripting.runner import translation_steps
 from raftkv.redis.scripting.shebang import library_shebang
 
-command: Final = Rows("scripting", acl="scripting", version=SCRIPTS_SINCE)
+command: Final = Rows("scripting", acl="scripting", version=SECOND_RELEASE)
 
 _BAD_COUNT: Final = Error("ERR Bad number of keys provided")
 _POLICIES: Final = frozenset({b"flush", b"append", b"replace"})
@@ -91,8 +86,7 @@ def _translated(db: Database, text: bytes) -> Library:
     try:
         library = libraries.translate(text, inf if db.keyspace.is_before(MEASURED_STEPS_SINCE) else REGISTRATIONS_MAX)
     finally:
-        if not db.keyspace.is_before(LIBRARY_CODE_COUNTS_SINCE):
-            db.keyspace.budget.add(libraries.work)
+        db.keyspace.budget.add(libraries.work)
     for name in library.functions:  # earlier functions with these names tell nothing about the new ones
         host_of(db).runner.work.pop(name, None)
     return library
@@ -112,7 +106,7 @@ def delete(db: Database, argv: list[bytes]) -> Reply:
 
 @command("function|flush", -2, "write noscript")
 def flush(db: Database, argv: list[bytes]) -> Reply:
-    if len(argv) > 3 and not db.keyspace.is_before(EXACT_ARGUMENTS_SINCE):
+    if len(argv) > 3:
         return wrong_words("FUNCTION", argv[1])
     if not is_flush_mode(argv):
         return Error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
@@ -171,7 +165,7 @@ def dump(db: Database, _argv: list[bytes]) -> Reply:
 @command("function|restore", -3, "write denyoom noscript")
 def restore(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 4:
-        return wrong_words("FUNCTION", b"restore" if db.keyspace.is_before(EXACT_ARGUMENTS_SINCE) else argv[1])
+        return wrong_words("FUNCTION", argv[1])
     policy = argv[3].lower() if len(argv) == 4 else b"append"
     if policy not in _POLICIES:
         return Error("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")

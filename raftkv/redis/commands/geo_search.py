@@ -27,7 +27,6 @@ from raftkv.redis.commands.arguments import double, integer
 from raftkv.redis.commands.geo import coordinates, distance_text, place_of, unit_of
 from raftkv.redis.commands.zset_ranges import store_sorted_set
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import STABLE_ORDER_SINCE
 from raftkv.redis.math import geohash
 from raftkv.redis.math.partial_sort import LIKE_REDIS_MAX, first_in_order
 from raftkv.redis.types.sorted_set import ScoreRange, SortedSet
@@ -90,8 +89,8 @@ class Search:
             read(self, *values)
             at += 1 + count
 
-    def shape(self, *, is_older: bool) -> geohash.Shape:
-        """The shape. It also says which distances must be exact. In older entries, an order alone also asks for that:
+    def shape(self, *, is_first_version: bool) -> geohash.Shape:
+        """The shape. It also says which distances must be exact. In version 1, an order alone also asks for that:
         the result is the same, but all members must count the same steps.
 
         A result that is stored is a part of the state. So its distances must have the same bits on all members, which
@@ -99,7 +98,8 @@ class Search:
         within the radius.
         """
         unsure = geohash.NEVER if self.target is None else geohash.ALWAYS
-        if self.target is not None and not (self.distances_as_scores or self.count or (is_older and self.order)):
+        needs_distances = self.distances_as_scores or self.count or (is_first_version and self.order)
+        if self.target is not None and not needs_distances:
             half = 1 if len(self.size) == 1 else 2
             unsure = geohash.unsure_near(self.size[0] * self.unit_m / half)
         if len(self.size) == 1:
@@ -269,7 +269,7 @@ _Found = tuple[float, bytes, float]
 
 def _answer(db: Database, search: Search) -> Reply:
     """Search, and return or store the result."""
-    like_redis_max = inf if db.keyspace.is_before(STABLE_ORDER_SINCE) else LIKE_REDIS_MAX
+    like_redis_max = inf if db.keyspace.is_first_version else LIKE_REDIS_MAX
     found = _select(search, _find(db, search), like_redis_max)
     if search.target is None:
         return [_reply(search, each) for each in found]
@@ -282,7 +282,7 @@ def _find(db: Database, search: Search) -> list[_Found]:
     source = search.source
     if source is None:
         return []
-    shape = search.shape(is_older=db.keyspace.is_before(STABLE_ORDER_SINCE))
+    shape = search.shape(is_first_version=db.keyspace.is_first_version)
     cells = [source.places_by_score(ScoreRange(*cell, excludes_high=True)) for cell in geohash.ranges(shape)]
     steps = _SAME_DISTANCE_STEPS if shape.unsure == geohash.ALWAYS else _DISTANCE_STEPS
     db.keyspace.budget.spend(steps * sum(stop - first for first, stop in cells))

@@ -25,8 +25,8 @@ _NOT_A_HYPERLOGLOG: Final = Error("WRONGTYPE Key is not a valid HyperLogLog stri
 _CORRUPT: Final = Error("INVALIDOBJ Corrupted HLL object detected")
 
 _FEW_WORDS: Final = 10
-"""For a PFADD with more words, it is faster to read all registers first. This also finds damage that older versions did
-not notice. So entries of these versions are carried out in the old way, to get the same results."""
+"""For a PFADD with more words, it is faster to read all registers first. This also finds damage that version 1 did
+not notice. So its entries are carried out in the old way, to get the same results."""
 
 _SPARSE_WORK_MAX: Final = 1 << 25
 """How many bytes one PFADD may read in the sparse form: half a second of work. A change in the sparse form reads all of

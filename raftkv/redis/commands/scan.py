@@ -19,7 +19,6 @@ from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer, option_pairs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX, type_name
-from raftkv.redis.engine.versions import LONG_PAGES_COUNT_SINCE
 from raftkv.redis.types.dict_collection import DictCollection
 
 command: Final = Rows("generic", acl="keyspace")
@@ -86,7 +85,7 @@ def scan_members(db: Database, argv: list[bytes], kind: type[K]) -> tuple[bytes,
 def _wanted(db: Database, page: list[bytes], options: _Options) -> list[bytes]:
     """Return the names of a page that match the pattern. The names beyond COUNT count as work: all names with the same
     hash come at once, and a client may have chosen a million of them."""
-    if len(page) > options.page_size and not db.keyspace.is_before(LONG_PAGES_COUNT_SINCE):
+    if len(page) > options.page_size and not db.keyspace.is_first_version:
         db.keyspace.budget.add(len(page) - options.page_size)
     return page if options.pattern == b"*" else _matching(db, options.pattern, page)
 

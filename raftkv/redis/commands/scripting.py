@@ -15,11 +15,11 @@ from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands.costs import Cost
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import SCRIPTS_SINCE
+from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.scripting.host import ScriptHost, sha_of
 from raftkv.redis.scripting.runner import UNTRIED_WORK, translation_steps
 
-command: Final = Rows("scripting", acl="scripting", version=SCRIPTS_SINCE)
+command: Final = Rows("scripting", acl="scripting", version=SECOND_RELEASE)
 
 _FLAGS: Final = "noscript stale skip_monitor no_mandatory_keys"
 READING: Final[dict[str, Any]] = {

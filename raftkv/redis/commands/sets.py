@@ -17,7 +17,6 @@ from raftkv.redis.commands.arguments import at_least, signed_count
 from raftkv.redis.commands.scan import scan_members
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import LISTED_DRAWS_SINCE
 from raftkv.redis.types.set import Set
 
 command: Final = Rows("set", acl="set")
@@ -96,7 +95,7 @@ def spop(db: Database, argv: list[bytes]) -> Reply:
         everything = SetReply(_members_reply(db, target, is_read=False))
         db.remove(argv[1])
         return everything
-    draw_many = target.sample if db.keyspace.is_before(LISTED_DRAWS_SINCE) else target.choose
+    draw_many = target.sample if db.keyspace.is_first_version else target.choose
     taken = draw_many(db.keyspace.entry_random, count)
     target.discard_many(taken)
     db.touch_or_remove(argv[1], target)

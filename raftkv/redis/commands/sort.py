@@ -22,7 +22,6 @@ from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Value
-from raftkv.redis.engine.versions import SORTED_FOR_SCRIPTS_SINCE
 from raftkv.redis.math.double import SHORT, c_text, parse_double
 from raftkv.redis.types.chunked_list import ChunkedList
 from raftkv.redis.types.hash import Hash
@@ -113,9 +112,7 @@ def sort(db: Database, argv: list[bytes], *, may_store: bool = True) -> Reply:
         costs.add_bytes(db, elements, 1, len(options.get_patterns))
         if not options.is_unsorted:
             elements = _in_order(db, elements, options)
-        elif options.target is not None or (
-            db.keyspace.is_scripting and not db.keyspace.is_before(SORTED_FOR_SCRIPTS_SINCE)
-        ):
+        elif options.target is not None or db.keyspace.is_scripting:
             # As in Redis, a list that is made from a set is always sorted if it is stored or a script gets it.
             elements = _in_order(db, elements, options._replace(by=None, as_text=True))
         elements = _limit(elements, options)

@@ -30,11 +30,11 @@ from raftkv.redis.commands.arguments import integer
 from raftkv.redis.commands.streams import ReadOptions, parse_id, parse_interval, range_reply, read_options
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import BOUNDED_DELIVERY_SINCE, EXACT_ARGUMENTS_SINCE, STREAMS_SINCE
+from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.types.stream import ID_MAX, Stream
 from raftkv.redis.types.stream_groups import Consumer, ConsumerGroup, Pending, PendingTable
 
-command: Final = Rows("stream", acl="stream", version=STREAMS_SINCE)
+command: Final = Rows("stream", acl="stream", version=SECOND_RELEASE)
 
 _KEY_MISSING: Final = Error(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option"
@@ -102,9 +102,9 @@ def _group_of(stream: Stream, argv: list[bytes], *, only_reads: bool = False) ->
     return group
 
 
-def _check_length(db: Database, argv: list[bytes], longest: int) -> None:
+def _check_length(argv: list[bytes], longest: int) -> None:
     """Refuse options that are given twice. Redis looks at the key before."""
-    if len(argv) > longest and not db.keyspace.is_before(EXACT_ARGUMENTS_SINCE):
+    if len(argv) > longest:
         raise Refused(wrong_words("XGROUP", argv[1]))
 
 
@@ -132,7 +132,7 @@ def create_group(db: Database, argv: list[bytes]) -> Reply:
     stream = db.fetch_as(argv[2], Stream)
     if stream is None and not makes_stream:
         return _KEY_MISSING
-    _check_length(db, argv, 8)
+    _check_length(argv, 8)
     stream = stream or Stream()
     last_id = stream.last_id if argv[4] == b"$" else parse_id(argv[4])
     if argv[3] in stream.groups:
@@ -149,7 +149,7 @@ def set_group_id(db: Database, argv: list[bytes]) -> Reply:
     _, entries_read = _group_options(argv, takes_mkstream=False)
     stream = _stream_of_group(db, argv)
     group = _group_of(stream, argv)
-    _check_length(db, argv, 7)
+    _check_length(argv, 7)
     group.last_id = stream.last_id if argv[4] == b"$" else parse_id(argv[4], takes_ends=True)
     group.entries_read = entries_read
     db.tell(argv[2], b"xgroup-setid")
@@ -214,7 +214,7 @@ def read_as_group(db: Database, options: ReadOptions) -> Reply:
         start = ID_MAX if text == b">" else parse_id(text)  # as in Redis, both mean the same
         starts.append(None if start == ID_MAX else start)
     found: list[tuple[bytes, Reply]] = []
-    count = min(options.count_max or INT64_MAX, _entries_max(db))
+    count = min(options.count_max or INT64_MAX, DELIVERED_MAX)
     for name, after in zip(options.names, starts, strict=True):
         stream, group = _found_group(db, name, options.group)
         if after is not None:
@@ -225,11 +225,6 @@ def read_as_group(db: Database, options: ReadOptions) -> Reply:
             entries = _deliver(db, stream, group, options.consumer, count, no_ack=options.no_ack)
             found.append((name, entries))
     return KeyedReplies(found) if found else NULL_ARRAY
-
-
-def _entries_max(db: Database) -> int:
-    """Return how many entries a command may deliver."""
-    return INT64_MAX if db.keyspace.is_before(BOUNDED_DELIVERY_SINCE) else DELIVERED_MAX
 
 
 def _deliver(db: Database, stream: Stream, group: ConsumerGroup, consumer: bytes, count: int, *, no_ack: bool) -> Reply:
@@ -400,7 +395,7 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
     now_ms = db.keyspace.log_time_ms
     claimed: list[Reply] = []
     deleted: list[Reply] = []
-    attempts, newest_ms = min(count * _ATTEMPTS_FOR_EACH, _entries_max(db)), now_ms - idle_ms_min
+    attempts, newest_ms = min(count * _ATTEMPTS_FOR_EACH, DELIVERED_MAX), now_ms - idle_ms_min
     looked_at = list(islice(group.pending.items(start), attempts + 1))
     next_id = looked_at.pop()[0] if len(looked_at) > attempts else 0
     found = stream.find_each(map(_first, looked_at))

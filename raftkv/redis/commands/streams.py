@@ -26,10 +26,10 @@ from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer, option_pairs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import STREAMS_SINCE
+from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.types.stream import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX, Stream, Trimming
 
-command: Final = Rows("stream", acl="stream", version=STREAMS_SINCE)
+command: Final = Rows("stream", acl="stream", version=SECOND_RELEASE)
 
 _INVALID_ID: Final = Error("ERR Invalid stream ID specified as stream command argument")
 _ID_LENGTH_MAX: Final = 127

@@ -20,7 +20,6 @@ from raftkv.redis.commands.arguments import index_range, integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_IN_STEP
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import NAMES_ALONE_SINCE
 from raftkv.redis.math.double import parse_limit
 from raftkv.redis.types.sorted_set import NameRange, Pair, ScoreRange, SortedSet
 
@@ -77,7 +76,7 @@ def name_range(low: bytes, high: bytes) -> NameRange:
 def _by_name(db: Database, low: bytes, high: bytes) -> Places:
     """Read the limits of a range of names. Return a function that finds the range. Raises Refused."""
     names = name_range(low, high)
-    of_lowest_score = db.keyspace.is_before(NAMES_ALONE_SINCE)
+    of_lowest_score = db.keyspace.is_first_version
     return lambda found: found.places_by_name(names, of_lowest_score=of_lowest_score)
 
 

@@ -54,7 +54,7 @@ from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Value
-from raftkv.redis.engine.versions import LIMITED_SINCE, NEWEST, PUT_OFF_SINCE
+from raftkv.redis.engine.versions import NEWEST, PUT_OFF_SINCE
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.rope import Rope
 
@@ -154,6 +154,11 @@ class Keyspace:
         """The version of the machine that the present entry follows. Reads have no entry, and follow the newest."""
         return NEWEST if self.entry is None else self.entry.version
 
+    @property
+    def is_first_version(self) -> bool:
+        """Whether the present entry must do what it did in version 1 of the machine."""
+        return self.entry is not None and self.entry.version == 1
+
     def is_before(self, version: int) -> bool:
         """Whether the present entry must do what it did before this version of the machine. Reads have no entry, and
         always do what is new."""
@@ -162,7 +167,7 @@ class Keyspace:
     def advance(self, entry: Context) -> None:
         """Begin an entry: set the log time, and remove some of the keys whose deadline has passed."""
         if self.entry is None or entry.index != self.entry.index:  # one entry may come in several parts
-            self.budget = Budget() if entry.version >= LIMITED_SINCE else unlimited()
+            self.budget = unlimited() if entry.version == 1 else Budget()
             if entry.version >= PUT_OFF_SINCE:
                 self.budget.put_off_after = ENTRY_STEPS_MAX
             self.reading_budget = Budget()

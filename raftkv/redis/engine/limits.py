@@ -120,5 +120,5 @@ class Budget(msgspec.Struct, gc=False):
 
 
 def unlimited() -> Budget:
-    """Return a budget without limits, for entries that are older than the limits."""
+    """Return a budget without limits, for entries of version 1."""
     return Budget(inf, refuses_repeated=False)

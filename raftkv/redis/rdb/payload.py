@@ -11,7 +11,7 @@ from typing import Final
 
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Value
-from raftkv.redis.engine.versions import NEWER_PAYLOADS_SINCE, NEWEST, NEWEST_PAYLOADS_SINCE
+from raftkv.redis.engine.versions import NEWEST, NEWEST_PAYLOADS_SINCE
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
@@ -26,12 +26,9 @@ _NEWEST_VERSION: Final = 80
 """The newest version that RESTORE reads. Redis 8.8 writes version 14, and Valkey 9 writes version 80. New versions only
 add types, and a type that raftkv does not know is refused."""
 
-_READ_SINCE: Final = {
-    type_numbers.SET_LISTPACK: NEWER_PAYLOADS_SINCE,
-    type_numbers.STREAM_4: NEWEST_PAYLOADS_SINCE,
-    type_numbers.STREAM_5: NEWEST_PAYLOADS_SINCE,
-}
-"""Type -> the version of the machine that began to read it."""
+_NOT_IN_VERSION_1: Final = {type_numbers.SET_LISTPACK, *type_numbers.STREAMS}
+_NOT_IN_VERSION_10: Final = {type_numbers.STREAM_4, type_numbers.STREAM_5}
+"""The types that these versions of the machine do not read."""
 
 _VERSION_BYTES, _CHECKSUM_BYTES = 2, 8
 FOOTER_BYTES: Final = _VERSION_BYTES + _CHECKSUM_BYTES
@@ -67,7 +64,8 @@ def value_of(
     check_footer(payload, machine_version)
     reader = FieldReader(payload, members_max, date_ahead_ms, 0, on_members, on_unpacked, machine_version)
     type_number = reader.byte()
-    if machine_version < _READ_SINCE.get(type_number, 0):
+    unknown = _NOT_IN_VERSION_1 if machine_version == 1 else _NOT_IN_VERSION_10
+    if machine_version < NEWEST_PAYLOADS_SINCE and type_number in unknown:
         raise Malformed("a type of a newer version")
     return read_value(type_number, reader, thresholds)
 
@@ -77,7 +75,7 @@ def check_footer(payload: bytes, machine_version: int) -> None:
     version of RDB."""
     version_max = _NEWEST_VERSION
     if machine_version < NEWEST_PAYLOADS_SINCE:
-        version_max = VERSION if machine_version < NEWER_PAYLOADS_SINCE else _VERSION_OF_REDIS_8
+        version_max = VERSION if machine_version == 1 else _VERSION_OF_REDIS_8
     content, checksum = payload[:-_CHECKSUM_BYTES], payload[-_CHECKSUM_BYTES:]
     if len(content) < _VERSION_BYTES or int.from_bytes(content[-_VERSION_BYTES:], "little") > version_max:
         raise WrongFooter

@@ -39,7 +39,7 @@ from itertools import chain
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX, parse_integer
-from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, EMPTIED_STREAMS_SINCE
+from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
 from raftkv.redis.types.stream import SEQUENCE_BITS, SEQUENCE_MAX, Entry, Node, Stream, packed_node, relative_id
@@ -117,7 +117,6 @@ def _write_group(writer: FieldWriter, group: ConsumerGroup) -> None:
 
 def read_stream(reader: FieldReader, type_number: int) -> Stream:
     """Read a stream. Raises Malformed."""
-    may_be_emptied = reader.machine_version >= EMPTIED_STREAMS_SINCE
     is_counted = reader.machine_version >= COUNTED_STREAMS_SINCE
     nodes: list[Node] = []
     for _ in range(reader.count()):
@@ -125,7 +124,7 @@ def read_stream(reader: FieldReader, type_number: int) -> Stream:
         if len(first) != _ID_BYTES:
             raise Malformed("the ID of a node has a wrong length")
         node = _node_from(int.from_bytes(first, "big"), reader.string(), reader)
-        if not node.count and may_be_emptied:
+        if not node.count:
             continue  # XTRIM with MINID leaves such a node if its last entry was deleted before
         if nodes and node.first <= nodes[-1].last:
             raise Malformed("the IDs of a stream are not in order")
@@ -143,7 +142,7 @@ def read_stream(reader: FieldReader, type_number: int) -> Stream:
     if type_number != type_numbers.STREAM:
         first_id = _id(reader)
         # Redis 7 keeps the highest ID for a stream that was empty in the file of an older version.
-        if first_id != stream.first_id and not is_counted and (nodes or not may_be_emptied):
+        if first_id != stream.first_id and not is_counted and nodes:
             raise Malformed("the first ID of a stream is wrong")
         stream.max_deleted_id = _id(reader)
         stream.entries_added = _counter(reader)
@@ -239,8 +238,6 @@ def _node_from(first: int, packed: bytes, reader: FieldReader) -> Node:
         raise Malformed("a node of a stream is incomplete") from error
     if (len(entries), deleted_found) != (count, deleted) and reader.machine_version < COUNTED_STREAMS_SINCE:
         raise Malformed("a node of a stream has a wrong number of entries")
-    if not entries and reader.machine_version < EMPTIED_STREAMS_SINCE:
-        raise Malformed("a node of a stream has no entries")
     return packed_node(first, last, names, entries, deleted_found, len(packed))
 
 

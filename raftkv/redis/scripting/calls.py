@@ -19,9 +19,8 @@ from raftkv.commands.replies import Error, LazyItems, Reply, Simple
 from raftkv.commands.rows import Row
 from raftkv.redis.commands import costs
 from raftkv.redis.engine.database import Database, Handler
-from raftkv.redis.engine.limits import unlimited
 from raftkv.redis.engine.values import Collection
-from raftkv.redis.engine.versions import COUNTED_DRAWS_SINCE, SCRIPTS_SINCE, WAITING_SINCE
+from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.users.rights import Rights
 from raftkv.users.rules import user_of
 
@@ -86,7 +85,7 @@ def _script_command(row: Row) -> ScriptCommand:
 def _known_since(version: int, command: ScriptCommand) -> ScriptCommand:
     """Return a command that is unknown in entries of a lower version. Members that do not have it carry out the same
     scripts during a rolling upgrade."""
-    if version <= SCRIPTS_SINCE:
+    if version <= SECOND_RELEASE:
         return command
     handler, arity, writes = command
 
@@ -115,7 +114,7 @@ def _walking(handler: Handler, elements: int) -> Handler:
     def walk(db: Database, argv: list[bytes]) -> Reply:
         value = db.peek(argv[1])
         if value is not None:
-            db.keyspace.budget.spend(costs.length_of(db, value) // elements)
+            db.keyspace.budget.spend(costs.length_of(value) // elements)
         return handler(db, argv)
 
     return walk
@@ -126,7 +125,7 @@ def _drawing(handler: Handler) -> Handler:
         count = parse_integer(argv[2]) if len(argv) > 2 else 1
         value = db.peek(argv[1])
         if count and isinstance(value, Collection):
-            db.keyspace.budget.spend(_DRAW_STEPS * (-count if count < 0 else min(count, costs.length_of(db, value))))
+            db.keyspace.budget.spend(_DRAW_STEPS * (-count if count < 0 else min(count, costs.length_of(value))))
         return handler(db, argv)
 
     return draw
@@ -218,7 +217,7 @@ def _randomkey(db: Database, argv: list[bytes]) -> Reply:
     times."""
     if not db.values:
         return None
-    budget = unlimited() if db.keyspace.is_before(COUNTED_DRAWS_SINCE) else db.keyspace.budget
+    budget = db.keyspace.budget
     for tries, name in enumerate(_drawn(db)):
         if db.peek(name) is not None:
             if tries:
@@ -249,6 +248,6 @@ _OWN: Final = {
     b"ping": ScriptCommand(_ping, -1),
     b"echo": ScriptCommand(_echo, 2),
     b"publish": ScriptCommand(_publish, 3, writes=True),
-    b"spublish": _known_since(WAITING_SINCE, ScriptCommand(_publish, 3, writes=True)),
+    b"spublish": ScriptCommand(_publish, 3, writes=True),
     b"randomkey": ScriptCommand(_randomkey, 1),
 }

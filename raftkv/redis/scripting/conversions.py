@@ -47,7 +47,7 @@ def lua_value(reply: Reply, resp3: bool, runtime: Runtime) -> Value:
     """Return a reply as a script sees it. Takes steps for long replies. Raises OutOfSteps."""
     kind = reply.__class__
     if kind is bytes:
-        if len(reply) >= LONG_BYTES and not runtime.rules.is_first:  # type: ignore[arg-type]
+        if len(reply) >= LONG_BYTES:  # type: ignore[arg-type]
             runtime.spend(len(reply) // _READ_BYTES_PER_STEP)  # type: ignore[arg-type]
         return reply
     if kind is int:
@@ -116,10 +116,7 @@ def _double(text: bytes, resp3: bool) -> Value:
 
 
 def _excerpt(reply: Excerpt, runtime: Runtime) -> bytes:
-    if runtime.rules.is_first:
-        runtime.spend_bytes(len(reply))
-    else:
-        runtime.spend(len(reply) // _READ_BYTES_PER_STEP)
+    runtime.spend(len(reply) // _READ_BYTES_PER_STEP)
     return reply[:]
 
 

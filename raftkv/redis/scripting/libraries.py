@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.lua.engine import Engine, Program
-from raftkv.lua.values import RULES_OF_VERSION_3, LuaError, OutOfSteps, Table, Value, array, type_name
+from raftkv.lua.values import LOADING_RULES, LuaError, OutOfSteps, Table, Value, array, type_name
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.script_store import STEPS_MAX, ScriptStore
 from raftkv.redis.scripting.library import failure, loading_fields, redis_fields
@@ -109,7 +109,7 @@ class Libraries:
         functions = self._registered = {}
         self._registrations, self._registrations_max = 0, registrations_max
         try:
-            self._loading.run(program, [], [], STEPS_MAX, 0, RULES_OF_VERSION_3)
+            self._loading.run(program, [], [], STEPS_MAX, 0, LOADING_RULES)
         except (LuaError, OutOfSteps) as error:
             text = error_text(error.value) if isinstance(error, LuaError) else "ERR FUNCTION LOAD timeout"
             raise Refused(Error(f"ERR Error registering functions: {text}")) from error
@@ -117,7 +117,7 @@ class Libraries:
             self._registered = None
             self._registrations_max = inf
             steps = STEPS_MAX - self._loading.runtime.steps.__length_hint__()
-            self.work = steps // RULES_OF_VERSION_3.steps_in_microsecond
+            self.work = steps // LOADING_RULES.steps_in_microsecond
         return functions
 
     def call(self, db: Database, name: bytes, keys: list[bytes], arguments: list[bytes], *, is_read: bool) -> Reply:

@@ -25,7 +25,6 @@ from raftkv.lua.numbers import to_argument, to_number, to_text
 from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, Runtime, Table, Value
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
-from raftkv.redis.engine.versions import ALL_KEYS_SINCE, COPIES_COUNT_SINCE
 from raftkv.redis.scripting.calls import NO_RIGHTS, READ_ONLY, UNKNOWN, WRONG_ARITY, ScriptCommand
 from raftkv.redis.scripting.conversions import LONG_BYTES, error_table, lua_value
 from raftkv.users.rights import Denial, Rights
@@ -146,8 +145,7 @@ class Caller:
         text = _single_text(arguments)
         if text is None:
             return Table({b"err": _WRONG_REPLY})
-        if not self.database.keyspace.is_before(COPIES_COUNT_SINCE):
-            self.runtime.spend_bytes(len(text))
+        self.runtime.spend_bytes(len(text))
         text = text.removeprefix(b"-")
         return Table({b"err": text if b" " in text else b"ERR " + text})
 
@@ -163,8 +161,7 @@ class Caller:
         return self._denial(argv) is None
 
     def _denial(self, argv: list[bytes]) -> Denial | None:
-        like_redis = self.database.keyspace.is_before(ALL_KEYS_SINCE)
-        return None if self.rights is None else self.rights.denial(argv, like_redis=like_redis)
+        return None if self.rights is None else self.rights.denial(argv)
 
 
 @has_compiled

@@ -21,22 +21,20 @@ from raftkv.lua.numbers import to_text
 from raftkv.lua.values import (
     BYTES_PER_STEP,
     RULES,
-    RULES_OF_VERSION_3,
-    RULES_OF_VERSION_8,
+    RULES_OF_VERSION_10,
     LuaError,
     OutOfSteps,
     ReadonlyTable,
-    Rules,
     Runtime,
     Table,
     Value,
     first,
     type_name,
 )
-from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import SCRIPT_STEPS_MAX, Budget
 from raftkv.redis.engine.script_store import SCRIPT_BYTES_MAX
-from raftkv.redis.engine.versions import CLEAR_ENDING_SINCE, MEASURED_STEPS_SINCE, NEWER_SCRIPTS_SINCE
+from raftkv.redis.engine.versions import MEASURED_STEPS_SINCE
 from raftkv.redis.scripting.calls import ScriptCommand
 from raftkv.redis.scripting.conversions import NestedTooDeep, reply_of
 from raftkv.redis.scripting.library import Caller, TooMuchWork
@@ -114,7 +112,7 @@ class Runner:
             else:
                 keyspace.is_scripting = True
                 seed = keyspace.script_seed = keyspace.script_seed + _SEED_STEP
-            runtime.begin(steps_max, seed, _rules(keyspace))
+            runtime.begin(steps_max, seed, RULES_OF_VERSION_10 if keyspace.is_before(MEASURED_STEPS_SINCE) else RULES)
             result = script.program(arguments, keys)
             if result.__class__ is list:
                 result = first(result)
@@ -127,10 +125,8 @@ class Runner:
             return _NESTED_TOO_DEEP
         except OutOfSteps as end:
             reason = _TOO_MUCH_WORK if isinstance(end, TooMuchWork) else f"after {steps_max} steps (script-steps-max)"
-            kept = "What it has written stays script:"
-            if not keyspace.is_before(CLEAR_ENDING_SINCE):
-                kept = "What it had written is kept. Script:"
-            return Error(f"ERR the script was ended {reason}. {kept} {script.name.decode()}")
+            kept = f"What it had written is kept. Script: {script.name.decode()}"
+            return Error(f"ERR the script was ended {reason}. {kept}")
         finally:
             keyspace.is_scripting = False
             caller.database = None  # otherwise it would keep the whole old state after a `restore`
@@ -148,13 +144,6 @@ class Runner:
         self.work[name] = work if work >= _NOTED_MIN else 0
         if len(self.work) > _NOTED_MAX:
             del self.work[next(iter(self.work))]
-
-
-def _rules(keyspace: Keyspace) -> Rules:
-    """Return the rules for a script of the present log entry."""
-    if not keyspace.is_before(MEASURED_STEPS_SINCE):
-        return RULES
-    return RULES_OF_VERSION_3 if keyspace.is_before(NEWER_SCRIPTS_SINCE) else RULES_OF_VERSION_8
 
 
 def translation_steps(text: bytes) -> int:

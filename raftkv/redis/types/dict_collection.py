@@ -144,7 +144,7 @@ class DictCollection(Collection, Generic[V]):
 
     def sample(self, generator: Random, count: int) -> list[bytes]:
         """Like `choose` with a positive `count`, but nearly always with the index, which takes long for many members.
-        SPOP did so before LISTED_DRAWS_SINCE."""
+        SPOP did so in version 1 of the machine."""
         length = len(self.members)
         if count >= length:
             return list(self.members)

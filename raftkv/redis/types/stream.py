@@ -672,11 +672,6 @@ class Stream(Collection):
             self._read = ((node.packed, entries), *self._read[:1])
         return entries
 
-    def has_wide_node(self) -> bool:
-        """Whether the times in one node are so far apart that Redis stores the difference as a negative number."""
-        self._settle()
-        return any(relative_id(node.first, node.last)[0] < 0 for node in self._nodes)
-
     @property
     def node_count(self) -> int:
         self._settle()

@@ -124,24 +124,14 @@ def test_the_highest_ids_are_read_as_by_redis(redis: RespConnection, lines: tupl
     assert len(dumped) == 1 or lines == HIGHEST
 
 
-@pytest.mark.parametrize(
-    ("lines", "version", "reply"),
-    [
-        (HIGHEST, 6, Error("ERR Bad data format")),
-        (HIGHEST, 7, OK),
-        (WIDE, 7, Error("ERR Bad data format")),
-        (WIDE, 8, OK),
-    ],
-)
-def test_members_of_an_older_version_refuse_the_highest_ids(
-    lines: tuple[str, ...], version: int, reply: object
-) -> None:
+@pytest.mark.parametrize("lines", [HIGHEST, WIDE])
+def test_version_10_reads_the_highest_ids(lines: tuple[str, ...]) -> None:
     client = MachineClient()
     for line in lines:
         client.call(*line.encode().split())
     entry = context(1)
-    entry.version = version
-    assert RedisMachine().handle_write(entry, [[b"RESTORE", b"s", b"0", client.call(b"DUMP", b"s")]]) == [reply]
+    entry.version = 10
+    assert RedisMachine().handle_write(entry, [[b"RESTORE", b"s", b"0", client.call(b"DUMP", b"s")]]) == [OK]
 
 
 def emptied_streams(redis: RespConnection) -> Iterator[bytes]:
@@ -164,9 +154,8 @@ def test_emptied_streams_are_read_since_version_10(redis: RespConnection) -> Non
         assert client.call(b"XADD", b"s", b"6-1", b"f", b"v") == b"6-1"
         assert client.call(*b"XRANGE s - +".split()) == [[b"6-1", [b"f", b"v"]]]
         entry = context(1)
-        entry.version = 9
-        restore = [b"RESTORE", b"s", b"0", whole]
-        assert RedisMachine().handle_write(entry, [restore]) == [Error("ERR Bad data format")]
+        entry.version = 10
+        assert RedisMachine().handle_write(entry, [[b"RESTORE", b"s", b"0", whole]]) == [OK]
 
 
 def numbered(
