@@ -632,7 +632,6 @@ cdef enum:
     FRESH_MAX = 100  # as in types/stream.py
     SMALL = 127
     TEXT_BYTES_MAX = 4000
-    PACKED_HEAD_BYTES_MAX = 9
 
 cdef unsigned long long TIME_MAX = 1ULL << 62
 cdef object _Stream = None, _options_of_xadd = None, LAST_MAX = (1 << 128) - 1 - FRESH_MAX
@@ -806,81 +805,6 @@ def _sizes_that_fit(first, list names not None, list entries not None, Py_ssize_
         sizes.append(size)
         bytes_left -= size
     return sizes
-
-
-cdef char *_put_packed(char *out, int head, int size, unsigned long long number) noexcept:
-    """Write an integer, or the head of an array or of bytes with this length, in MessagePack. `head` is the first byte
-    if `number` takes `size` bytes. The next heads are for twice as many bytes, and so on."""
-    cdef int at
-    while size < 8 and number >> 8 * size:
-        size *= 2
-        head += 1
-    out[0] = <char>head
-    for at in range(size):
-        out[size - at] = <char>(number >> 8 * at)
-    return out + 1 + size
-
-
-cdef char *_put_packed_integer(char *out, unsigned long long number) noexcept:
-    if number > SMALL:
-        return _put_packed(out, 0xCC, 1, number)
-    out[0] = <char>number
-    return out + 1
-
-
-cdef char *_put_packed_array(char *out, Py_ssize_t length) noexcept:
-    if length > 15:
-        return _put_packed(out, 0xDC, 2, length)
-    out[0] = <char>(0x90 | length)
-    return out + 1
-
-
-cdef char *_put_packed_bytes(char *out, bytes word) except NULL:
-    cdef Py_ssize_t size = PyBytes_Size(word)
-    out = _put_packed(out, 0xC4, 1, size)
-    memcpy(out, PyBytes_AsString(word), size)
-    return out + size
-
-
-def _packed_entries(first, list names not None, list entries not None):
-    """Only for entries that all have the fields `names`."""
-    cdef unsigned long long first_ms = first >> 64, time_ms
-    cdef Py_ssize_t at, size = 5 * PACKED_HEAD_BYTES_MAX, count = len(names)
-    cdef bytes word
-    cdef tuple entry
-    cdef list fields
-    for word in names:
-        size += PACKED_HEAD_BYTES_MAX + PyBytes_Size(word)
-    for entry in entries:
-        fields = entry[1]
-        if not _has_names(fields, names):
-            return python["_packed_entries"](first, names, entries)
-        size += 2 * PACKED_HEAD_BYTES_MAX
-        for at in range(count):
-            word = fields[2 * at + 1]
-            size += PACKED_HEAD_BYTES_MAX + PyBytes_Size(word)
-    room = PyBytes_FromStringAndSize(NULL, size)
-    cdef char *start = PyBytes_AsString(room)
-    cdef char *out = _put_packed_array(start, 5)
-    out = _put_packed_array(out, count)
-    for word in names:
-        out = _put_packed_bytes(out, word)
-    out = _put_packed_array(out, len(entries))
-    for entry in entries:
-        time_ms = entry[0] >> 64
-        if time_ms < first_ms:
-            return python["_packed_entries"](first, names, entries)
-        out = _put_packed_integer(out, time_ms - first_ms)
-    out = _put_packed_array(out, len(entries))
-    for entry in entries:
-        out = _put_packed_integer(out, PyLong_AsUnsignedLongLongMask(entry[0]))
-    out = _put_packed_array(out, count * len(entries))
-    for entry in entries:
-        fields = entry[1]
-        for at in range(count):
-            out = _put_packed_bytes(out, fields[2 * at + 1])
-    out[0] = <char>0x80  # no other entries
-    return PyBytes_FromStringAndSize(start, out + 1 - start)
 
 
 # ---- HyperLogLogs (redis/math/hll.py)

@@ -383,7 +383,6 @@ def test_nodes_of_streams(data: st.DataObject, first: int, names: list[bytes], b
     entries = data.draw(st.lists(stream_entries(names), max_size=20))
     check("_sizes_that_fit", first, names, entries, before, bytes_left)
     check("_sizes_that_fit", first, names, entries, before, 1 << 62)
-    check("_packed_entries", first, names, [(max(first, entry_id), fields) for entry_id, fields in entries])
 
 
 @given(st.binary(max_size=1200), st.integers(0, 2**64 - 1))

@@ -5,7 +5,7 @@ All functions raise Refused with the error text of Redis. What counts as a numbe
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Final, TypeVar
 
@@ -129,20 +129,16 @@ def multi_pop_options(words: list[bytes], low_end: bytes, high_end: bytes) -> tu
     return names, end == low_end, at_least(1, rest[2], _NO_COUNT)
 
 
-_REMEMBERED: Final = 256
+_REMEMBERED: Final = 1024
+_REMEMBERED_BYTES_MAX: Final = 512
 """So many results are remembered, each for words of at most so many bytes together."""
 
 
-def remembering(read: Callable[[Sequence[bytes]], T]) -> Callable[[Sequence[bytes]], T]:
+def remembering(read: Callable[[list[bytes]], T]) -> Callable[[list[bytes]], T]:
     """Let a function remember its last results, because many clients send the same options again and again. The caller
     must not change a result."""
-    known = lru_cache(_REMEMBERED)(read)
-
-    def remember(words: Sequence[bytes]) -> T:
-        key = tuple(words)
-        return known(key) if sum(map(len, key)) <= _REMEMBERED else read(key)
-
-    return remember
+    known = lru_cache(_REMEMBERED)(lambda words: read(list(words)))
+    return lambda words: known(tuple(words)) if sum(map(len, words)) <= _REMEMBERED_BYTES_MAX else read(words)
 
 
 def extended_options(argv: list[bytes], start: int, allowed: frozenset[bytes]) -> dict[bytes, bytes]:

@@ -8,7 +8,7 @@ integers are combined or counted. This is done block by block, because a few str
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import lru_cache, reduce
 from operator import and_, itemgetter, or_, xor
 from typing import Final, NamedTuple
@@ -305,7 +305,7 @@ _WORDS_NEEDED: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3}
 
 
 @remembering
-def _read_request(words: Sequence[bytes]) -> _Request:
+def _read_request(words: list[bytes]) -> _Request:
     """Read the operations of BITFIELD. OVERFLOW counts for the operations after it. Raises Refused."""
     found: list[_Operation] = []
     overflow, at = b"WRAP", 0

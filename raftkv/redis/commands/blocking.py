@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from functools import lru_cache
 from typing import Any, ClassVar, Final
 
 from raftkv.commands.command import fits
@@ -23,8 +22,9 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import lists, zsets
+from raftkv.redis.commands.arguments import remembering
 from raftkv.redis.commands.stream_groups import XREADGROUP_ARITY, read_as_group
-from raftkv.redis.commands.streams import USUAL_BYTES_MAX, ReadOptions, read_options
+from raftkv.redis.commands.streams import ReadOptions, read_options
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.engine.versions import SECOND_RELEASE
@@ -219,14 +219,14 @@ def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadW
     return add
 
 
-@_blocking("blpop", -3, "write noscript blocking", keys="RW access delete at 1 to -2", event="lpop")
-def _blpop(argv: list[bytes]) -> Wait:
-    return _Elements(argv[1:-1], read_timeout(argv[-1]), left=True)
+_POPPED_KEYS: Final = "RW access delete at 1 to -2"
+_SORTED: Final = {"group": "sorted-set", "acl": "sortedset"}
 
 
-@_blocking("brpop", -3, "write noscript blocking", keys="RW access delete at 1 to -2", event="rpop")
-def _brpop(argv: list[bytes]) -> Wait:
-    return _Elements(argv[1:-1], read_timeout(argv[-1]), left=False)
+@_blocking("brpop", -3, "write noscript blocking", keys=_POPPED_KEYS, event="rpop")
+@_blocking("blpop", -3, "write noscript blocking", keys=_POPPED_KEYS, event="lpop")
+def _bpop(argv: list[bytes]) -> Wait:
+    return _Elements(argv[1:-1], read_timeout(argv[-1]), left=argv[0].lower() == b"blpop")
 
 
 @_blocking("blmpop", -5, "write blocking", keys="RW access delete counted at 2")
@@ -246,33 +246,13 @@ def _brpoplpush(argv: list[bytes]) -> Wait:
     return _Move(argv[1], argv[2], read_timeout(argv[3]), from_left=False, to_left=True)
 
 
-@_blocking(
-    "bzpopmin",
-    -3,
-    "write noscript blocking fast",
-    group="sorted-set",
-    acl="sortedset",
-    keys="RW access delete at 1 to -2",
-    event="zpopmin",
-)
-def _bzpopmin(argv: list[bytes]) -> Wait:
-    return _Scored(argv[1:-1], read_timeout(argv[-1]), lowest=True)
+@_blocking("bzpopmax", -3, "write noscript blocking fast", keys=_POPPED_KEYS, event="zpopmax", **_SORTED)
+@_blocking("bzpopmin", -3, "write noscript blocking fast", keys=_POPPED_KEYS, event="zpopmin", **_SORTED)
+def _bzpop(argv: list[bytes]) -> Wait:
+    return _Scored(argv[1:-1], read_timeout(argv[-1]), lowest=argv[0].lower() == b"bzpopmin")
 
 
-@_blocking(
-    "bzpopmax",
-    -3,
-    "write noscript blocking fast",
-    group="sorted-set",
-    acl="sortedset",
-    keys="RW access delete at 1 to -2",
-    event="zpopmax",
-)
-def _bzpopmax(argv: list[bytes]) -> Wait:
-    return _Scored(argv[1:-1], read_timeout(argv[-1]), lowest=False)
-
-
-@_blocking("bzmpop", -5, "write blocking", group="sorted-set", acl="sortedset", keys="RW access delete counted at 2")
+@_blocking("bzmpop", -5, "write blocking", keys="RW access delete counted at 2", **_SORTED)
 def _bzmpop(argv: list[bytes]) -> Wait:
     names, lowest, count = zsets.read_zmpop(argv[2:])
     return _Scored(names, read_timeout(argv[1]), lowest=lowest, count=count)
@@ -281,20 +261,10 @@ def _bzmpop(argv: list[bytes]) -> Wait:
 _WAITS[b"xreadgroup"] = XREADGROUP_ARITY, lambda argv: _GroupEntries(read_options(argv))
 
 
+@remembering
 def wait_of(command: list[bytes]) -> Wait | None:
-    """Return what a waiting command wants. None: it is no correct blocking command."""
-    if sum(map(len, command)) <= USUAL_BYTES_MAX:
-        return _usual_wait(tuple(command))
-    return _read_wait(command)
-
-
-@lru_cache(maxsize=1024)
-def _usual_wait(words: tuple[bytes, ...]) -> Wait | None:
-    """Each member asks several times for the wait of a client that waits. Most clients have sent the same command."""
-    return _read_wait(list(words))
-
-
-def _read_wait(command: list[bytes]) -> Wait | None:
+    """Return what a waiting command wants. None: it is no correct blocking command. Each member asks this several times
+    for a client that waits."""
     found = _WAITS.get(command[0].lower()) if command else None
     if found is None or not fits(found[0], len(command)):
         return None

@@ -17,7 +17,7 @@ The rules for a cost function:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import msgspec
@@ -377,7 +377,7 @@ def bitfield(db: Database, argv: list[bytes]) -> Cost:
 
 
 @remembering
-def _highest_byte(words: Sequence[bytes]) -> int:
+def _highest_byte(words: list[bytes]) -> int:
     """The highest byte that BITFIELD may use. Offsets stand among types and values. To keep this quick, every number is
     taken for an offset, and the largest one counts. An offset `n` counts bits; an offset `#n` counts integers of up to
     8 bytes."""

@@ -23,7 +23,7 @@ from raftkv.commands.replies import (
 from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer, option_pairs
+from raftkv.redis.commands.arguments import integer, option_pairs, remembering
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.engine.versions import SECOND_RELEASE
@@ -33,9 +33,6 @@ command: Final = Rows("stream", acl="stream", version=SECOND_RELEASE)
 
 _INVALID_ID: Final = Error("ERR Invalid stream ID specified as stream command argument")
 _ID_LENGTH_MAX: Final = 127
-USUAL_BYTES_MAX: Final = 512
-"""Commands up to this length are remembered together with their options."""
-
 _LIMIT_NODES: Final = 100
 """Without LIMIT, trimming with ~ deletes at most as many entries as this many full nodes have."""
 
@@ -339,10 +336,8 @@ def xrevrange(db: Database, argv: list[bytes]) -> Reply:
 def _range(db: Database, argv: list[bytes], start: bytes, end: bytes, *, backwards: bool) -> Reply:
     low, high = parse_interval(start, end)
     count: int | None = None
-    for at in range(4, len(argv), 2):
-        if argv[at].upper() != b"COUNT" or at + 1 == len(argv):
-            return SYNTAX
-        count = max(0, integer(argv[at + 1]))
+    for _, text in option_pairs(argv[4:], b"COUNT"):
+        count = max(0, integer(text))
     stream = db.peek_as(argv[1], Stream)
     if stream is None:
         return []
@@ -373,18 +368,10 @@ class ReadOptions(NamedTuple):
 
 def read_options(argv: list[bytes], *, in_script: bool = False) -> ReadOptions:
     """Read the options of XREAD and XREADGROUP. Raises Refused. Scripts must not use BLOCK."""
-    if sum(map(len, argv)) <= USUAL_BYTES_MAX:
-        return _usual_read_options(tuple(argv), in_script)
-    return _read_options(argv, in_script)
+    return _read_options(argv, in_script) if in_script else _usual_read_options(argv)
 
 
-@lru_cache(maxsize=1024)
-def _usual_read_options(words: tuple[bytes, ...], in_script: bool) -> ReadOptions:
-    """Consumers send the same command again and again. While one waits, its options are read several times."""
-    return _read_options(list(words), in_script)
-
-
-def _read_options(argv: list[bytes], in_script: bool) -> ReadOptions:
+def _read_options(argv: list[bytes], in_script: bool = False) -> ReadOptions:
     name = argv[0].lower().decode()
     only_group = "ERR The {} option is only supported by XREADGROUP. You called XREAD instead."
     count = timeout_ms = group = None
@@ -430,6 +417,10 @@ def _read_options(argv: list[bytes], in_script: bool) -> ReadOptions:
         raise Refused(Error("ERR Missing GROUP option for XREADGROUP"))
     half = len(words) // 2
     return ReadOptions(count, timeout_ms, group, consumer, no_ack, words[:half], words[half:])
+
+
+_usual_read_options: Final = remembering(_read_options)
+"""Consumers send the same command again and again. While one waits, its options are read several times."""
 
 
 @command(

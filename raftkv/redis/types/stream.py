@@ -168,7 +168,6 @@ _first_of: Final[Callable[[Node], int]] = attrgetter("first")
 _last_of: Final[Callable[[Node], int]] = attrgetter("last")
 
 
-@has_compiled
 def _packed_entries(first: int, names: list[bytes], entries: list[Entry]) -> bytes:
     """Return the entries of a node as a `_Packed`. Hot: XADD."""
     first_ms = first >> SEQUENCE_BITS
