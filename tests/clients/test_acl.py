@@ -663,6 +663,15 @@ def test_the_example_file(make_cluster: MakeCluster) -> None:
 # ---- the log of refusals
 
 
+@pytest.mark.parametrize("line", ["get b", "incr a", "auth app wrong"])
+def test_the_log_names_the_refused_command(cluster: Cluster, line: str) -> None:
+    client, admin = logged_in(cluster, "~a +@all -incr"), cluster.connect(resp3=True)
+    client.ask("ping")
+    client.send(line.encode().split())
+    [entry] = admin.ask("acl log")
+    assert f" cmd={line.split()[0]} ".encode() in entry[b"client-info"]
+
+
 def test_refusals_are_limited(cluster: Cluster) -> None:
     client, admin = logged_in(cluster, "~a +@all"), cluster.connect()
     for number in range(300):

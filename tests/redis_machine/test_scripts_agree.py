@@ -520,3 +520,16 @@ def test_libraries_are_loaded_by_rules_of_their_own(client: Client) -> None:
         reply = client.call(b"FUNCTION", b"LOAD", LIBRARY + b" for i = 1, -1 / 0 do end")
         assert "attempt to use a wrong value" in reply.text
         assert client.eval("for i = 1, -math.huge do end return 1") == 1
+
+
+def test_a_changed_json_object_keeps_the_order_of_its_fields(client: Client) -> None:
+    """Redis has another order. Task queues do not mind: they remove a job by the text that the script has returned."""
+    script = """
+        local job = cjson.decode(ARGV[1])
+        job.tries, job.owner = job.tries + 1, 'me'
+        redis.call('sadd', 'taken', cjson.encode(job))
+        return cjson.encode(job)
+    """
+    taken = client.eval(script, b'{"z":null,"tries":0,"a":{"y":"x","b":[1]}}')
+    assert taken == b'{"z":null,"tries":1,"a":{"y":"x","b":[1]},"owner":"me"}'
+    assert client.call(b"SREM", b"taken", taken) == 1
