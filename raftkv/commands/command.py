@@ -57,6 +57,10 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     version: int = 1
     """The version of the machine that added this command (`StateMachine.version`)."""
 
+    new_options: tuple[int, Callable[[list[bytes]], bool]] | None = None
+    """A later version that added options, and whether a line has one of them. Such a line is refused like a new
+    command. The function must say no to each line that was correct without these options."""
+
     deprecated_since: str = ""
     replaced_by: str = ""
 
@@ -124,6 +128,13 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     def meant(self, argv: list[bytes]) -> Command:
         """Return the row of the subcommand that `argv` asks for, or this row if there is none."""
         return (self.subcommands and len(argv) > 1 and self.subcommand(argv[1])) or self
+
+    def version_for(self, argv: list[bytes]) -> int:
+        """Return the version of the machine that this line needs, with its subcommand and its options."""
+        row = self.meant(argv)
+        if row.new_options is not None and row.takes(len(argv)) and row.new_options[1](argv):
+            return row.new_options[0]
+        return max(self.version, row.version)
 
     def chosen(self, argv: list[bytes]) -> Command | Error:
         """Return the subcommand that `argv` asks for, or an error. `argv` has at least two words."""

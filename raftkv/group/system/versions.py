@@ -31,7 +31,8 @@ class Versions:
         self._members = members
         self._machine = machine
         self._system_machine = system_machine
-        self._newest = max((row.version for row in machine.commands.values()), default=1)
+        rows = [each for row in machine.commands.values() for each in (row, *row.subcommands)]
+        self._newest = max((row.new_options[0] if row.new_options else row.version for row in rows), default=1)
 
     @property
     def lowest(self) -> int:
@@ -56,11 +57,12 @@ class Versions:
 
     def _refusal_above(self, version: int, argv: list[bytes]) -> Error | None:
         row = self._machine.commands.get(argv[0].lower()) if argv else None
-        if row is None or row.version <= version:
+        if row is None or (needed := row.version_for(argv)) <= version:
             return None
+        what = f"'{row.name}'" if needed == row.version else f"this form of '{row.name}'"
         return Error(
-            f"ERR '{row.name}' needs version {row.version} of the machine {self._machine.name!r} on every member, and"
-            f" {self._who_lacks(row.version)}; it was not carried out"
+            f"ERR {what} needs version {needed} of the machine {self._machine.name!r} on every member, and"
+            f" {self._who_lacks(needed)}; it was not carried out"
         )
 
     def _who_lacks(self, version: int) -> str:

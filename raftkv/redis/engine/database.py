@@ -57,7 +57,7 @@ from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value
-from raftkv.redis.engine.versions import NEWEST, PUT_OFF_SINCE
+from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, NEWEST, PUT_OFF_SINCE
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.rope import Rope
 
@@ -161,6 +161,11 @@ class Keyspace:
     def is_first_version(self) -> bool:
         """Whether the present entry must do what it did in version 1 of the machine."""
         return self.entry is not None and self.entry.version == 1
+
+    @property
+    def has_new_options(self) -> bool:
+        """Whether the present entry knows the options that came after Redis 7.0. If not, they are wrong words."""
+        return not self.is_before(NEW_OPTIONS_SINCE)
 
     def is_before(self, version: int) -> bool:
         """Whether the present entry must do what it did before this version of the machine. Reads have no entry, and

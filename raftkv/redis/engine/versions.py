@@ -33,4 +33,7 @@ DRAWN_PLACES_SINCE: Final = 11
 PUT_OFF_SINCE: Final = 11
 """An entry that is much work puts off its last commands."""
 
+NEW_OPTIONS_SINCE: Final = 11
+"""Commands have options that Redis 7.0 does not have, such as IFEQ of SET."""
+
 NEWEST: Final = 11
