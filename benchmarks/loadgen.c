@@ -4,9 +4,9 @@
  * compare servers and not client libraries. It has two protocols:
  *
  *   resp   A Redis command, given as words. The word __key__ becomes "key:" and 12 digits. The word __bit__ becomes a
- *          position of 9 digits in a string of 100 MB (100,000,000 and up). With --suffix, one more command (WAIT 1 0)
- *          ends every batch. The operations of the batch then count only when this command is answered with an integer
- *          of at least 1.
+ *          position of 9 digits in a string of 100 MB (100,000,000 and up). The word __score__ becomes 9 random
+ *          digits. With --suffix, one more command (WAIT 1 0) ends every batch. The operations of the batch then count
+ *          only when this command is answered with an integer of at least 1.
  *   grpc   etcd's own client protocol, written directly as HTTP/2 frames. Each operation is a stream, and each
  *          connection has --pipeline streams at a time. Headers use HPACK's dynamic table, as in a real client, so all
  *          requests but the first have only six bytes of headers.
@@ -34,6 +34,7 @@
 #include <unistd.h>
 
 enum { KEY_DIGITS = 12, BIT_DIGITS = 9, BIT_MIN = 100000000, WORDS_MAX = 16, PIPELINE_MAX = 1024, FRAME_HEADER = 9 };
+enum { SCORE_DIGITS = 9 };
 enum { FRAME_DATA = 0, FRAME_HEADERS = 1, FRAME_RST = 3, FRAME_SETTINGS = 4, FRAME_PING = 6, FRAME_GOAWAY = 7 };
 
 typedef struct { char *bytes; size_t length, capacity; } buffer;
@@ -41,6 +42,7 @@ typedef struct { char *bytes; size_t length, capacity; } buffer;
 typedef struct {
     buffer bytes;                       /* one batch; only keys and stream numbers are missing */
     size_t key_at[PIPELINE_MAX];        /* where each operation's digits are */
+    size_t score_at[PIPELINE_MAX];      /* resp: where each operation's score is */
     size_t stream_at[PIPELINE_MAX][2];  /* grpc: where each operation's stream number is (HEADERS, DATA) */
 } batch_template;
 
@@ -101,7 +103,7 @@ static void append(buffer *b, const void *bytes, size_t n) {
 
 /* ---- requests ---- */
 
-static void append_resp(buffer *b, const char **words, int count, size_t *key_at) {
+static void append_resp(buffer *b, const char **words, int count, size_t *key_at, size_t *score_at) {
     char text[32];
     append(b, text, (size_t)sprintf(text, "*%d\r\n", count));
     for (int i = 0; i < count; i++) {
@@ -111,6 +113,7 @@ static void append_resp(buffer *b, const char **words, int count, size_t *key_at
         append(b, text, (size_t)sprintf(text, "$%zu\r\n", strlen(word)));
         if (is_key && key_at) *key_at = b->length + 4;
         if (is_bit && key_at) *key_at = b->length, options.with_bits = 1;
+        if (!strcmp(word, "__score__") && score_at) *score_at = b->length; /* the word is as long as a score */
         append(b, word, strlen(word));
         append(b, "\r\n", 2);
     }
@@ -168,22 +171,29 @@ static void append_grpc(batch_template *t, int index, int first) {
 static void build_template(batch_template *t, int first) {
     for (int i = 0; i < options.pipeline; i++) {
         if (options.grpc) append_grpc(t, i, first && i == 0);
-        else append_resp(&t->bytes, options.request, options.request_words, &t->key_at[i]);
+        else append_resp(&t->bytes, options.request, options.request_words, &t->key_at[i], &t->score_at[i]);
     }
-    if (options.suffix_words) append_resp(&t->bytes, options.suffix, options.suffix_words, NULL);
+    if (options.suffix_words) append_resp(&t->bytes, options.suffix, options.suffix_words, NULL, NULL);
 }
 
-static uint64_t next_key(void) {
-    if (options.sequential) return run.next_key++ % options.keyspace;
+static uint64_t next_random(void) {
     run.random_state ^= run.random_state << 13;
     run.random_state ^= run.random_state >> 7;
     run.random_state ^= run.random_state << 17;
-    return run.random_state % options.keyspace;
+    return run.random_state;
+}
+
+static uint64_t next_key(void) {
+    return (options.sequential ? run.next_key++ : next_random()) % options.keyspace;
+}
+
+static void put_digits(char *digits, int count, uint64_t number) {
+    for (int i = count - 1; i >= 0; i--, number /= 10) digits[i] = (char)('0' + number % 10);
 }
 
 static void put_key(char *digits) {
     uint64_t key = next_key() + (options.with_bits ? BIT_MIN : 0);
-    for (int i = (options.with_bits ? BIT_DIGITS : KEY_DIGITS) - 1; i >= 0; i--, key /= 10) digits[i] = (char)('0' + key % 10);
+    put_digits(digits, options.with_bits ? BIT_DIGITS : KEY_DIGITS, key);
 }
 
 static void put_stream(char *at, uint32_t stream) {
@@ -223,6 +233,7 @@ static void queue_batch(connection *c) {
     c->stream_first = c->stream_next;
     for (int i = 0; i < options.pipeline; i++) {
         if (t->key_at[i]) put_key(c->out.bytes + base + t->key_at[i]); /* a request may have no key to choose */
+        if (t->score_at[i]) put_digits(c->out.bytes + base + t->score_at[i], SCORE_DIGITS, next_random());
         if (!options.grpc) continue;
         for (int k = 0; k < 2; k++) put_stream(c->out.bytes + base + t->stream_at[i][k], c->stream_next);
         c->stream_next += 2;

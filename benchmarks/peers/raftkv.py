@@ -27,11 +27,12 @@ class Raftkv(Peer):
     about = "3 members, fsync on, default settings; GET is linearizable (quorum confirmed)"
     with_redis_benchmark = True
     with_failover = True
+    member_count = MEMBERS
 
     def start(self) -> None:
-        self.ports = free_ports(2 * MEMBERS)
-        peer_ports = self.ports[MEMBERS:]
-        self.ports = self.ports[:MEMBERS]
+        self.ports = free_ports(2 * self.member_count)
+        peer_ports = self.ports[self.member_count :]
+        self.ports = self.ports[: self.member_count]
         members = ",".join(f"{at + 1}=127.0.0.1:{port}" for at, port in enumerate(peer_ports))
         for at, (port, peer_port) in enumerate(zip(self.ports, peer_ports, strict=True)):
             data = self.directory / f"member{at + 1}"
@@ -46,7 +47,7 @@ class Raftkv(Peer):
 
     def rows(self) -> dict[str, int]:
         leader = self.wait_for_leader()
-        follower = (leader + 1) % MEMBERS
+        follower = (leader + 1) % self.member_count
         return {self.name: self.ports[leader], f"{self.name} follower": self.ports[follower]}
 
     def leader(self) -> int | None:

@@ -1,0 +1,202 @@
+"""``python -m benchmarks.collections [OLD]``: memory and speed of collections, beside redis-server and another version.
+
+Prints a Markdown table. A cell is empty if the server lacks a command.
+
+Memory is the growth of resident memory in a new server, keys included. raftkv has one member for this, and for
+reads among small hashes. For the leaderboard it has three. Rates are the median of several rounds, with 50 clients and
+pipelines of 16. The servers get their loads in turns, so a slow moment of the machine hits all of them.
+"""
+
+from __future__ import annotations
+
+import statistics
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+from typing import Annotated, Final, NamedTuple
+
+import typer
+
+from benchmarks.loadgen import Generator, GeneratorFailed, Workload, build
+from benchmarks.loads import CLIENTS, PIPELINE
+from benchmarks.peers.base import CHECKOUT, MEMBERS, Peer
+from benchmarks.peers.raftkv import Raftkv
+from benchmarks.peers.redis import Redis
+from benchmarks.processes import stop_all
+from benchmarks.resp import RespClient, ask
+
+SIZE: Final = 1_000_000
+ROUNDS: Final = 5
+SECONDS: Final = 0.3
+SECONDS_MAX: Final = 300
+ADDED_TOGETHER: Final = 1000
+POPPED_SHARE: Final = 25
+"""One round removes at most one in this many members."""
+
+
+class Filling(NamedTuple):
+    """Each of the `commands` is sent for size / `share` different words in the place of __key__. Each time it makes
+    `things` of what is measured. `reads` are measured afterwards."""
+
+    name: str
+    commands: tuple[str, ...]
+    share: int = 1
+    things: int = 1
+    reads: tuple[str, ...] = ()
+
+
+HASH: Final = "HSET __key__ name Ada-Lovelace email ada@example.com city London visits 1815 plan premium"
+FILLINGS: Final = (
+    Filling("hashes of five fields", (HASH,), reads=("HGET __key__ city", "HGETALL __key__")),
+    Filling("sets of five members", ("SADD __key__ red green blue yellow purple",), share=5),
+    Filling("lists of five elements", ("RPUSH __key__ red green blue yellow purple",), share=5),
+    Filling("sorted sets of five members", ("ZADD __key__ 10 red 20 green 30 blue 40 yellow 50 purple",), share=5),
+    Filling("keys with deadlines", ("SET __key__ xxx EX 3600",)),
+    Filling("fields with deadlines, in one hash", ("HSET hash __key__ xxx", "HEXPIRE hash 3600 FIELDS 1 __key__")),
+    Filling(
+        "fields with deadlines, five in each hash",
+        (HASH, "HEXPIRE __key__ 3600 FIELDS 5 name email city visits plan"),
+        share=5,
+        things=5,
+    ),
+)
+LOADS: Final = (
+    "SET __key__ xxx",
+    "ZADD board __score__ __key__",
+    "ZINCRBY board __score__ __key__",
+    "ZRANK board __key__",
+    "ZRANGE board 0 9",
+    "ZRANGE board 0 9 WITHSCORES",
+)
+POPS: Final = ("ZPOPMIN board", "SPOP set")
+
+
+@dataclass(frozen=True)
+class Run:
+    generator: Generator
+    checkouts: list[Path]
+    size: int
+
+    @contextmanager
+    def servers(self, member_count: int) -> Iterator[list[Peer]]:
+        """Start redis-server, and raftkv of each checkout."""
+        peers: list[Peer] = []
+        with tempfile.TemporaryDirectory(prefix="raftkv-collections-") as scratch:
+            try:
+                peers.append(Redis(Path(tempfile.mkdtemp(dir=scratch))))
+                for checkout in self.checkouts:
+                    peers.append(cluster := Raftkv(Path(tempfile.mkdtemp(dir=scratch)), checkout))
+                    cluster.member_count = member_count
+                for peer in peers:
+                    peer.start()
+                yield peers
+            finally:
+                stop_all(process for peer in peers for process in peer.processes)
+
+    def small_values(self, filling: Filling) -> None:
+        count = self.size // filling.share
+        with self.servers(member_count=1) as peers:
+            grown = [self._growth(peer, filling.commands, count) for peer in peers]
+            things = count * filling.things
+            print_row(f"{things:,} {filling.name}: bytes each", [each and each / things for each in grown])
+            for load in filling.reads:
+                self._rates(peers, load, "among these hashes, one member")
+
+    def _growth(self, peer: Peer, commands: tuple[str, ...], count: int) -> int | None:
+        port = peer.main_port
+        if any(ask(port, "COMMAND", "INFO", command.split()[0]) == [None] for command in commands):
+            return None
+        self._fill(port, "SET warm " + "x" * 1000, 24_000)  # the cache of the log is then full, and grows no more
+        before = peer.processes[0].rss_bytes()
+        for command in commands:
+            self._fill(port, command, count)
+        return peer.processes[0].rss_bytes() - before
+
+    def _fill(self, port: int, command: str, count: int) -> None:
+        result = self.generator.run(
+            port,
+            Workload(command),
+            clients=10,
+            pipeline=100,
+            seconds=SECONDS_MAX,
+            keyspace=count,
+            requests=count,
+            sequential=True,
+        )
+        if result.total_ops < count:
+            raise GeneratorFailed(f"{command[:40]}: only {result.total_ops} of {count}. {result.first_error}")
+
+    def large_values(self) -> None:
+        with self.servers(MEMBERS) as peers:
+            for peer in peers:
+                self._fill_large(peer.main_port)
+            for load in (*LOADS, *POPS):
+                about = "three members" if load.startswith("SET") else f"of {self.size:,}, three members"
+                self._rates(peers, load, about)
+
+    def _fill_large(self, port: int) -> None:
+        chance = Random(1)
+        with RespClient(port, SECONDS_MAX) as client:
+            for first in range(0, self.size, ADDED_TOGETHER):
+                names = [f"key:{number:012d}" for number in range(first, min(first + ADDED_TOGETHER, self.size))]
+                client.send("ZADD", "board", *(word for name in names for word in (chance.randrange(10**9), name)))
+                client.send("SADD", "set", *names)
+                if (replies := [client.reply(), client.reply()]) != [len(names)] * 2:
+                    raise GeneratorFailed(f"ZADD and SADD have replied {replies}")
+            client.command("SPOP", "set")  # the first one builds an index
+
+    def _rates(self, peers: list[Peer], load: str, about: str) -> None:
+        ports = [peer.main_port for peer in peers]
+        rounds = [[self._rate(port, load, seed) for port in ports] for seed in range(1, ROUNDS + 1)]
+        name = load.replace("__key__", "name").replace("__score__", "score")
+        print_row(f"`{name}` {about}: 1/s", [statistics.median(rates) for rates in zip(*rounds, strict=True)])
+
+    def _rate(self, port: int, load: str, seed: int) -> float:
+        result = self.generator.run(
+            port,
+            Workload(load),
+            clients=CLIENTS,
+            pipeline=PIPELINE,
+            seconds=SECONDS_MAX if load in POPS else SECONDS,
+            keyspace=self.size,
+            requests=self.size // POPPED_SHARE if load in POPS else 0,
+            seed=seed,
+        )
+        if result.errors or result.nils:
+            raise GeneratorFailed(f"{load}: {result.first_error or 'some replies were nil'}")
+        return result.ops_per_second
+
+
+def print_row(name: str, figures: list[float | None]) -> None:
+    """`figures`: that of redis-server first, and that of this checkout last."""
+    theirs, ours = figures[0], figures[-1]
+    cells = ["" if figure is None else f"{figure:,.0f}" for figure in figures]
+    print_cells(name, *cells, f"{ours / theirs:.2f}" if ours and theirs else "")
+
+
+def print_cells(*cells: str) -> None:
+    print("|", " | ".join(cells), "|", flush=True)
+
+
+def main(
+    old: Annotated[
+        Path | None, typer.Argument(help="A checkout of another version.", exists=True, file_okay=False)
+    ] = None,
+    size: Annotated[int, typer.Option(min=10_000, help="How many hashes, fields, and members.")] = SIZE,
+) -> None:
+    """Measure memory and speed of collections."""
+    checkouts = {"raftkv": CHECKOUT} if old is None else {"old raftkv": old.resolve(), "raftkv": CHECKOUT}
+    print_cells("", "redis-server", *checkouts, "raftkv : redis-server")
+    print_cells(*["---"] * (len(checkouts) + 3))
+    with tempfile.TemporaryDirectory() as scratch:
+        run = Run(Generator(build(Path(scratch))), [*checkouts.values()], size)
+        for filling in FILLINGS:
+            run.small_values(filling)
+        run.large_values()
+
+
+if __name__ == "__main__":
+    typer.run(main)
