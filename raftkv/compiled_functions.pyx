@@ -14,13 +14,15 @@ from cpython.dict cimport PyDict_Next
 from cpython.float cimport PyFloat_AsDouble
 from cpython.list cimport PyList_GetSlice
 from cpython.long cimport PyLong_AsUnsignedLongLongMask
+from cpython.number cimport PyNumber_Remainder
 from cpython.object cimport PyObject
+from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.math cimport INFINITY, asin, cos, fabs, sin, sqrt
 from libc.string cimport memcmp, memcpy, memset
 
-from raftkv.commands.replies import OK as _OK, Error as _Error, Simple as _Simple
+from raftkv.commands.replies import OK as _OK, Error as _Error, Pairs as _Pairs, Simple as _Simple
 
-cdef object OK = _OK, Error = _Error, Simple = _Simple
+cdef object OK = _OK, Error = _Error, Pairs = _Pairs, Simple = _Simple
 
 python = {}
 """Name -> the Python function. `has_compiled` fills this."""
@@ -165,6 +167,7 @@ cdef enum:
     REPLIES_BYTES_MAX = 48 * 1024  # Nothing up to this size is a HugeReply: an item has at least 3 bytes, and weighs 1.
     INTEGER_MAX = 1_000_000_000
     DEPTH_MAX = 8
+    DOUBLE_BYTES_MAX = 31  # "$24", "-1.2345678901234567e-308", and two line ends
 
 
 cdef object _status = None  # the function in resp_encode.py
@@ -178,8 +181,17 @@ cdef Py_ssize_t _digits(Py_ssize_t number) noexcept:
     return digits
 
 
+cdef bytes _double_text(object number):
+    """As `double_text`. Most scores are whole numbers, whose digits take much less time."""
+    cdef double value = number
+    cdef char[24] header
+    if 1 <= value <= min(1e15, <double>PY_SSIZE_T_MAX) and value == <Py_ssize_t>value:
+        return header[1 : _put_header(header, c':', <Py_ssize_t>value) - header - 2]
+    return PyNumber_Remainder(b"%.17g", number)
+
+
 cdef Py_ssize_t _encoded_bytes(object reply, bint resp3, int depth=0) except -2:
-    """Return how long the encoded reply will be. -1: it is none of the usual replies, or long."""
+    """Return how long the encoded reply will be at most. -1: it is none of the usual replies, or long."""
     cdef Py_ssize_t size, total
     if type(reply) is bytes:
         size = PyBytes_Size(reply)
@@ -200,6 +212,20 @@ cdef Py_ssize_t _encoded_bytes(object reply, bint resp3, int depth=0) except -2:
         return total
     if type(reply) is Simple:
         return PyBytes_Size(_status(reply.text))
+    if type(reply) is float:
+        return DOUBLE_BYTES_MAX
+    if type(reply) is Pairs and type(reply.items) is list and depth < DEPTH_MAX:
+        total = 1 + _digits(len(reply.items) * (1 if resp3 else 2)) + 2
+        for pair in <list>reply.items:
+            if type(pair) is not tuple or len(<tuple>pair) != 2:
+                return -1
+            total += 4 if resp3 else 0
+            for item in <tuple>pair:
+                size = _encoded_bytes(item, resp3, depth + 1)
+                total += size
+                if size < 0 or total > REPLIES_BYTES_MAX:
+                    return -1
+        return total
     return -1
 
 
@@ -215,7 +241,7 @@ cdef char *_put_header(char *out, char sign, Py_ssize_t number) noexcept:
 
 
 cdef char *_put(char *out, object reply, bint resp3) except NULL:
-    """Write the encoded reply, which has `_encoded_bytes`, and return the position behind it."""
+    """Write the encoded reply, which has at most `_encoded_bytes`, and return the position behind it."""
     cdef Py_ssize_t size
     if type(reply) is bytes:
         size = PyBytes_Size(reply)
@@ -240,6 +266,23 @@ cdef char *_put(char *out, object reply, bint resp3) except NULL:
         status = _status(reply.text)
         memcpy(out, PyBytes_AsString(status), PyBytes_Size(status))
         return out + PyBytes_Size(status)
+    if type(reply) is float:
+        text = _double_text(reply)
+        if not resp3:
+            return _put(out, text, resp3)
+        size = PyBytes_Size(text)
+        out[0] = c','
+        memcpy(out + 1, PyBytes_AsString(text), size)
+        memcpy(out + 1 + size, b"\r\n", 2)
+        return out + size + 3
+    if type(reply) is Pairs:
+        out = _put_header(out, c'*', len(reply.items) * (1 if resp3 else 2))
+        for pair in <list>reply.items:
+            if resp3:
+                out = _put_header(out, c'*', 2)
+            for item in <tuple>pair:
+                out = _put(out, item, resp3)
+        return out
     return _put_header(out, c':', reply)
 
 
@@ -258,7 +301,8 @@ cdef bytes _encode(list replies, Py_ssize_t start, Py_ssize_t stop, bint resp3):
     cdef char *out = PyBytes_AsString(encoded)
     for at in range(start, stop):
         out = _put(out, replies[at], resp3)
-    return encoded
+    size = out - PyBytes_AsString(encoded)
+    return encoded if size == total else encoded[:size]
 
 
 def encode_together(replies, bint resp3):

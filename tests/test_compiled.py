@@ -10,7 +10,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable
-from math import inf
+from math import inf, nan
 from pathlib import Path
 from types import MethodType
 from typing import Any
@@ -22,7 +22,7 @@ from hypothesis import strategies as st
 import raftkv.clients.fast_path  # noqa: F401 - has a compiled function
 import raftkv.redis.machine as machine_module
 from raftkv import compiled
-from raftkv.commands.replies import OK, Error, Excerpt, NullArray, Simple
+from raftkv.commands.replies import OK, Error, Excerpt, NullArray, Pairs, Simple
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import NO_END
 from raftkv.redis.engine import database as database_module
@@ -114,9 +114,14 @@ REPLIES = st.recursive(
         st.binary(max_size=20),
         st.sampled_from([0, 9, 10, 99, 1023, 1024, 10**9, 10**9 + 1, 2**63, 2**70]),
         st.integers(),
+        st.floats(),
+        st.sampled_from(
+            [-0.0, 0.0, 1.0, -1.0, 10.0, 1e15, 1e15 + 1, 1e16, 1e17, 2.0**63, -nan, -1.2345678901234567e-308]
+        ),
+        st.integers(0, 10**15).map(float),
         st.sampled_from([8, 9, 10, 99, 100, 999, 1023, 1024, 49_140, 60_000, 3_000_000]).map(bytes),
     ),
-    lambda children: st.lists(children, max_size=4),
+    lambda children: st.lists(children, max_size=4) | st.lists(st.tuples(children, children), max_size=5).map(Pairs),
     max_leaves=8,
 )
 
@@ -126,6 +131,8 @@ REPLIES = st.recursive(
 @example([b""] * 20_000, False)
 @example([[None] * 16_380], True)
 @example([[None] * 20_000], True)
+@example([Pairs([(None, None)] * 8200)], True)
+@example([Pairs([(b"name", 12.0)] * 5), Pairs([])], False)
 @example([[[[[[[[[[[[b"deep"]]]]]]]]]]]], False)
 def test_replies(replies: list[Any], resp3: bool) -> None:
     check("encode_together", replies, resp3)
