@@ -14,6 +14,7 @@ from raftkv.cli.tables import print_facts
 from raftkv.errors import StorageCorrupt
 from raftkv.raft.state import FORGOTTEN, SOMEBODY
 from raftkv.storage import inspect
+from raftkv.storage.log_scan import LogReplay
 
 
 def dump_log(directory: Path) -> bool:
@@ -29,10 +30,9 @@ def dump_log(directory: Path) -> bool:
 def verify_log(directory: Path) -> bool:
     """Check the checksum and the order of all records, and print a summary. Returns False if the log is damaged."""
     try:
-        report = inspect.verify(str(directory))
+        print_facts("log is sound", _facts(inspect.verify(str(directory))))
     except StorageCorrupt as error:
         return _tell_damage(error)
-    print_facts("log is sound", _facts(report))
     return True
 
 
@@ -49,20 +49,22 @@ def _vote(vote: int) -> str:
     return f"vote for {vote or 'nobody'}"
 
 
-def _facts(report: inspect.LogReport) -> dict[str, str]:
-    hard, torn = report.hard_state, report.torn
-    entries = f"{report.first_index} to {report.last_index}" if report.last_index >= report.first_index else "none"
-    if report.snapshot_position[0]:
-        entries += f", after the snapshot of entry {report.snapshot_position[0]} of term {report.snapshot_position[1]}"
-    segments = "1 segment" if report.segments == 1 else f"{report.segments} segments"
+def _facts(log: LogReplay) -> dict[str, str]:
+    scan, index, hard, torn = log.scan, log.index, log.hard_state, log.scan.torn
+    assert scan.owner is not None
+    before, term_before = index.snapshot_position
+    entries = f"{before + 1} to {index.last_index}" if index.last_index > before else "none"
+    if before:
+        entries += f", after the snapshot of entry {before} of term {term_before}"
+    segments = "1 segment" if len(scan.segments) == 1 else f"{len(scan.segments)} segments"
     return {
-        "member": f"{report.member_id} of cluster {report.cluster_id}",
-        "machine": report.machine,
+        "member": f"{scan.owner.member_id} of cluster {scan.owner.cluster_id}",
+        "machine": scan.owner.machine,
         "entries": entries,
-        "newest": f"entry {report.last_index} of term {report.last_term}",
+        "newest": f"entry {index.last_index} of term {index.last_term}",
         "term": f"{hard.term}, {_vote(hard.vote)}, commit at least {hard.commit}",
-        "on disk": f"{segments} from {report.oldest_segment} on, {report.batches} batches, "
-        f"{report.bytes_used:,} bytes used of {report.bytes_on_disk:,}",
+        "on disk": f"{segments} from {scan.oldest} on, {scan.sequence - scan.first_sequence} batches, "
+        f"{sum(each.end for each in scan.segments):,} bytes used of {sum(each.size for each in scan.segments):,}",
         "tail": "clean" if torn is None else f"torn: {torn.bytes} bytes at {torn.file} offset {torn.offset} "
         f"({torn.why}). The next start cuts them off",
     }  # fmt: skip

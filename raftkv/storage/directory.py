@@ -19,8 +19,8 @@ from zlib import crc32
 
 import msgspec
 
-from raftkv.errors import StorageCorrupt, Unavailable
-from raftkv.storage.files import HOW_TO_REBUILD, NO_SPACE, NOT_SUPPORTED, Files, storage_corrupt
+from raftkv.errors import Unavailable
+from raftkv.storage.files import NO_SPACE, NOT_SUPPORTED, Files, storage_corrupt
 
 LOCK = "LOCK"
 IDENTITY = "IDENTITY"
@@ -136,10 +136,3 @@ def check_owner(path: str, found: Owner, expected: Owner) -> None:
 
 def owner_of(identity: DirectoryIdentity) -> Owner:
     return Owner(identity.cluster_id, identity.member_id, identity.machine)
-
-
-def missing_segment(path: str, why: str) -> StorageCorrupt:
-    """The error for a segment that should be there."""
-    return storage_corrupt(
-        path, 0, f"this segment is missing: {why}", f"put the file back. If it is lost, {HOW_TO_REBUILD}"
-    )

@@ -26,9 +26,9 @@ that an entry is read without its batch.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from struct import Struct, pack, unpack_from
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from zlib import crc32
 
 import msgspec
@@ -66,14 +66,29 @@ _ENDINGS = [b"\xff" + bytes(padding) for padding in range(ALIGN_BYTES)]
 
 _encode = msgspec.msgpack.Encoder().encode
 decode_entry = msgspec.msgpack.Decoder(Entry).decode
-decode_hard_state = msgspec.msgpack.Decoder(HardState).decode
-decode_snapshot_position = msgspec.msgpack.Decoder(tuple[int, int, bool]).decode
+FRAME_KINDS: dict[int, tuple[str, Callable[[memoryview], Any]]] = {
+    HARD_STATE: ("hard state", msgspec.msgpack.Decoder(HardState).decode),
+    ENTRY: ("entry", decode_entry),
+    SNAPSHOT_POSITION: ("snapshot position", msgspec.msgpack.Decoder(tuple[int, int, bool]).decode),
+}
+"""Kind -> (its name, what decodes its body). A snapshot position is (index, term, `LogBounds.keeps_entries`)."""
 
 WrittenEntry = tuple[int, int, int, int, int]
 """(index, term, offset of the body in the segment, length, CRC) of an entry."""
 
 Frame = tuple[int, int, int, int]
 """(kind, offset of the body in the segment, length, CRC) of a frame."""
+
+
+class Segment(msgspec.Struct):
+    """A segment on disk. size: of the file. end: the offset after the last valid batch. fd: -1 unless it is open."""
+
+    number: int
+    path: str
+    seed: int
+    size: int
+    end: int = SEGMENT_HEADER_BYTES
+    fd: int = -1
 
 
 class SegmentHeader(msgspec.Struct, frozen=True, array_like=True):

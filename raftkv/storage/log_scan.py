@@ -22,30 +22,27 @@ sectors that still read as zeros, and all its other sectors are right. Anything 
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Iterator
+from typing import Any
 
 import msgspec
 
 from raftkv.raft.messages import Entry, EntryKind, HardState
-from raftkv.storage.directory import IDENTITY, Owner, check_owner, load_identity, missing_segment, owner_of
-from raftkv.storage.files import Files, storage_corrupt
+from raftkv.storage.directory import IDENTITY, Owner, check_owner, load_identity, owner_of
+from raftkv.storage.files import HOW_TO_REBUILD, Files, storage_corrupt
 from raftkv.storage.interface import LogPosition
 from raftkv.storage.log_format import (
     ALIGN_BYTES,
     ENTRY,
-    HARD_STATE,
+    FRAME_KINDS,
     MAGIC_BYTES,
     OFFSET_BITS,
-    SEGMENT_HEADER_BYTES,
     SNAPSHOT_POSITION,
     EntryIndex,
     Frame,
+    Segment,
     count_zero_sectors,
-    decode_entry,
-    decode_hard_state,
     decode_segment_header,
-    decode_snapshot_position,
     read_batch_header,
     read_batches,
 )
@@ -53,24 +50,34 @@ from raftkv.storage.log_format import (
 SUFFIX = ".wal"
 
 
-class Segment(msgspec.Struct):
-    """A segment on disk. `size` is the size of the file, and `end` the offset after the last valid batch."""
-
-    number: int
-    path: str
-    seed: int
-    size: int
-    end: int = SEGMENT_HEADER_BYTES
-
-
 class ScannedBatch(msgspec.Struct, frozen=True, gc=False):
     """A valid batch. `buf` is its whole segment: the offsets in `frames` count from the start of the segment."""
 
     segment: Segment
-    buf: bytes
-    offset: int
+    buf: memoryview
     sequence: int
     frames: list[Frame]
+
+    def content_of(self, frame: Frame) -> Any:
+        """Decode a frame. Raises StorageCorrupt if that is not possible, although its checksum is right."""
+        kind, offset, length, _ = frame
+        if kind not in FRAME_KINDS:
+            to_do = "use the program that wrote it"
+            raise storage_corrupt(self.segment.path, offset, f"frame of unknown kind {kind}", to_do)
+        name, decode = FRAME_KINDS[kind]
+        try:
+            return decode(self.buf[offset : offset + length])
+        except msgspec.DecodeError as error:
+            raise storage_corrupt(self.segment.path, offset, f"{name} cannot be decoded ({error})") from error
+
+
+class TornTail(msgspec.Struct, frozen=True):
+    """An unfinished batch at the end of the log. `bytes`: its length up to the last byte that is not zero."""
+
+    file: str
+    offset: int
+    bytes: int
+    why: str
 
 
 def segment_path(directory: str, number: int) -> str:
@@ -85,7 +92,8 @@ class LogScan:
     first_sequence, sequence: the numbers of the first batch and of the next one that will be written.
     oldest: the number of the oldest segment that is still needed.
     newest_recorded: the number of the newest segment according to IDENTITY, 0 if there is no such file.
-    tail: the state of the end of the newest segment.
+    leftovers: the paths of segments that are not needed. A crash has come before their removal.
+    torn: the unfinished batch at the end, or None.
     last_batch, last_offset: the last batch in the newest segment, and where it lies. Empty if there is none.
     """
 
@@ -96,7 +104,8 @@ class LogScan:
         self.sequence = self.first_sequence = 1
         self.newest_recorded = 0
         self.oldest = 1
-        self.tail = Tail(TailState.CLEAN)
+        self.leftovers: list[str] = []
+        self.torn: TornTail | None = None
         self.last_batch, self.last_offset = b"", 0
 
     def batches(self) -> Iterator[ScannedBatch]:
@@ -120,8 +129,12 @@ class LogScan:
         present = set(numbers)
         for number in range(self.oldest, newest + 1):
             if number not in present:
-                why = f"the log has the segments {self.oldest} to {newest}"
-                raise missing_segment(segment_path(self._directory, number), why)
+                problem = f"this segment is missing: the log has the segments {self.oldest} to {newest}"
+                to_do = f"put the file back. If it is lost, {HOW_TO_REBUILD}"
+                raise storage_corrupt(segment_path(self._directory, number), 0, problem, to_do)
+        self.leftovers = [
+            f"{self._directory}/{stem}{SUFFIX}" for stem in stems if stem.isdecimal() and int(stem) < self.oldest
+        ]
         return [number for number in numbers if number >= self.oldest]
 
     def _read_segment(self, number: int, *, is_newest: bool) -> Iterator[ScannedBatch]:
@@ -131,16 +144,14 @@ class LogScan:
         except OSError as error:
             raise storage_corrupt(path, 0, f"cannot be read ({error.strerror})") from error
         segment = self._check_header(path, number, buf)
-        offset = segment.end
-        for offset, end, frames in read_batches(buf, segment.seed, self.sequence):
-            segment.end = end
-            yield ScannedBatch(segment, buf, offset, self.sequence, frames)
+        offset, view = segment.end, memoryview(buf)
+        for start, end, frames in read_batches(buf, segment.seed, self.sequence):
+            offset, segment.end = start, end
+            yield ScannedBatch(segment, view, self.sequence, frames)
             self.sequence += 1
         if is_newest:
-            self.tail = check_tail(buf, segment.end, self.sequence, segment.seed)
+            self.torn = check_tail(segment, buf, self.sequence)
             self.last_batch, self.last_offset = buf[offset : segment.end], offset
-            if self.tail.state is TailState.CORRUPT:
-                raise storage_corrupt(path, segment.end, self.tail.why)
 
     def _check_header(self, path: str, number: int, buf: bytes) -> Segment:
         header, seed = decode_segment_header(path, buf)
@@ -163,6 +174,7 @@ class LogScan:
 class LogReplay:
     """Carries out all writes of a log again, in memory.
 
+    scan: has read the log.
     index: the entries in the log.
     hard_state: the newest one.
     memberships: (index, data) of the entries that change the membership.
@@ -176,12 +188,12 @@ class LogReplay:
     the entries up to there, and knows where the log begins.
     """
 
-    def __init__(self, scan: LogScan, index: EntryIndex) -> None:
-        """Read the whole log, and fill `index`, which is empty. Raises StorageCorrupt."""
+    def __init__(self, scan: LogScan) -> None:
+        """Read the whole log. Raises StorageCorrupt."""
         self.hard_state = HardState()
         self.memberships: list[tuple[int, bytes]] = []
-        self._index = index
-        self._scan = scan
+        self.index = EntryIndex()
+        self.scan = scan
         self._start_is_known = False
         """Whether a snapshot position has told where the log begins."""
 
@@ -189,24 +201,23 @@ class LogReplay:
         """The newest snapshot position whose entry was in a removed segment."""
 
         for batch in scan.batches():
-            buf = memoryview(batch.buf)
             for frame in batch.frames:
                 if frame[0] == ENTRY:
-                    self._on_entry(batch, buf, frame)
+                    self._on_entry(batch, frame)
                 elif frame[0] == SNAPSHOT_POSITION:
-                    self._on_snapshot_position(batch, frame, *read_snapshot_position(batch, buf, frame))
+                    self._on_snapshot_position(batch, frame)
                 else:
-                    self.hard_state = read_hard_state(batch, buf, frame)
+                    self.hard_state = batch.content_of(frame)
         self._check_start()
 
     @property
     def _start_is_missing(self) -> bool:
-        return self._scan.oldest > 1 and not self._start_is_known
+        return self.scan.oldest > 1 and not self._start_is_known
 
-    def _on_entry(self, batch: ScannedBatch, buf: memoryview, frame: Frame) -> None:
-        index = self._index
+    def _on_entry(self, batch: ScannedBatch, frame: Frame) -> None:
+        index = self.index
         _, offset, length, crc = frame
-        entry = read_entry(batch, buf, frame)
+        entry: Entry = batch.content_of(frame)
         start = index.snapshot_position[0]
         if self._start_is_missing and (index.last_index == start or entry.index <= start):
             # This is the first entry, or it replaces the first one. The term of the entry before it is not known yet.
@@ -223,10 +234,9 @@ class LogReplay:
         address = batch.segment.number << OFFSET_BITS | offset
         index.add(entry.index, entry.term, address, length, crc)
 
-    def _on_snapshot_position(
-        self, batch: ScannedBatch, frame: Frame, position: LogPosition, keeps_entries: bool
-    ) -> None:
-        index = self._index
+    def _on_snapshot_position(self, batch: ScannedBatch, frame: Frame) -> None:
+        number, term, keeps_entries = batch.content_of(frame)
+        index, position = self.index, (number, term)
         if not keeps_entries:
             index.clear(position)
             self.memberships.clear()
@@ -242,7 +252,7 @@ class LogReplay:
 
     def _begin_behind(self, position: LogPosition) -> None:
         """The log certainly begins after `position`."""
-        index = self._index
+        index = self.index
         if position[0] == index.snapshot_position[0]:
             index.snapshot_position = position  # its term may not have been known
         self._start_is_known = True
@@ -251,7 +261,7 @@ class LogReplay:
 
     def _check_start(self) -> None:
         """After the last batch, the start of the log must be known."""
-        scan, index = self._scan, self._index
+        scan, index = self.scan, self.index
         if self._unmatched is not None and not self._start_is_known and self._unmatched[0] >= index.last_index:
             self._begin_behind(self._unmatched)
         if index.snapshot_position != (0, 0) and not self._start_is_known:
@@ -260,99 +270,52 @@ class LogReplay:
             raise storage_corrupt(scan.segments[0].path, 0, problem)
 
 
-def read_snapshot_position(batch: ScannedBatch, buf: memoryview, frame: Frame) -> tuple[LogPosition, bool]:
-    """Returns the snapshot position in a frame, and whether the log kept later entries. Raises StorageCorrupt."""
-    _, offset, length, _ = frame
-    try:
-        index, term, keeps_entries = decode_snapshot_position(buf[offset : offset + length])
-    except msgspec.DecodeError as error:
-        raise storage_corrupt(batch.segment.path, offset, f"snapshot position cannot be decoded ({error})") from error
-    return (index, term), keeps_entries
-
-
-def read_entry(batch: ScannedBatch, buf: memoryview, frame: Frame) -> Entry:
-    """Returns the entry in a frame. Raises StorageCorrupt if it cannot be decoded, although its checksum is right."""
-    _, offset, length, _ = frame
-    try:
-        return decode_entry(buf[offset : offset + length])
-    except msgspec.DecodeError as error:
-        raise storage_corrupt(batch.segment.path, offset, f"entry cannot be decoded ({error})") from error
-
-
-def read_hard_state(batch: ScannedBatch, buf: memoryview, frame: Frame) -> HardState:
-    """Returns the hard state in a frame. Raises StorageCorrupt, also for a frame of an unknown kind."""
-    kind, offset, length, _ = frame
-    if kind != HARD_STATE:
-        to_do = "use the program that wrote it"
-        raise storage_corrupt(batch.segment.path, offset, f"frame of unknown kind {kind}", to_do)
-    try:
-        return decode_hard_state(buf[offset : offset + length])
-    except msgspec.DecodeError as error:
-        raise storage_corrupt(batch.segment.path, offset, f"hard state cannot be decoded ({error})") from error
-
-
 _CHUNK = bytes(1 << 20)
 
 
-class TailState(enum.Enum):
-    CLEAN = "clean"  # only zeros
-    TORN = "torn"
-    CORRUPT = "corrupt"
+def check_tail(segment: Segment, buf: bytes, sequence: int) -> TornTail | None:
+    """Check what lies after the last valid batch of the newest segment. None: only zeros. Raises StorageCorrupt.
 
-
-class Tail(msgspec.Struct, frozen=True):
-    """The end of the newest segment, after the last valid batch.
-
-    why: the reason for the state, unless it is clean.
-    bytes: the length up to the last byte that is not zero.
+    buf: the content of the segment.
+    sequence: the number that the next batch would have.
     """
-
-    state: TailState
-    why: str = ""
-    bytes: int = 0
-
-
-def check_tail(buf: bytes, end: int, sequence: int, seed: int) -> Tail:
-    """Check what lies after the last valid batch.
-
-    buf: the newest segment.
-    end: the end of its last valid batch. The next batch would begin there, with the number `sequence`.
-    seed: see `log_format.py`.
-    """
-    if _is_zero(buf, end):
-        return Tail(TailState.CLEAN)
-    length = len(buf.rstrip(b"\0")) - end
-    state, why = _check_unfinished(buf, end, sequence, seed)
-    return Tail(state, why, length)
+    if _is_zero(buf, segment.end):
+        return None
+    why = _why_torn(segment, buf, sequence)
+    return TornTail(segment.path, segment.end, len(buf.rstrip(b"\0")) - segment.end, why)
 
 
-def _check_unfinished(buf: bytes, end: int, sequence: int, seed: int) -> tuple[TailState, str]:
+def _why_torn(segment: Segment, buf: bytes, sequence: int) -> str:
+    """Return what shows that the last batch is unfinished. Raises StorageCorrupt if it is damaged instead."""
+    path, end = segment.path, segment.end
     if end + ALIGN_BYTES > len(buf):
-        return TailState.TORN, "the file ends inside a batch header"
+        return "the file ends inside a batch header"
     if buf[end : end + ALIGN_BYTES] == _CHUNK[:ALIGN_BYTES]:
-        return _torn_unless_followed(buf, end, sequence, seed, "the sector with the batch header was never written")
-    header = read_batch_header(buf, end, seed)
+        _check_is_last(segment, buf, end, sequence)
+        return "the sector with the batch header was never written"
+    header = read_batch_header(buf, end, segment.seed)
     if header is None:
         # The header lies in one sector, so a crash leaves all of it or nothing.
-        return TailState.CORRUPT, "damaged batch header"
+        raise storage_corrupt(path, end, "damaged batch header")
     if header.sequence != sequence:
-        return TailState.CORRUPT, f"batch {header.sequence} lies where batch {sequence} should be"
+        raise storage_corrupt(path, end, f"batch {header.sequence} lies where batch {sequence} should be")
     if header.end > len(buf):
-        return TailState.TORN, "the file ends inside a batch"
+        return "the file ends inside a batch"
     if count_zero_sectors(buf[end : header.end], end) <= header.zero_sectors:
-        return TailState.CORRUPT, f"checksum of batch {sequence} is wrong"
-    return _torn_unless_followed(buf, header.end, sequence, seed, "some sectors of the batch were never written")
+        raise storage_corrupt(path, end, f"checksum of batch {sequence} is wrong")
+    _check_is_last(segment, buf, header.end, sequence)
+    return "some sectors of the batch were never written"
 
 
-def _torn_unless_followed(buf: bytes, start: int, sequence: int, seed: int, why: str) -> tuple[TailState, str]:
-    """The tail is torn, unless a later batch follows: then this one was complete once, and was damaged later."""
+def _check_is_last(segment: Segment, buf: bytes, start: int, sequence: int) -> None:
+    """Raise StorageCorrupt if a later batch follows: then this one was complete once, and was damaged later."""
     at = buf.find(MAGIC_BYTES, start)
     while at >= 0:
-        header = read_batch_header(buf, at, seed) if at % ALIGN_BYTES == 0 else None
+        header = read_batch_header(buf, at, segment.seed) if at % ALIGN_BYTES == 0 else None
         if header is not None and header.sequence > sequence:
-            return TailState.CORRUPT, f"batch {sequence} is damaged, batch {header.sequence} follows at {at}"
+            problem = f"batch {sequence} is damaged, batch {header.sequence} follows at {at}"
+            raise storage_corrupt(segment.path, segment.end, problem)
         at = buf.find(MAGIC_BYTES, at + 1)
-    return TailState.TORN, why
 
 
 def _is_zero(buf: bytes, start: int) -> bool:

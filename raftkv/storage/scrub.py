@@ -16,12 +16,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 
-import msgspec
-
 from raftkv.storage.files import Files, storage_corrupt
 from raftkv.storage.log_format import (
     ALIGN_BYTES,
     SEGMENT_HEADER_BYTES,
+    Segment,
     decode_segment_header,
     read_batch_header,
     read_batches,
@@ -33,15 +32,8 @@ STEP_BYTES = 1 << 20
 TAKE_ANOTHER = "take a new snapshot with BGSAVE, then remove this file"
 
 
-class FullSegment(msgspec.Struct, frozen=True):
-    """A segment of the log that is not written any more. `end` is the offset after its last batch."""
-
-    path: str
-    end: int
-
-
-def check_log(files: Files, segments: Iterable[FullSegment]) -> Iterator[int]:
-    """Check `segments`. Raises StorageCorrupt at the first batch that is damaged, missing, or cannot be read."""
+def check_log(files: Files, segments: Iterable[Segment]) -> Iterator[int]:
+    """Check full segments. Raises StorageCorrupt at the first batch that is damaged, missing, or cannot be read."""
     for segment in segments:
         try:
             fd = files.open_read(segment.path)
@@ -57,7 +49,7 @@ def check_log(files: Files, segments: Iterable[FullSegment]) -> Iterator[int]:
             files.close(fd)
 
 
-def _check_segment(files: Files, fd: int, segment: FullSegment) -> Iterator[int]:
+def _check_segment(files: Files, fd: int, segment: Segment) -> Iterator[int]:
     path, end = segment.path, segment.end
     header, seed = decode_segment_header(path, files.pread(fd, SEGMENT_HEADER_BYTES, 0))
     sequence, offset, length = header.first_batch, SEGMENT_HEADER_BYTES, STEP_BYTES

@@ -44,13 +44,13 @@ from raftkv.storage.log_format import (
     EntryIndex,
     EntryLocation,
     LogBounds,
+    Segment,
     SegmentHeader,
     decode_entry,
     encode_batch,
     encode_segment_header,
 )
-from raftkv.storage.log_scan import SUFFIX, LogReplay, LogScan, TailState, segment_path
-from raftkv.storage.scrub import FullSegment
+from raftkv.storage.log_scan import LogReplay, LogScan, segment_path
 from raftkv.storage.spare_files import SpareFiles
 
 SEGMENT_BYTES = 64 << 20
@@ -66,17 +66,6 @@ _READ_GAP_MAX = 4 << 10
 that were replaced."""
 
 OnEvent = Callable[[str, dict[str, Any]], None]
-
-
-class OpenSegment(msgspec.Struct):
-    """A segment with its open file. `size` is the size of the file, and `end` the offset of the next batch."""
-
-    number: int
-    path: str
-    seed: int
-    size: int
-    end: int
-    fd: int
 
 
 class Wal(LogStore):
@@ -139,11 +128,11 @@ class Wal(LogStore):
         self._unusable: str | None = None
         """The reason why the log refuses all further writes."""
 
-        self._segments: dict[int, OpenSegment] = {}
+        self._segments: dict[int, Segment] = {}
         self._oldest = 1
         """The number of the oldest segment that is still needed."""
 
-        self._live = OpenSegment(0, directory, 0, 0, 0, -1)
+        self._live = Segment(0, directory, 0, 0, 0)
         """The newest segment, which gets the next batch. This first one is full, so the first append replaces it."""
 
         self._newest_recorded = 0
@@ -171,16 +160,20 @@ class Wal(LogStore):
     def _open(self) -> None:
         self._files.make_directory(self._directory)
         self._lock = DirectoryLock(self._files, self._directory)
-        self._choose_write(self._lock)
+        has_dsync = self._lock.write_process_id(dsync=self._fsync)
+        if self._fsync:
+            self._write = self._files.pwritev_dsync if has_dsync else self._write_then_sync
         for name in self._files.list(self._directory):
             if name.endswith(TEMPORARY):
                 self._files.unlink(f"{self._directory}/{name}")
         scan = LogScan(self._files, self._directory, self._owner)
-        replay, index = LogReplay(scan, self._index), self._index
+        replay = LogReplay(scan)
+        index = self._index = replay.index
         self._sequence = scan.sequence
         self._oldest = scan.oldest
         self._hard_state = replay.hard_state
-        self._remove_leftovers(scan.oldest)
+        for path in scan.leftovers:
+            self._files.unlink(path)
         self._open_segments(scan)
         self.recovered = RecoveredLog(
             replay.hard_state,
@@ -192,24 +185,20 @@ class Wal(LogStore):
         )
         self._prepare_next()
 
-    def _choose_write(self, lock: DirectoryLock) -> None:
-        has_dsync = lock.write_process_id(dsync=self._fsync)
-        if self._fsync:
-            self._write = self._files.pwritev_dsync if has_dsync else self._write_then_sync
-
     def _write_then_sync(self, fd: int, buffers: Sequence[Buffer], offset: int) -> None:
         self._files.pwritev(fd, buffers, offset)
         self._files.fdatasync(fd)
 
     def _open_segments(self, scan: LogScan) -> None:
-        for found in scan.segments:
-            fd = self._files.open_write(found.path)
-            segment = OpenSegment(found.number, found.path, found.seed, found.size, found.end, fd)
-            self._segments[found.number] = self._live = segment
+        for segment in scan.segments:
+            segment.fd = self._files.open_write(segment.path)
+            self._segments[segment.number] = self._live = segment
         if not scan.segments:
             self._begin_segment(0)
-        elif scan.tail.state is TailState.TORN:
-            self._cut_tail(scan)
+        elif scan.torn is not None:
+            self._files.truncate(self._live.fd, self._live.end)
+            self._live.size = self._live.end  # the segment is full now, so the next append begins another one
+            self._on_event("wal_tail_cut", msgspec.structs.asdict(scan.torn))
         if self._fsync and scan.segments:
             self._sync_again(scan)
         self._newest_recorded = scan.newest_recorded
@@ -223,13 +212,6 @@ class Wal(LogStore):
             newest = self._live.number
             store_identity(self._files, self._directory, self._owner, newest, self._oldest)
             self._newest_recorded = newest
-
-    def _cut_tail(self, scan: LogScan) -> None:
-        live, tail = self._live, scan.tail
-        self._files.truncate(live.fd, live.end)
-        live.size = live.end  # the segment is full now, so the next append begins another one
-        fields = {"file": live.path, "offset": live.end, "bytes": tail.bytes, "why": tail.why}
-        self._on_event("wal_tail_cut", fields)
 
     def _sync_again(self, scan: LogScan) -> None:
         """Make everything durable that was read: it may have come from the page cache, and not be on disk.
@@ -343,7 +325,7 @@ class Wal(LogStore):
         except OSError:
             self._spare_files.remove(spare)
             raise
-        self._live = OpenSegment(number, path, seed, spare.size, SEGMENT_HEADER_BYTES, spare.fd)
+        self._live = Segment(number, path, seed, spare.size, SEGMENT_HEADER_BYTES, spare.fd)
         self._segments[number] = self._live
         self._on_event("wal_segment", {"file": path, "bytes": spare.size})
         self._prepare_next()
@@ -383,7 +365,7 @@ class Wal(LogStore):
             self._remover.join()
             self._remover = None
 
-    def _remove(self, segments: list[OpenSegment], oldest: int) -> None:
+    def _remove(self, segments: list[Segment], oldest: int) -> None:
         """Remove `segments`. `oldest` is the number of the oldest segment before.
 
         Runs in its own thread, because no write should wait for it: IDENTITY takes two syncs, and a file system takes
@@ -414,13 +396,6 @@ class Wal(LogStore):
                 continue  # IDENTITY says that this segment is old, so the next start removes it
             self._on_event("wal_segment_removed", {"file": segment.path})
 
-    def _remove_leftovers(self, oldest: int) -> None:
-        """Remove old segments that are still there after a crash."""
-        for name in self._files.list(self._directory):
-            stem = name.removesuffix(SUFFIX)
-            if name.endswith(SUFFIX) and stem.isdecimal() and int(stem) < oldest:
-                self._files.unlink(f"{self._directory}/{name}")
-
     # ---- read
 
     def read(self, first: int, last: int, bytes_max: int) -> list[Entry]:
@@ -440,11 +415,11 @@ class Wal(LogStore):
                 self._readers -= 1
                 self._no_readers.notify_all()
 
-    def full_segments(self) -> list[FullSegment]:
+    def full_segments(self) -> list[Segment]:
         """The segments that are not written any more, for `scrub.check_log`. Any thread may call this."""
         with self._index_guard:
             live, segments = self._live, list(self._segments.values())
-        return [FullSegment(segment.path, segment.end) for segment in segments if segment.number < live.number]
+        return [segment for segment in segments if segment.number < live.number]
 
     def _read_group(self, group: list[EntryLocation], entries: list[Entry], index: int) -> None:
         """Read a group of entries with one call, and append them to `entries`. The first one has this `index`."""

@@ -134,7 +134,7 @@ def test_appending_to_a_log_in_memory_does_not_copy_it() -> None:
 def test_verify_shows_the_snapshot_position_and_the_oldest_segment(tmp_path: Path) -> None:
     load = [*long_log(), Write(None, [], (30, 1))]
     wal = open_wal(tmp_path, segment_bytes=1024)
-    assert (inspect.verify(str(tmp_path)).snapshot_position, inspect.verify(str(tmp_path)).oldest_segment) == (
+    assert (inspect.verify(str(tmp_path)).index.snapshot_position, inspect.verify(str(tmp_path)).scan.oldest) == (
         (0, 0),
         1,
     )
@@ -142,9 +142,9 @@ def test_verify_shows_the_snapshot_position_and_the_oldest_segment(tmp_path: Pat
         wal.append([write])
     wal.close()
     report = inspect.verify(str(tmp_path))
-    assert (report.snapshot_position, report.oldest_segment) == ((30, 1), int(Path(segments(tmp_path)[0]).stem))
+    assert (report.index.snapshot_position, report.scan.oldest) == ((30, 1), int(Path(segments(tmp_path)[0]).stem))
     first, *_ = inspect.dump(str(tmp_path))
-    assert first == f"the log begins with segment {report.oldest_segment}: a snapshot contains everything before"
+    assert first == f"the log begins with segment {report.scan.oldest}: a snapshot contains everything before"
 
 
 def test_the_next_append_after_a_failed_removal_fails(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ import pytest
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.machine.interface import Batch
 from raftkv.raft.messages import Entry, HardState
+from raftkv.storage.directory import Owner
 from raftkv.storage.inspect import dump, verify
 from raftkv.storage.interface import Write
 from tests.storage.disks import one, open_wal, segments
@@ -51,19 +52,21 @@ def test_dump_shows_every_record_with_its_place(log: Path) -> None:
 
 
 def test_verify_counts(log: Path) -> None:
-    report = verify(str(log))
-    assert (report.cluster_id, report.member_id, report.machine) == ("test-cluster", 1, "redis")
-    assert (report.segments, report.batches, report.first_index, report.last_index) == (2, 3, 1, 3)
-    assert report.hard_state == HardState(4, 2, 0)
-    assert (report.bytes_on_disk, report.torn) == (8192, None)
-    assert 512 * 2 + 3500 < report.bytes_used < 512 * 2 + 4096
+    found = verify(str(log))
+    scan, index = found.scan, found.index
+    assert scan.owner == Owner("test-cluster", 1, "redis")
+    assert (len(scan.segments), scan.sequence - scan.first_sequence) == (2, 3)
+    assert (index.snapshot_position, index.last_index) == ((0, 0), 3)
+    assert found.hard_state == HardState(4, 2, 0)
+    assert (sum(each.size for each in scan.segments), scan.torn) == (8192, None)
+    assert 512 * 2 + 3500 < sum(each.end for each in scan.segments) < 512 * 2 + 4096
 
 
 def test_an_incomplete_end_is_reported_and_not_changed(log: Path) -> None:
     path = Path(segments(log)[1])
     path.write_bytes(path.read_bytes()[:2000])
     before = snapshot(log)
-    torn = verify(str(log)).torn
+    torn = verify(str(log)).scan.torn
     assert torn is not None
     assert (torn.file, torn.offset, torn.bytes) == (str(path), 512, 2000 - 512)
     assert "torn tail of 1488 bytes: the file ends inside a batch" in list(dump(str(log)))[-1]
@@ -83,9 +86,9 @@ def test_damage_is_raised_after_the_lines_before_it(log: Path) -> None:
 
 def test_the_log_of_a_running_member_can_be_inspected(log: Path) -> None:
     wal = open_wal(log)
-    assert verify(str(log)).last_index == 3
+    assert verify(str(log)).index.last_index == 3
     wal.append([one(4, 5)])
-    assert verify(str(log)).last_index == 4
+    assert verify(str(log)).index.last_index == 4
     wal.close()
 
 

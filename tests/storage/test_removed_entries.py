@@ -148,8 +148,8 @@ def test_segments_that_a_crash_has_left_are_deleted_at_the_next_start(tmp_path: 
 
 def test_verify_and_dump_show_where_the_log_begins(tmp_path: Path) -> None:
     run(tmp_path, [*long_log(), Write(None, [], (30, 1))])
-    report = inspect.verify(str(tmp_path))
-    assert (report.first_index, report.last_index) == (31, 40)
+    index = inspect.verify(str(tmp_path)).index
+    assert (index.snapshot_position, index.last_index) == ((30, 1), 40)
     assert any("snapshot_position index=30 term=1" in line for line in inspect.dump(str(tmp_path)))
 
 
