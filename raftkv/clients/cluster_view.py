@@ -16,7 +16,7 @@ from raftkv.settings import split_address
 
 @dataclass(frozen=True, slots=True)
 class PeerView:
-    """Another member. Only the leader knows `match` and `next`.
+    """A member. Only the leader knows `match` and `next` of the others.
 
     silence_ms: None if the member is not connected.
     offset: `match`, which a follower hears from the leader once a second.
@@ -57,8 +57,24 @@ def peers(server: ServingMember) -> list[PeerView]:
     return found
 
 
-def leads(server: ServingMember) -> bool:
-    return server.replica.leads
+def own_view(server: ServingMember) -> PeerView:
+    """This member, described like the others."""
+    status = server.replica.status()
+    return PeerView(
+        id=status.member_id,
+        peer_address=status.membership.addresses.get(status.member_id, ""),
+        client_address=server.client_address_of(status.member_id),
+        is_connected=True,
+        silence_ms=0,
+        match=status.synced,
+        next=None,
+        offset=server.replica.applied,
+    )
+
+
+def known_peers(server: ServingMember) -> list[PeerView]:
+    """The other members whose client address is known."""
+    return [peer for peer in peers(server) if peer.client_host_and_port[0]]
 
 
 def leader_address(server: ServingMember) -> str | None:

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from raftkv.clients.member import ClientState
 from raftkv.commands.command import Command, Kind
-from raftkv.commands.numbers import parse_integer
-from raftkv.commands.replies import Error, printable
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import Error
 from raftkv.commands.rows import Rows
+from raftkv.redis.commands.arguments import integer
 
 
 class LocalRows(Rows):
@@ -23,14 +24,9 @@ class LocalRows(Rows):
         subject.last_command = subcommand.name.encode()
 
 
-def wrong_words(argv: list[bytes]) -> Error:
-    """Redis's reply to a subcommand whose words do not fit."""
-    name, subcommand = printable(argv[0]).upper(), printable(argv[1])
-    return Error(f"ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try {name} HELP.")
-
-
-def timeout_ms_in(word: bytes) -> int | Error:
-    timeout_ms = parse_integer(word)
-    if timeout_ms is None:
-        return Error("ERR timeout is not an integer or out of range")
-    return Error("ERR timeout is negative") if timeout_ms < 0 else timeout_ms
+def timeout_ms_in(word: bytes) -> int:
+    """Raises Refused."""
+    timeout_ms = integer(word, Error("ERR timeout is not an integer or out of range"))
+    if timeout_ms < 0:
+        raise Refused(Error("ERR timeout is negative"))
+    return timeout_ms

@@ -56,6 +56,15 @@ class CommandTable(dict[bytes, Command]):
         """The row of a command, in whatever case its name is written."""
         return self.get(name) or self.get(name.lower())
 
+    def find(self, argv: list[bytes]) -> Command | None:
+        """The row that [name] or [container, subcommand, ...] means. Further words are arguments."""
+        row = self.lookup(argv[0])
+        return row.subcommand(argv[1]) if row is not None and row.subcommands and len(argv) > 1 else row
+
+    def with_subcommands(self) -> list[Command]:
+        """All rows, each followed by those of its subcommands."""
+        return [each for row in self.rows for each in (row, *row.subcommands)]
+
     def row_of(self, argv: list[bytes]) -> Command | None:
         """The row by which `argv` is carried out."""
         row = self.lookup(argv[0])

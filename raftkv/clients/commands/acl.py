@@ -14,12 +14,12 @@ from raftkv.clients.internal_requests import InternalRequest
 from raftkv.clients.member import MUST_NOT_WAIT, ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
 from raftkv.clients.parts.users import AclLogEntry
-from raftkv.clients.rows import LocalRows, wrong_words
-from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_AN_INTEGER, Refused
+from raftkv.clients.rows import LocalRows
+from raftkv.commands.refusals import Refused, wrong_words
 from raftkv.commands.replies import OK, Error, Reply, SetReply, printable, wrong_arity
 from raftkv.machine.internal_commands import CHANGED_MEANWHILE, users_command
 from raftkv.member import clock, passwords, users_file
+from raftkv.redis.commands.arguments import integer
 from raftkv.users.rules import (
     CATEGORIES,
     DEFAULT_USER,
@@ -94,7 +94,9 @@ class ChangingUsers(InternalRequest):
     def _submit(self) -> None:
         """Raises Refused."""
         server = self.client.server
-        self._check_rights()
+        # Another change that came first may have taken the client's right away, or deleted its user.
+        if (refusal := self.client.account.refusal(self.argv)) is not None:
+            raise Refused(refusal)
         self._base, texts = server.shared.newest_users()
         changes, self._reply = self._compute(texts)
         if not self._base:
@@ -134,13 +136,6 @@ class ChangingUsers(InternalRequest):
             self._reply = refused.reply
             return self._end()
         return NO_REPLY
-
-    def _check_rights(self) -> None:
-        """Look once more whether the client may do this. Another change that came first may have taken the right away,
-        or deleted the user. Raises Refused."""
-        refusal = self.client.account.refusal(self.argv)
-        if refusal is not None:
-            raise Refused(refusal)
 
     def _end(self) -> Reply:
         client = self.client
@@ -297,23 +292,20 @@ def who_am_i(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 @command("acl|cat", -2, "noscript loading stale")
 def categories(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
-        return wrong_words(argv)
+        return wrong_words("ACL", argv[1])
     if len(argv) == 2:
         return [category.encode() for category in CATEGORIES]
     wanted = argv[2].lower().decode(errors="replace")
     if wanted not in CATEGORIES:
         return Error(f"ERR Unknown category '{printable(argv[2])}'")
-    rows = (each for row in client.server.commands.rows for each in (row, *row.subcommands))
-    return [row.name.encode() for row in rows if f"@{wanted}" in row.categories]
+    return [row.name.encode() for row in client.server.commands.with_subcommands() if f"@{wanted}" in row.categories]
 
 
 @command("acl|genpass", -2, "noscript loading stale")
 def generate_password(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     if len(argv) > 3:
-        return wrong_words(argv)
-    bits = parse_integer(argv[2]) if len(argv) == 3 else 256
-    if bits is None:
-        return NOT_AN_INTEGER
+        return wrong_words("ACL", argv[1])
+    bits = integer(argv[2]) if len(argv) == 3 else 256
     if not 0 < bits <= GENPASS_BITS_MAX:
         return Error(
             "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to"
@@ -329,9 +321,7 @@ def dry_run(client: ClientState, argv: list[bytes]) -> Reply:
     account = server.users.get(argv[2])
     if account is None:
         return Error(f"ERR User '{printable(argv[2])}' not found")
-    row = server.commands.lookup(command[0])
-    if row is not None and row.subcommands and len(command) > 1:
-        row = row.subcommand(command[1])
+    row = server.commands.find(command)
     if row is None:
         return Error(f"ERR Command '{printable(command[0])}' not found")
     if not row.takes(len(command)):
@@ -344,13 +334,11 @@ def dry_run(client: ClientState, argv: list[bytes]) -> Reply:
 def log(client: ClientState, argv: list[bytes]) -> Reply:
     accounts = client.server.users
     if len(argv) > 3:
-        return wrong_words(argv)
+        return wrong_words("ACL", argv[1])
     if argv[2:] and argv[2].lower() == b"reset":
         accounts.acl_log.clear()
         return OK
-    count = parse_integer(argv[2]) if len(argv) == 3 else LOG_SHOWN
-    if count is None:
-        return NOT_AN_INTEGER
+    count = integer(argv[2]) if len(argv) == 3 else LOG_SHOWN
     now_ms = client.server.now_ms()
     return [_shown(entry, now_ms) for entry in list(accounts.acl_log)[: max(0, count)]]
 

@@ -7,8 +7,8 @@ from typing import Final
 from raftkv.clients.member import ClientState
 from raftkv.clients.rows import LocalRows
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_AN_INTEGER
-from raftkv.commands.replies import OK, Error, Reply, Simple, Verbatim, printable, wrong_arity
+from raftkv.commands.refusals import NOT_AN_INTEGER, wrong_words
+from raftkv.commands.replies import OK, Error, Reply, Simple, Verbatim, wrong_arity
 from raftkv.commands.rows import REDIS_VERSION, help_reply
 from raftkv.member import clock
 
@@ -116,8 +116,7 @@ def debug(client: ClientState, argv: list[bytes]) -> Reply:
         return OK
     if subcommand == b"error" and len(argv) == 3:
         return Error(argv[2].decode("utf-8", "surrogateescape"))
-    word = printable(argv[1])
-    return Error(f"ERR unknown subcommand or wrong number of arguments for '{word}'. Try DEBUG HELP.")
+    return wrong_words("DEBUG", argv[1])
 
 
 def _seconds(text: bytes) -> float:

@@ -9,15 +9,14 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.clients.commands import kill, tracking
-from raftkv.clients.commands.kill import client_types
 from raftkv.clients.commands.login import NAME_REFUSED, is_printable_name
 from raftkv.clients.descriptions import line
 from raftkv.clients.member import ALL_REPLIES, ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
-from raftkv.clients.rows import LocalRows, timeout_ms_in, wrong_words
-from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX
+from raftkv.clients.rows import LocalRows, timeout_ms_in
+from raftkv.commands.refusals import SYNTAX, wrong_words
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Reply, Verbatim, printable
+from raftkv.redis.commands.arguments import integer
 
 command: Final = LocalRows("connection", acl="connection")
 
@@ -39,14 +38,9 @@ def list_(client: ClientState, argv: list[bytes]) -> Reply:
     clients = client.server.clients
     chosen = list(clients.values())
     if len(argv) == 4 and argv[2].lower() == b"type":
-        refusal = kill.unknown_type(argv[3])
-        if refusal is not None:
-            return refusal
-        chosen = [each for each in chosen if argv[3].lower() in client_types(each)]
+        chosen = list(filter(kill.of_type(argv[3]), chosen))
     elif len(argv) > 3 and argv[2].lower() == b"id":
-        ids = [parse_integer(text) for text in argv[3:]]
-        if None in ids:
-            return Error("ERR Invalid client ID")
+        ids = [integer(text, Error("ERR Invalid client ID")) for text in argv[3:]]
         chosen = [clients[number] for number in ids if number in clients]
     elif len(argv) != 2:
         return SYNTAX
@@ -114,14 +108,10 @@ def no_touch(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 def pause(client: ClientState, argv: list[bytes]) -> Reply:
     mode = argv[3].lower() if len(argv) > 3 else b"all"
     if len(argv) > 4:
-        return wrong_words(argv)
+        return wrong_words("CLIENT", argv[1])
     if mode not in (b"write", b"all"):
         return Error("ERR CLIENT PAUSE mode must be WRITE or ALL")
-    timeout_ms = timeout_ms_in(argv[2])
-    if isinstance(timeout_ms, Error):
-        return timeout_ms
-    server = client.server
-    server.pause.begin(server.now_ms() + timeout_ms, stops_reads=mode == b"all")
+    client.server.pause.begin(client.server.now_ms() + timeout_ms_in(argv[2]), stops_reads=mode == b"all")
     return OK
 
 
@@ -135,14 +125,11 @@ def unpause(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 def unblock(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     """End the waiting of another client: BLPOP and its relatives, or WAIT."""
     if len(argv) > 4:
-        return wrong_words(argv)
+        return wrong_words("CLIENT", argv[1])
     reason = argv[3].lower() if len(argv) == 4 else b"timeout"
     if reason not in _UNBLOCK_REASONS:
         return Error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
-    number = parse_integer(argv[2])
-    if number is None:
-        return NOT_AN_INTEGER
-    target = client.server.clients.get(number)
+    target = client.server.clients.get(integer(argv[2]))
     if target is None:
         return 0
     if target.waiting is not None:

@@ -13,10 +13,17 @@ are then refused, as by a Redis without a cluster.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final
 
-from raftkv.clients.cluster_view import host_and_port, is_cluster, node_id, peers, when_led
+from raftkv.clients.cluster_view import (
+    PeerView,
+    host_and_port,
+    is_cluster,
+    known_peers,
+    node_id,
+    own_view,
+    when_led,
+)
 from raftkv.clients.commands.cluster_keys import count_keys_in_slot, get_keys_in_slot
 from raftkv.clients.member import ClientState, ServingMember
 from raftkv.clients.no_reply import NoReply
@@ -31,43 +38,16 @@ NO_CLUSTER: Final = Error("ERR This instance has cluster support disabled")
 NOT_A_MASTER: Final = Error("ERR The specified node is not a master")
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterNode:
-    """A member as Redis Cluster knows it. `offset`: the newest entry that it is known to have. 0: this member does not
-    know, because neither of the two leads."""
-
-    id: str
-    host: str
-    port: int
-    peer_port: int
-    is_self: bool
-    leads: bool
-    is_connected: bool
-    offset: int
-
-
-def nodes(server: ServingMember, leader_id: int | None) -> list[ClusterNode]:
+def nodes(server: ServingMember, leader_id: int | None) -> list[PeerView]:
     """The members whose client address is known, the leader first."""
-    own = server.settings.node.id
-    host, port = host_and_port(server.client_address_of(own))
-    peer_port = host_and_port(server.settings.peer.address)[1]
-    applied = server.replica.applied
-    found = [ClusterNode(node_id(server, own), host, port, peer_port, True, own == leader_id, True, applied)]
-    for peer in peers(server):
-        host, port = peer.client_host_and_port
-        if host:
-            identity, peer_port = node_id(server, peer.id), host_and_port(peer.peer_address)[1]
-            leads = peer.id == leader_id
-            offset = server.replica.status().commit if leads else peer.offset
-            found.append(ClusterNode(identity, host, port, peer_port, False, leads, peer.is_connected, offset))
-    return sorted(found, key=lambda node: not node.leads)
+    return sorted([own_view(server), *known_peers(server)], key=lambda node: node.id != leader_id)
 
 
 @command("cluster|slots", 2, "stale")
 def slots(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     def answer(leader_id: int) -> Reply:
         known = [node for node in nodes(client.server, leader_id) if node.is_connected]
-        owners: list[Reply] = [[node.host, node.port, node.id, {}] for node in known]
+        owners: list[Reply] = [[*node.client_host_and_port, node_id(client.server, node.id), {}] for node in known]
         return [[0, SLOTS - 1, *owners]]
 
     return when_led(client, answer)
@@ -76,20 +56,22 @@ def slots(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: A
 @command("cluster|shards", 2, "stale")
 def shards(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     def answer(leader_id: int) -> Reply:
-        known = [_shard_node(node) for node in nodes(client.server, leader_id)]
+        known = [_shard_node(client.server, node, node.id == leader_id) for node in nodes(client.server, leader_id)]
         return [{b"slots": [0, SLOTS - 1], b"nodes": known}]
 
     return when_led(client, answer)
 
 
-def _shard_node(node: ClusterNode) -> Reply:
+def _shard_node(server: ServingMember, node: PeerView, leads: bool) -> Reply:
+    host, port = node.client_host_and_port
+    is_own = node.id == server.settings.node.id
     return {
-        b"id": node.id,
-        b"port": node.port,
-        b"ip": node.host,
-        b"endpoint": node.host,
-        b"role": "master" if node.leads else "replica",
-        b"replication-offset": node.offset,
+        b"id": node_id(server, node.id),
+        b"port": port,
+        b"ip": host,
+        b"endpoint": host,
+        b"role": "master" if leads else "replica",
+        b"replication-offset": server.replica.status().commit if leads and not is_own else node.offset,
         b"health": "online" if node.is_connected else "fail",
     }
 
@@ -104,13 +86,13 @@ def nodes_text(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 def replicas(client: ClientState, argv: list[bytes]) -> Reply:
     """The other members, if `argv` names the leader."""
     server = client.server
-    known = {node.id: node for node in nodes(server, server.reachable_leader())}
-    master = known.get(printable(argv[2]))
-    if master is None:
-        return Error(f"ERR Unknown node {printable(argv[2])}")
-    if not master.leads:
+    leader_id, name = server.reachable_leader(), printable(argv[2])
+    known = {node_id(server, node.id): node.id for node in nodes(server, leader_id)}
+    if name not in known:
+        return Error(f"ERR Unknown node {name}")
+    if known[name] != leader_id:
         return NOT_A_MASTER
-    return [line.encode() for line in _node_lines(server) if not line.startswith(master.id)]
+    return [line.encode() for line in _node_lines(server) if not line.startswith(name)]
 
 
 def _node_lines(server: ServingMember) -> Iterator[str]:
@@ -118,17 +100,13 @@ def _node_lines(server: ServingMember) -> Iterator[str]:
     leader = "-" if leader_id is None else node_id(server, leader_id)
     term = server.replica.status().term
     for node in nodes(server, leader_id):
-        flags = ",".join(
-            word
-            for word, holds in (
-                ("myself", node.is_self),
-                ("master" if node.leads else "slave", True),
-                ("fail", not node.is_connected),
-            )
-            if holds
-        )
-        line = f"{node.id} {node.host}:{node.port}@{node.peer_port} {flags} {'-' if node.leads else leader} 0 0 {term}"
-        yield f"{line} {'connected' if node.is_connected else 'disconnected'}{f' 0-{SLOTS - 1}' if node.leads else ''}"
+        is_own = node.id == server.settings.node.id
+        host, port = node.client_host_and_port
+        _, peer_port = host_and_port(server.settings.peer.address if is_own else node.peer_address)
+        role, master, slots = ("master", "-", f" 0-{SLOTS - 1}") if node.id == leader_id else ("slave", leader, "")
+        flags = f"myself,{role}" if is_own else role if node.is_connected else f"{role},fail"
+        link = "connected" if node.is_connected else "disconnected"
+        yield f"{node_id(server, node.id)} {host}:{port}@{peer_port} {flags} {master} 0 0 {term} {link}{slots}"
 
 
 @command("cluster|info", 2, "stale")

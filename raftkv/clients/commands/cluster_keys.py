@@ -14,12 +14,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.clients.member import MUST_NOT_WAIT, ClientState, ServingMember
+from raftkv.clients.member import MUST_NOT_WAIT, ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
 from raftkv.commands.keys import SLOTS, hash_slot
-from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_AN_INTEGER
 from raftkv.commands.replies import Error, Reply
+from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.machine import RedisMachine
 
@@ -31,9 +30,7 @@ INVALID_SLOT_OR_COUNT: Final = Error("ERR Invalid slot or number of keys")
 
 
 def count_keys_in_slot(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
-    slot = parse_integer(argv[2])
-    if slot is None:
-        return NOT_AN_INTEGER
+    slot = integer(argv[2])
     if not 0 <= slot < SLOTS:
         return INVALID_SLOT
     walk = KeyWalk(client, slot, None)
@@ -41,9 +38,7 @@ def count_keys_in_slot(client: ClientState, argv: list[bytes]) -> Reply | NoRepl
 
 
 def get_keys_in_slot(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
-    slot, count = parse_integer(argv[2]), parse_integer(argv[3])
-    if slot is None or count is None:
-        return NOT_AN_INTEGER
+    slot, count = integer(argv[2]), integer(argv[3])
     if not 0 <= slot < SLOTS or count < 0:
         return INVALID_SLOT_OR_COUNT
     walk = KeyWalk(client, slot, count)
@@ -62,11 +57,7 @@ class KeyWalk:
 
     def begin(self, answer: Callable[[], Reply]) -> Reply | NoReply:
         """Reply with `answer()` when the walk is over. Return the result from a handler."""
-
-        def poll() -> Reply | NoReply:
-            return answer() if self._go_on() else NO_REPLY
-
-        reply = self.client.answer_when(poll)
+        reply = self.client.answer_when(lambda: answer() if self._go_on() else NO_REPLY)
         if reply is MUST_NOT_WAIT and self.client.server.key_walker is self.client:
             # Nobody continues this walk, and the next one would wait until the client is gone.
             self.client.server.key_walker = None
@@ -75,9 +66,9 @@ class KeyWalk:
     def _go_on(self) -> bool:
         """Look through one slice. Returns whether it was the last."""
         server = self.client.server
-        database = _database(server)
-        if database is None:
+        if not isinstance(server.replica.machine, RedisMachine):
             return True
+        database = server.replica.machine.keyspace.databases[0]  # the only one of a Redis Cluster
         if server.key_walker is not self.client:
             if server.key_walker is not None and not server.key_walker.closed:
                 return False
@@ -98,9 +89,3 @@ class KeyWalk:
                 if len(self.found) == self._limit:
                     return
                 self.found.append(key)
-
-
-def _database(server: ServingMember) -> Database | None:
-    """Database 0, the only one of a Redis Cluster."""
-    machine = server.replica.machine
-    return machine.keyspace.databases[0] if isinstance(machine, RedisMachine) else None

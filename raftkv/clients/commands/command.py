@@ -6,7 +6,7 @@ each list: flags, categories and the like are sets of status lines, others are a
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from functools import cache
 from typing import Any, Final
 
@@ -27,25 +27,11 @@ WRONG_COUNT: Final = Error("ERR Invalid number of arguments specified for comman
 UNCLEAR_KEYS: Final = Error("ERR Invalid arguments specified for command")
 
 
-def find(server: ServingMember, argv: list[bytes]) -> Command | None:
-    """The row that [name] or [container, subcommand, ...] means. Further words are arguments."""
-    row = server.commands.lookup(argv[0])
-    if row is None or not row.subcommands or len(argv) == 1:
-        return row
-    return row.subcommand(argv[1])
-
-
 def find_full_name(server: ServingMember, name: bytes) -> Command | None:
     """The row of a name such as `get` or `client|kill`."""
     parts = name.split(b"|")
-    if len(parts) > 2:
-        return None
-    row = find(server, parts)
-    return None if row is not None and len(parts) == 2 and not _is_subcommand(row) else row
-
-
-def _is_subcommand(row: Command) -> bool:
-    return "|" in row.name
+    row = server.commands.find(parts)
+    return row if row is not None and row.name.count("|") + 1 == len(parts) else None
 
 
 def everything(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
@@ -77,66 +63,54 @@ def docs(client: ClientState, argv: list[bytes]) -> Reply:
 
 @command("command|list", -2, "loading stale")
 def list_(client: ClientState, argv: list[bytes]) -> Reply:
-    fits: Callable[[Command], bool] | None = None
+    rows = client.server.commands.with_subcommands()
     if len(argv) == 5 and argv[2].lower() == b"filterby":
-        fits = _filter(argv[3].lower(), argv[4])
-    elif len(argv) == 2:
-        fits = _any
-    if fits is None:
+        rows = _filtered(rows, argv[3].lower(), argv[4])
+    elif len(argv) != 2:
         return SYNTAX
-    return [row.name.encode() for row in _with_subcommands(client.server.commands.rows) if fits(row)]
+    return [row.name.encode() for row in rows]
 
 
-def _filter(kind: bytes, value: bytes) -> Callable[[Command], bool] | None:
+def _filtered(rows: list[Command], kind: bytes, value: bytes) -> list[Command]:
+    """Raises Refused."""
     if kind == b"module":
-        return lambda row: False  # noqa: ARG005 (there are no modules)
+        return []  # there are no modules
     if kind == b"aclcat":
         category = "@" + value.decode("utf-8", "replace").lower()
-        return lambda row: category in row.categories
-    if kind == b"pattern":
-        try:
-            matches = glob_matcher(value.lower())
-        except Refused:  # the pattern is longer than any name
-            return lambda row: False  # noqa: ARG005
-        return lambda row: matches(row.name.encode())
-    return None
-
-
-def _any(row: Command) -> bool:  # noqa: ARG001
-    return True
-
-
-def _with_subcommands(rows: Iterable[Command]) -> Iterator[Command]:
-    for row in rows:
-        yield row
-        yield from row.subcommands
+        return [row for row in rows if category in row.categories]
+    if kind != b"pattern":
+        raise Refused(SYNTAX)
+    try:
+        matches = glob_matcher(value.lower())
+    except Refused:  # the pattern is longer than any name
+        return []
+    return [row for row in rows if matches(row.name.encode())]
 
 
 @command("command|getkeys", -4, "loading stale", takes_many_words=True)
 def get_keys(client: ClientState, argv: list[bytes]) -> Reply:
-    found = _find_keys(client, argv[2:])
-    return found if isinstance(found, Error) else [key for key, _ in found]
+    return [key for key, _ in _find_keys(client, argv[2:])]
 
 
 @command("command|getkeysandflags", -4, "loading stale", takes_many_words=True)
 def get_keys_and_flags(client: ClientState, argv: list[bytes]) -> Reply:
-    found = _find_keys(client, argv[2:])
-    if isinstance(found, Error):
-        return found
-    return [[key, words(flags)] for key, flags in found]
+    return [[key, words(flags)] for key, flags in _find_keys(client, argv[2:])]
 
 
-def _find_keys(client: ClientState, argv: list[bytes]) -> list[tuple[bytes, list[str]]] | Error:
-    row = find(client.server, argv)
+def _find_keys(client: ClientState, argv: list[bytes]) -> list[tuple[bytes, list[str]]]:
+    """Raises Refused."""
+    row = client.server.commands.find(argv)
     if row is None:
-        return NO_SUCH_COMMAND
+        raise Refused(NO_SUCH_COMMAND)
     has_keys = any("not_key" not in spec["flags"] for spec in row.key_specs) if row.key_specs else row.keys[0]
     if not has_keys:
-        return NO_KEYS
+        raise Refused(NO_KEYS)
     if not row.takes(len(argv)):
-        return WRONG_COUNT
+        raise Refused(WRONG_COUNT)
     keys = keys_of(row, argv)
-    return UNCLEAR_KEYS if keys is None else keys
+    if keys is None:
+        raise Refused(UNCLEAR_KEYS)
+    return keys
 
 
 @cache

@@ -89,7 +89,7 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     change = Change()
     for name, text in chosen:
         try:
-            change.add(name, name.read(text))
+            change.add(name, str(name.read(text)))
         except BadValue as error:
             return _failed(name, str(error))
     if change.unused.get(APPENDFSYNC.unused, "no") != "no" and client.server.settings.storage.fsync != "always":

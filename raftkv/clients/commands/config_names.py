@@ -34,7 +34,7 @@ class Name:
     """A name in CONFIG.
 
     show: gives the present value.
-    read: turns a client's text into the setting's own spelling, or raises BadValue.
+    read: turns a client's text into a value whose `str` is the setting's own spelling, or raises BadValue.
     replicated: the name of one of the machine's own settings, which are the same on all members.
     unused: the key under which a value without an effect is kept.
     refusal: why a constant cannot be changed.
@@ -43,7 +43,7 @@ class Name:
     name: str
     show: Callable[[Settings], str]
     setting: str = ""
-    read: Callable[[str], str] = str
+    read: Callable[[str], object] = str
     replicated: str = ""
     unused: str = ""
     refusal: str = IMMUTABLE
@@ -53,25 +53,20 @@ class Name:
         return bool(self.replicated or self.unused or (self.setting and BY_NAME[self.setting].set_for))
 
 
-def _own_names() -> Iterator[Name]:
-    for setting in SETTINGS:
-        yield Name(setting.dashed, _show_setting(setting), setting.name, _read_setting(setting))
-
-
 def _show_setting(setting: Setting) -> Callable[[Settings], str]:
     return lambda settings: setting.text(setting.get(settings))
 
 
-def _read_setting(setting: Setting) -> Callable[[str], str]:
+def _read_setting(setting: Setting) -> Callable[[str], object]:
     limits = typing.get_args(setting.type)[1]
     if isinstance(setting.default, bool):
         return yes_or_no
     if isinstance(setting.default, int):
-        return lambda text: str(whole_number(text, limits.ge, limits.le or INTEGER_MAX))
+        return lambda text: whole_number(text, limits.ge, limits.le or INTEGER_MAX)
     return one_of({word.lower(): word for word in setting.choices}) if setting.choices else str
 
 
-def _alias(name: str, setting: str, read: Callable[[str], str] | None = None) -> Name:
+def _alias(name: str, setting: str, read: Callable[[str], object] | None = None) -> Name:
     return Name(name, _show_setting(BY_NAME[setting]), setting, read or _read_setting(BY_NAME[setting]))
 
 
@@ -91,7 +86,7 @@ def _constant(name: str, value: str, refusal: str = IMMUTABLE) -> Name:
 
 def _replicated(name: str, read: Callable[[str, int], int], *more_names: str) -> Iterator[Name]:
     for each in (name, *more_names):
-        yield Name(each, lambda _: "", read=lambda text: str(read(text, 0)), replicated=name.replace("-", "_"))
+        yield Name(each, lambda _: "", read=lambda text: read(text, 0), replicated=name.replace("-", "_"))
 
 
 BUFFER_LIMITS: Final = _alias("client-output-buffer-limit", "client.pubsub_buffer_limit", str)
@@ -112,17 +107,17 @@ _REDIS_NAMES: Final = (
     _alias("databases", "redis.databases"),
     _alias("dir", "node.data_dir"),
     _alias("enable-debug-command", "redis.enable_debug_command"),
-    _alias("maxclients", "client.clients_max", lambda text: str(whole_number(text, 1, 2**32 - 1))),
+    _alias("maxclients", "client.clients_max", lambda text: whole_number(text, 1, 2**32 - 1)),
     _alias("requirepass", "client.requirepass"),
     _alias("aclfile", "client.users_file"),
     _alias("protected-mode", "client.protected_mode"),
-    _alias("client-query-buffer-limit", "client.query_buffer_bytes_max", lambda text: str(memory_size(text, 1 << 20))),
+    _alias("client-query-buffer-limit", "client.query_buffer_bytes_max", lambda text: memory_size(text, 1 << 20)),
     BUFFER_LIMITS,
     Name(
         "timeout",
         lambda settings: str(settings.client.idle_timeout_ms // 1000),
         "client.idle_timeout_ms",
-        lambda text: str(whole_number(text, 0, 2**31 - 1) * 1000),
+        lambda text: whole_number(text, 0, 2**31 - 1) * 1000,
     ),
     Name(
         "loglevel",
@@ -130,13 +125,13 @@ _REDIS_NAMES: Final = (
         "log.level",
         one_of(_LOG_LEVELS),
     ),
-    _alias("slowlog-log-slower-than", "log.slow_us_min", lambda text: str(whole_number(text, -1))),
-    _alias("slowlog-max-len", "log.slow_commands_max", lambda text: str(min(whole_number(text, 0), SLOW_COMMANDS_MAX))),
-    _alias("latency-monitor-threshold", "log.latency_ms_min", lambda text: str(whole_number(text, 0))),
+    _alias("slowlog-log-slower-than", "log.slow_us_min", lambda text: whole_number(text, -1)),
+    _alias("slowlog-max-len", "log.slow_commands_max", lambda text: min(whole_number(text, 0), SLOW_COMMANDS_MAX)),
+    _alias("latency-monitor-threshold", "log.latency_ms_min", lambda text: whole_number(text, 0)),
     APPENDFSYNC,
     Name("cluster-enabled", lambda settings: "yes" if settings.client.routing == "redirect" else "no"),
     _constant("daemonize", "no"),
-    _alias("maxmemory", "redis.memory_bytes_max", lambda text: str(memory_size(text, 0))),
+    _alias("maxmemory", "redis.memory_bytes_max", lambda text: memory_size(text, 0)),
     _alias("maxmemory-clients", "client.memory_max", share_or_size),
     _alias("maxmemory-policy", "redis.eviction_policy"),
     _alias("maxmemory-samples", "redis.eviction_samples"),
@@ -168,4 +163,5 @@ _REDIS_NAMES: Final = (
     *(Name(each.name, _show_constant(each.default), read=each.read, unused=each.key) for each in UNUSED),
     *(_old_name(name, *new) for name, new in old_names.SETTINGS.items()),
 )
-NAMES: Final[Mapping[str, Name]] = {each.name: each for each in (*_REDIS_NAMES, *_own_names())}
+_OWN_NAMES: Final = [_alias(setting.dashed, setting.name) for setting in SETTINGS]
+NAMES: Final[Mapping[str, Name]] = {each.name: each for each in (*_REDIS_NAMES, *_OWN_NAMES)}

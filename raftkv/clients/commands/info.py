@@ -15,7 +15,7 @@ from functools import cache
 from typing import Final
 
 from raftkv import compiled
-from raftkv.clients.cluster_view import forty_digits, host_and_port, is_cluster, leader_address, leads, mode, peers
+from raftkv.clients.cluster_view import forty_digits, host_and_port, is_cluster, leader_address, mode, peers
 from raftkv.clients.commands.snapshots import last_save
 from raftkv.clients.commands.unused_names import PERCENTILES, value_of
 from raftkv.clients.member import ClientState, ServingMember
@@ -274,7 +274,7 @@ def _replication(server: ServingMember) -> Fields:
         "repl_backlog_first_byte_offset": status.first,
         "repl_backlog_histlen": status.last - status.first + 1 if status.first else 0,
     }
-    if not leads(server):
+    if not server.replica.leads:
         host, port = host_and_port(leader_address(server))
         silence_ms = next((peer.silence_ms for peer in peers(server) if peer.id == status.leader_id), None)
         down_s = (server.now_ms() - server.publishing.leader_watch.seen_ms) // 1000

@@ -7,9 +7,9 @@ from typing import Final
 
 from raftkv.clients.member import ClientState
 from raftkv.clients.rows import LocalRows
-from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import SYNTAX
+from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import OK, Error, Reply, printable
+from raftkv.redis.commands.arguments import at_least
 
 command: Final = LocalRows("connection", acl="connection")
 
@@ -19,13 +19,11 @@ CLIENT_TYPES: Final = frozenset({b"normal", b"master", b"slave", b"replica", b"p
 Filter = Callable[["ClientState"], bool]
 
 
-def client_types(client: ClientState) -> frozenset[bytes]:
-    """The names of the client's type. It is never "replica", because other members use another port."""
-    return frozenset({b"pubsub" if client.subscriptions else b"normal"})
-
-
-def unknown_type(name: bytes) -> Error | None:
-    return None if name.lower() in CLIENT_TYPES else Error(f"ERR Unknown client type '{printable(name)}'")
+def of_type(name: bytes) -> Filter:
+    """Raises Refused for an unknown type. No client is a "replica", because other members use another port."""
+    if name.lower() not in CLIENT_TYPES:
+        raise Refused(Error(f"ERR Unknown client type '{printable(name)}'"))
+    return lambda client: name.lower() == (b"pubsub" if client.subscriptions else b"normal")
 
 
 @command("client|kill", -3, "admin noscript loading stale")
@@ -46,27 +44,22 @@ def kill(client: ClientState, argv: list[bytes]) -> Reply:
             continue
         if option == b"user" and client.server.users.get(value) is None:
             return Error(f"ERR No such user '{printable(value)}'")
-        made = _filter(option, value)
-        if isinstance(made, Error):
-            return made
-        filters.append(made)
-    clients = client.server.clients.values()
-    victims = [each for each in clients if all(fits(each) for fits in filters)]
+        filters.append(_filter(option, value))
     if spares_me:
-        victims = [each for each in victims if each is not client]
+        filters.append(lambda each: each is not client)
+    victims = [each for each in client.server.clients.values() if all(fits(each) for fits in filters)]
     _close(client, victims)
     return len(victims)
 
 
-def _filter(option: bytes, value: bytes) -> Filter | Error:
+def _filter(option: bytes, value: bytes) -> Filter:
+    """Raises Refused."""
     text = value.decode("utf-8", "surrogateescape")
     if option == b"id":
-        number = parse_integer(value)
-        if number is None or number < 1:
-            return Error("ERR client-id should be greater than 0")
+        number = at_least(1, value, Error("ERR client-id should be greater than 0"))
         return lambda client: client.id == number
     if option == b"type":
-        return unknown_type(value) or (lambda client: value.lower() in client_types(client))
+        return of_type(value)
     if option == b"addr":
         return lambda client: client.address == text
     if option == b"laddr":
@@ -74,7 +67,7 @@ def _filter(option: bytes, value: bytes) -> Filter | Error:
     if option == b"user":
         # A client that has not logged in has no user yet.
         return lambda client: client.authenticated and client.account.name == value
-    return SYNTAX
+    raise Refused(SYNTAX)
 
 
 def _close(client: ClientState, victims: list[ClientState]) -> None:

@@ -9,6 +9,7 @@ from raftkv.clients.member import ClientState
 from raftkv.clients.parts.latency import COMMAND, Samples
 from raftkv.clients.rows import LocalRows
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import wrong_words
 from raftkv.commands.replies import OK, Error, LazyItems, MapReply, Reply, Verbatim
 from raftkv.machine.meter import COMMIT, DISK_SYNC, ELECTION, READ_ROUND, SNAPSHOT_SLICE
 
@@ -24,7 +25,7 @@ SLOWLOG_COUNT: Final = 10
 @command("slowlog|get", -2, "admin loading stale")
 def slowlog_get(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
-        return Error("ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP.")
+        return wrong_words("SLOWLOG", b"GET")
     count = parse_integer(argv[2]) if len(argv) > 2 else SLOWLOG_COUNT
     if count is None or count < -1:
         return BAD_COUNT

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftkv.clients.access import moved
-from raftkv.clients.cluster_view import peers
+from raftkv.clients.cluster_view import own_view, peers
 from raftkv.clients.member import ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
 from raftkv.clients.rows import LocalRows
@@ -61,29 +61,19 @@ def ask_leader(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 @command("raft.node|list", 2, "loading stale", acl="admin dangerous")
 def node_list(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """One map for each member, this one included. `raftkv member list` shows them."""
-    server = client.server
-    status = server.replica.status()
-    own: dict[bytes, Reply] = {
-        b"id": status.member_id,
-        b"role": _role_of(status.membership, status.member_id),
-        b"peer_address": status.membership.addresses.get(status.member_id, ""),
-        b"client_address": server.client_address_of(status.member_id),
-        b"leads": int(server.replica.leads),
-        b"connected": 1,
-        b"match": status.synced,
-    }
-    rows = {status.member_id: own}
-    for peer in peers(server):
-        rows[peer.id] = {
-            b"id": peer.id,
-            b"role": _role_of(status.membership, peer.id),
-            b"peer_address": peer.peer_address,
-            b"client_address": peer.client_address,
-            b"leads": int(peer.id == status.leader_id),
-            b"connected": int(peer.is_connected),
-            b"match": peer.match,
+    status = client.server.replica.status()
+    return [
+        {
+            b"id": member.id,
+            b"role": _role_of(status.membership, member.id),
+            b"peer_address": member.peer_address,
+            b"client_address": member.client_address,
+            b"leads": int(member.id == status.leader_id),
+            b"connected": int(member.is_connected),
+            b"match": member.match,
         }
-    return [rows[member_id] for member_id in sorted(rows)]
+        for member in sorted([own_view(client.server), *peers(client.server)], key=lambda member: member.id)
+    ]
 
 
 def _role_of(membership: Membership, member_id: int) -> str:

@@ -7,8 +7,9 @@ from typing import Final
 from raftkv.clients.member import ClientState
 from raftkv.clients.no_reply import NO_REPLY, UNFINISHED, NoReply
 from raftkv.clients.parts.publishing.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL, NameKind
-from raftkv.clients.rows import LocalRows, wrong_words
+from raftkv.clients.rows import LocalRows
 from raftkv.commands.glob import matching
+from raftkv.commands.refusals import wrong_words
 from raftkv.commands.replies import Reply, as_replies
 
 command: Final = LocalRows("pubsub")
@@ -38,36 +39,24 @@ def _publish(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply | 
     return copies
 
 
+@command("pubsub|shardchannels", -2, "pubsub loading stale")
 @command("pubsub|channels", -2, "pubsub loading stale")
 def channels(client: ClientState, argv: list[bytes]) -> Reply:
-    return _names(client, CHANNEL, argv)
-
-
-@command("pubsub|shardchannels", -2, "pubsub loading stale")
-def shard_channels(client: ClientState, argv: list[bytes]) -> Reply:
-    return _names(client, SHARD_CHANNEL, argv)
-
-
-def _names(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
-        return wrong_words(argv)
-    names = client.server.publishing.audiences.of[kind]
+        return wrong_words("PUBSUB", argv[1])
+    names = client.server.publishing.audiences.of[_kind_in(argv[1])]
     return as_replies(matching(argv[2], names) if len(argv) == 3 else list(names))
 
 
+@command("pubsub|shardnumsub", -2, "pubsub loading stale")
 @command("pubsub|numsub", -2, "pubsub loading stale")
 def subscribers(client: ClientState, argv: list[bytes]) -> Reply:
-    return _counts(client, CHANNEL, argv)
-
-
-@command("pubsub|shardnumsub", -2, "pubsub loading stale")
-def shard_subscribers(client: ClientState, argv: list[bytes]) -> Reply:
-    return _counts(client, SHARD_CHANNEL, argv)
-
-
-def _counts(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply:
-    audiences = client.server.publishing.audiences.of[kind]
+    audiences = client.server.publishing.audiences.of[_kind_in(argv[1])]
     return [item for name in argv[2:] for item in (name, len(audiences.get(name, ())))]
+
+
+def _kind_in(subcommand: bytes) -> NameKind:
+    return SHARD_CHANNEL if subcommand.lower().startswith(b"shard") else CHANNEL
 
 
 @command("pubsub|numpat", 2, "pubsub loading stale")

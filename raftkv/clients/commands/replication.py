@@ -10,16 +10,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.clients.cluster_view import host_and_port, leader_address, leads, peers
+from raftkv.clients.cluster_view import host_and_port, known_peers, leader_address
 from raftkv.clients.member import ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
 from raftkv.clients.rows import LocalRows, timeout_ms_in
 from raftkv.commands.command import Kind
-from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_AN_INTEGER
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.request import MATCHES, OwnResponder
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.redis.commands.arguments import integer
 from raftkv.wire.resp_encode import encode
 
 command: Final = LocalRows("server")
@@ -31,11 +30,11 @@ ASK_AGAIN_MS_MAX: Final = 500
 @command("role", 1, "noscript loading stale fast", acl="admin dangerous")
 def role(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     server = client.server
-    if leads(server):
+    if server.replica.leads:
         replicas: list[Reply] = []
-        for peer in peers(server):
+        for peer in known_peers(server):
             host, port = peer.client_host_and_port
-            if peer.is_connected and host:
+            if peer.is_connected:
                 replicas.append([host, b"%d" % port, b"%d" % peer.offset])
         return [b"master", server.replica.status().commit, replicas]
     address = leader_address(server)
@@ -45,12 +44,7 @@ def role(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 
 @command("wait", 3, "noscript", group="generic", acl="connection")
 def wait(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
-    wanted = parse_integer(argv[1])
-    if wanted is None:
-        return NOT_AN_INTEGER
-    timeout_ms = timeout_ms_in(argv[2])
-    if isinstance(timeout_ms, Error):
-        return timeout_ms
+    wanted, timeout_ms = integer(argv[1]), timeout_ms_in(argv[2])
     server = client.server
     copies = Copies(client)
     due_ms = server.now_ms() + timeout_ms if timeout_ms else None
@@ -72,7 +66,7 @@ class Copies(OwnResponder):
     def __init__(self, client: ClientState) -> None:
         self._client = client
         server = self._server = client.server
-        self._index = server.replica.status().commit if leads(server) else None
+        self._index = server.replica.status().commit if server.replica.leads else None
         """The last of these writes. A follower's own commit index may be behind the replies that it has passed on, so
         it takes the leader's."""
 
@@ -93,7 +87,11 @@ class Copies(OwnResponder):
     def ask(self) -> None:
         """Ask the leader, if that is due."""
         server = self._server
-        if self._ask_ms is not None and server.now_ms() >= self._ask_ms and (self._index is None or not leads(server)):
+        if (
+            self._ask_ms is not None
+            and server.now_ms() >= self._ask_ms
+            and (self._index is None or not server.replica.leads)
+        ):
             self._ask_ms = None
             server.replica.submit(Kind.ADMIN, [[MATCHES]], IN_DATABASE_0, len(MATCHES), self)
 

@@ -10,13 +10,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.clients.cluster_view import PeerView, host_and_port, node_id, peers, when_led
+from raftkv.clients.cluster_view import PeerView, host_and_port, known_peers, node_id, own_view, peers, when_led
 from raftkv.clients.member import ClientState, ServingMember
 from raftkv.clients.no_reply import NoReply
 from raftkv.clients.rows import LocalRows
-from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_AN_INTEGER
 from raftkv.commands.replies import Error, NullArray, Reply, Simple, printable
+from raftkv.redis.commands.arguments import integer
 from raftkv.settings import join_address
 
 command: Final = LocalRows("sentinel")
@@ -52,11 +51,10 @@ def master(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
 def _master(server: ServingMember, leader_id: int) -> Fields:
     settings = server.settings
-    host, port = host_and_port(server.client_address_of(leader_id))
     silence_ms = next((peer.silence_ms for peer in peers(server) if peer.id == leader_id), 0)
     others = len(server.replica.status().peers)
     return {
-        **_instance(server, settings.cluster.sentinel_name, leader_id, host, port, "master", silence_ms),
+        **_instance(server, settings.cluster.sentinel_name, leader_id, "master", silence_ms),
         **_role(server, "master", silence_ms),
         "config-epoch": server.replica.status().term,
         "num-slaves": others,
@@ -73,35 +71,23 @@ def replicas(client: ClientState, argv: list[bytes]) -> Reply:
     if not _is_name(client, argv[2]):
         return NO_SUCH_MASTER
     server = client.server
-    own, leader_id = server.settings.node.id, server.reachable_leader()
-    found = [_texts(_replica(server, peer)) for peer in _known_peers(server) if peer.id != leader_id]
-    return found if own == leader_id else [_texts(_own_replica(server)), *found]
+    members = [own_view(server), *known_peers(server)]
+    return [_texts(_replica(server, member)) for member in members if member.id != server.reachable_leader()]
 
 
-def _replica(server: ServingMember, peer: PeerView) -> Fields:
-    host, port = peer.client_host_and_port
-    return _as_replica(server, peer.id, host, port, peer.silence_ms, peer.offset)
-
-
-def _own_replica(server: ServingMember) -> Fields:
-    own = server.settings.node.id
-    return _as_replica(server, own, *host_and_port(server.client_address_of(own)), 0, server.replica.applied)
-
-
-def _as_replica(
-    server: ServingMember, member: int, host: str, port: int, silence_ms: int | None, offset: int
-) -> Fields:
+def _replica(server: ServingMember, member: PeerView) -> Fields:
     leader_id = server.reachable_leader()
+    host, port = member.client_host_and_port
     master_host, master_port = host_and_port(None if leader_id is None else server.client_address_of(leader_id))
     return {
-        **_instance(server, join_address(host, port), member, host, port, "slave", silence_ms),
-        **_role(server, "slave", silence_ms),
+        **_instance(server, join_address(host, port), member.id, "slave", member.silence_ms),
+        **_role(server, "slave", member.silence_ms),
         "master-link-down-time": 0,
         "master-link-status": "err" if leader_id is None else "ok",
         "master-host": master_host,
         "master-port": master_port,
         "slave-priority": 100,
-        "slave-repl-offset": offset,
+        "slave-repl-offset": member.offset,
         "replica-announced": 1,
     }
 
@@ -110,29 +96,22 @@ def _as_replica(
 def sentinels(client: ClientState, argv: list[bytes]) -> Reply:
     if not _is_name(client, argv[2]):
         return NO_SUCH_MASTER
-    return [_texts(_sentinel(client.server, peer)) for peer in _known_peers(client.server)]
+    return [_texts(_sentinel(client.server, peer)) for peer in known_peers(client.server)]
 
 
 def _sentinel(server: ServingMember, peer: PeerView) -> Fields:
-    host, port = peer.client_host_and_port
     return {
-        **_instance(server, node_id(server, peer.id), peer.id, host, port, "sentinel", peer.silence_ms),
+        **_instance(server, node_id(server, peer.id), peer.id, "sentinel", peer.silence_ms),
         "last-hello-message": peer.silence_ms or 0,
         "voted-leader": "?",
         "voted-leader-epoch": 0,
     }
 
 
-def _known_peers(server: ServingMember) -> list[PeerView]:
-    """The other members whose client address is known."""
-    return [peer for peer in peers(server) if peer.client_host_and_port[0]]
-
-
-def _instance(
-    server: ServingMember, name: str, member: int, host: str, port: int, kind: str, silence_ms: int | None
-) -> Fields:
+def _instance(server: ServingMember, name: str, member: int, kind: str, silence_ms: int | None) -> Fields:
     """silence_ms: the time since this member has heard the other one. None: it is not connected. Members send something
     all the time, so any message counts as the answer to a ping."""
+    host, port = host_and_port(server.client_address_of(member))
     return {
         "name": name,
         "ip": host,
@@ -186,9 +165,7 @@ def my_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 @command("sentinel|is-master-down-by-addr", 6, "admin")
 def is_master_down(client: ClientState, argv: list[bytes]) -> Reply:
     """Whether the last known leader has this address and cannot be reached. No election depends on this answer."""
-    port = parse_integer(argv[3])
-    if port is None or parse_integer(argv[4]) is None:
-        return NOT_AN_INTEGER
+    port, _epoch = integer(argv[3]), integer(argv[4])
     server = client.server
     is_last_known = (printable(argv[2]), port) == host_and_port(server.publishing.leader_watch.address)
     return [int(is_last_known and server.reachable_leader() is None), "*", 0]

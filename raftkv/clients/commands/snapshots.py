@@ -49,13 +49,11 @@ def bgsave(client: ClientState, argv: list[bytes]) -> Reply:
     scheduled = len(argv) == 2 and argv[1].lower() == b"schedule"
     if len(argv) > 1 and not scheduled:
         return SYNTAX
-    if replica.snapshots.is_taking:
-        if not scheduled:
-            return Error("ERR Background save already in progress")
-        replica.snapshots.request(replica.applied)
-        return Simple("Background saving scheduled")
+    is_taking = replica.snapshots.is_taking
+    if is_taking and not scheduled:
+        return Error("ERR Background save already in progress")
     replica.snapshots.request(replica.applied)
-    return Simple("Background saving started")
+    return Simple("Background saving scheduled" if is_taking else "Background saving started")
 
 
 @command("lastsave", 1, "loading stale fast", acl="admin dangerous")

@@ -7,10 +7,10 @@ from typing import Final
 from raftkv.clients.member import ClientState
 from raftkv.clients.parts.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
 from raftkv.clients.rows import LocalRows
-from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX
+from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import OK, Error, Reply, SetReply, printable
 from raftkv.machine.interface import changes_of
+from raftkv.redis.commands.arguments import integer
 
 command: Final = LocalRows("connection", acl="connection")
 
@@ -49,12 +49,9 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
         elif option == b"redirect" and (text := next(words, None)) is not None:
             if redirect:
                 return TWO_REDIRECTIONS
-            number = parse_integer(text)
-            if number is None:
-                return NOT_AN_INTEGER
-            if table.find(number) is None:
+            redirect = integer(text)
+            if table.find(redirect) is None:
                 return NO_SUCH_CLIENT
-            redirect = number
         elif option == b"prefix" and (text := next(words, None)) is not None:
             prefixes.append(text)
         else:

@@ -11,6 +11,7 @@ makes a member the replica of a Redis (`replicaof`) should hear that this is not
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Final, NamedTuple
 
 from raftkv.clients.commands.config_values import (
@@ -29,7 +30,7 @@ class Unused(NamedTuple):
 
     name: str
     default: str
-    read: Callable[[str], str]
+    read: Callable[[str], object]
     key: str
 
 
@@ -112,9 +113,9 @@ def _unused() -> Iterator[Unused]:
         name, default = pair.split()
         yield Unused(name, default, yes_or_no, name)
     for name, (size, least) in _SIZES.items():
-        yield Unused(name, str(size), _size_reader(least), name)
+        yield Unused(name, str(size), partial(memory_size, least=least), name)
     for name, (number, least, most) in _NUMBERS.items():
-        yield Unused(name, str(number), _number_reader(least, most), name)
+        yield Unused(name, str(number), partial(whole_number, least=least, most=most), name)
     for name, (default, words) in _WORDS.items():
         yield Unused(name, default, one_of({word: word for word in words.split()}), name)
     yield Unused("save", "", save_points, "save")
@@ -125,17 +126,9 @@ def _unused() -> Iterator[Unused]:
         yield Unused(name, "", str, name)
 
 
-def _size_reader(least: int) -> Callable[[str], str]:
-    return lambda text: str(memory_size(text, least))
-
-
-def _number_reader(least: int, most: int) -> Callable[[str], str]:
-    return lambda text: str(whole_number(text, least, most))
-
-
-def _read_hz(text: str) -> str:
+def _read_hz(text: str) -> int:
     """Redis takes any number, and moves it into the range that it can use."""
-    return str(min(max(whole_number(text, 0, _INT), 1), 500))
+    return min(max(whole_number(text, 0, _INT), 1), 500)
 
 
 _BY_NAME: Final = {each.name: each for each in _unused()}
