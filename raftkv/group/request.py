@@ -140,6 +140,23 @@ class OwnResponder(ABC):
         self.on_failed(error)
 
 
+class ErrorResponder(OwnResponder):
+    """For a request of which only success matters. `on_end` gets the first error, or None."""
+
+    def __init__(self, on_end: Callable[[Error | None], None]) -> None:
+        self._on_end = on_end
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self._on_end(next((reply for reply in replies[start:stop] if isinstance(reply, Error)), None))
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        errors = (Error(reply[1:-2].decode(errors="replace")) for reply in replies if reply.startswith(b"-"))
+        self._on_end(next(errors, None))
+
+    def on_failed(self, error: Error) -> None:
+        self._on_end(error)
+
+
 class SharedResponder(Responder, Protocol):
     """The responder of a request that has commands of several clients."""
 
@@ -340,7 +357,7 @@ class RequestBatch:
         """How many clients will probably wait soon. Never 0."""
 
         self.holds_long = False
-        """Whether long requests have to wait, because the member rests (`Timeouts.hold_long`)."""
+        """Whether long requests have to wait, because the member leaves time to short ones (`Timeouts.hold_long`)."""
 
         self._is_overtaken = False
         """Whether others have overtaken the oldest request."""

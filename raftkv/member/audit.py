@@ -15,7 +15,7 @@ import contextlib
 import hashlib
 import json
 import threading
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from typing import Any, Final
 
 from raftkv.errors import ConfigError
@@ -95,14 +95,13 @@ class AuditTrail:
     # ---- in the thread
 
     def _run(self) -> None:
-        while (line := self._queue.get()) is not None:
-            lines = [line]
-            has_ended = False
-            with contextlib.suppress(Empty):
-                while len(lines) < LINES_AT_ONCE and not has_ended:
-                    more = self._queue.get_nowait()
-                    has_ended = more is None
-                    lines += [more] if more is not None else []
+        has_ended = False
+        while not has_ended:
+            taken = [self._queue.get()]
+            taken += [self._queue.get() for _ in range(min(self._queue.qsize(), LINES_AT_ONCE - 1))]
+            lines, has_ended = [line for line in taken if line is not None], None in taken
+            if not lines:
+                return
             try:
                 self._append(lines)
             except OSError as error:
@@ -110,8 +109,6 @@ class AuditTrail:
                 self._previous = None  # a part of them may be in the file
                 if self._failures.count(clock.now_ms()):
                     self._log.warning("audit_lost", file=self._path, lines=self._lost, reason=error.strerror)
-            if has_ended:
-                return
 
     @property
     def _lost(self) -> int:

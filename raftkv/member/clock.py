@@ -11,8 +11,6 @@ from random import Random
 from time import clock_gettime_ns
 from typing import Final
 
-from raftkv.wire.peer import NONCE_BYTES
-
 _CLOCK_BOOTTIME: Final = 7
 """As in Linux. Some builds of Python do not have this name."""
 
@@ -69,11 +67,6 @@ def new_instance() -> int:
 def new_secret() -> str:
     """64 hex digits that nobody can guess."""
     return secrets.token_hex(32)
-
-
-def new_nonce() -> bytes:
-    """A number for one handshake. It is never used again."""
-    return secrets.token_bytes(NONCE_BYTES)
 
 
 def new_salt(count: int = 16) -> bytes:

@@ -7,6 +7,7 @@ it, so that OK means that the member serves.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
@@ -17,7 +18,7 @@ from raftkv.cluster.origin import ClusterOrigin
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.member import clock
-from raftkv.member.joining import ask_to_be_added, ask_to_join, peer_address, status_of
+from raftkv.member.joining import ask_to_be_added, ask_to_join, cluster_id_at, peer_address
 from raftkv.raft.node import Node
 from raftkv.settings import Settings
 from raftkv.storage.files import Files
@@ -37,10 +38,11 @@ class SetupRequest(msgspec.Struct, eq=False):
 
 
 class SetupRequests:
-    """The requests of clients on their way to the task."""
+    """Takes the requests of clients to the task `run` of a subclass."""
 
-    def __init__(self) -> None:
-        self._send, self.receive = trio.open_memory_channel[SetupRequest](REQUESTS_MAX)
+    def __init__(self, settings: Settings, log: Any) -> None:
+        self._settings, self._log = settings, log
+        self._send, self._requests = trio.open_memory_channel[SetupRequest](REQUESTS_MAX)
 
     def take(self, request: SetupRequest) -> SetupRequest:
         try:
@@ -49,36 +51,26 @@ class SetupRequests:
             request.reply = BUSY
         return request
 
-    def refuse(self, reply: Error) -> None:
-        """Refuse all requests that have not begun."""
-        while True:
-            try:
-                self.receive.receive_nowait().reply = reply
-            except trio.WouldBlock:
-                return
+    def on_join(self, addresses: list[str]) -> SetupRequest:
+        return self.take(SetupRequest(addresses))
 
 
-class ClusterSetup:
+class ClusterSetup(SetupRequests):
     """For a member that belongs to a cluster."""
 
     def __init__(self, settings: Settings, cluster_id: str, machine: str, node: Node, log: Any) -> None:
-        self.requests = SetupRequests()
+        super().__init__(settings, log)
         self._machine = machine
-        self._settings = settings
         self._cluster_id = cluster_id
         self._node = node
-        self._log = log
 
     def on_init(self) -> SetupRequest:
         return SetupRequest([], Error(f"ERR this member already belongs to cluster {self._cluster_id}"))
 
-    def on_join(self, addresses: list[str]) -> SetupRequest:
-        return self.requests.take(SetupRequest(addresses))
-
     async def run(self) -> None:
         """Carry out requests until cancelled."""
         async with trio.open_nursery() as nursery:
-            async for request in self.requests.receive:
+            async for request in self._requests:
                 nursery.start_soon(self._complete, request)
 
     async def _complete(self, request: SetupRequest) -> None:
@@ -105,17 +97,11 @@ class ClusterSetup:
         return OK
 
     async def _cluster_of(self, addresses: list[str]) -> str:
-        last: Exception | None = None
-        for address in addresses:
-            try:
-                fields = await status_of(self._settings, address)
-            except Exception as error:
-                last = error
-            else:
-                cluster_id: str = fields[b"cluster_id"].decode()
-                return cluster_id
-        assert last is not None
-        raise last
+        """Return the cluster of the first member that answers. Raises what the last one raises."""
+        for address in addresses[:-1]:
+            with suppress(Exception):
+                return await cluster_id_at(self._settings, address)
+        return await cluster_id_at(self._settings, addresses[-1])
 
 
 NOWHERE: Final = ClusterOrigin("", {})
@@ -125,24 +111,19 @@ JOIN_S_MAX: Final = 3.0
 """How long RAFT.CLUSTER JOIN looks for a member that answers. An operator is waiting."""
 
 
-class UnassignedMember:
+class UnassignedMember(SetupRequests):
     """For a member without a cluster. `decided`: the request that has given it one, and this cluster."""
 
     def __init__(self, settings: Settings, log: Any) -> None:
-        self.requests = SetupRequests()
+        super().__init__(settings, log)
         self.decided: tuple[SetupRequest, ClusterOrigin] | None = None
-        self._settings = settings
-        self._log = log
 
     def on_init(self) -> SetupRequest:
-        return self.requests.take(SetupRequest([]))
-
-    def on_join(self, addresses: list[str]) -> SetupRequest:
-        return self.requests.take(SetupRequest(addresses))
+        return self.take(SetupRequest([]))
 
     async def run(self) -> None:
         """Return when this member has got its cluster."""
-        async for request in self.requests.receive:
+        async for request in self._requests:
             try:
                 began = await self._begin(request)
                 await trio.to_thread.run_sync(origin.store, Files(), self._settings.node.data_dir, began)
@@ -151,7 +132,8 @@ class UnassignedMember:
             else:
                 self._log.info("founded" if not request.addresses else "joining", cluster_id=began.cluster_id)
                 self.decided = request, began
-                self.requests.refuse(DECIDED)
+                for _ in range(self._requests.statistics().current_buffer_used):
+                    self._requests.receive_nowait().reply = DECIDED
                 return
 
     async def _begin(self, request: SetupRequest) -> ClusterOrigin:

@@ -29,6 +29,7 @@ from raftkv.member import clock
 from raftkv.member.streams import ByteStream, TlsStream
 from raftkv.wire.peer import (
     HEADER_BYTES,
+    NONCE_BYTES,
     Challenge,
     FrameParser,
     Hello,
@@ -64,7 +65,7 @@ class Handshake:
 
     async def as_dialler(self, stream: ByteStream, own_id: int, peer_id: int) -> None:
         """Return when the other end has proven itself. Raises ProtocolError, and the exceptions of trio."""
-        knock = Knock(own_id, peer_id, clock.new_nonce())
+        knock = Knock(own_id, peer_id, clock.new_salt(NONCE_BYTES))
         await send(stream, knock)
         challenge = await receive(stream, Challenge, closed="closed at once; does an older version run there?")
         text = encode_frame(knock) + encode_frame(challenge)
@@ -75,7 +76,7 @@ class Handshake:
     async def as_listener(self, stream: ByteStream) -> Knock:
         """Return when the caller has proven itself. Raises ProtocolError, and the exceptions of trio."""
         knock = await receive(stream, Knock)
-        challenge = Challenge(clock.new_nonce())
+        challenge = Challenge(clock.new_salt(NONCE_BYTES))
         await send(stream, challenge)
         text = encode_frame(knock) + encode_frame(challenge)
         self._check(stream, knock.member_id, await receive(stream, Proof), b"dialler" + text)

@@ -137,13 +137,18 @@ async def status_of(settings: Settings, address: str) -> dict[bytes, Any]:
     return fields
 
 
+async def cluster_id_at(settings: Settings, address: str) -> str:
+    """Raises RaftkvError."""
+    return str((await status_of(settings, address))[b"cluster_id"].decode())
+
+
 async def check_same_cluster(settings: Settings, addresses: Sequence[str], cluster_id: str) -> None:
     """Raise CommandError if a member at `addresses` belongs to another cluster than `cluster_id`. Members that do not
     answer do not count: this member may be the first one that starts."""
     for address in addresses:
         other_id = cluster_id
         with suppress(Exception):  # another server may say anything
-            other_id = (await status_of(settings, address))[b"cluster_id"].decode()
+            other_id = await cluster_id_at(settings, address)
         if other_id != cluster_id:
             raise CommandError(
                 f"ERR the member at {address} belongs to another cluster. This one has begun a cluster of its own,"

@@ -16,6 +16,7 @@ import select
 import sys
 import threading
 from collections import deque
+from collections.abc import MutableMapping
 from typing import Any, Final
 
 from raftkv.member.clock import iso_date
@@ -38,38 +39,19 @@ class Event:
         return " ".join(f"{name}={value!r}" for name, value in {"event": self.name, **self.fields}.items())
 
 
-class MemberLogger:
+class MemberLogger(logging.LoggerAdapter[logging.Logger]):
     """Writes events to a logger of `logging`. Each event has the member's number.
 
     `exc_info` is the exception to describe, or True for the one that is being handled.
     """
 
     def __init__(self, logger: logging.Logger, member_id: int) -> None:
-        self._logger, self._member_id = logger, member_id
+        super().__init__(logger)
+        self._member_id = member_id
 
-    def debug(self, event: str, **fields: Any) -> None:
-        self._write(logging.DEBUG, event, fields)
-
-    def info(self, event: str, **fields: Any) -> None:
-        self._write(logging.INFO, event, fields)
-
-    def warning(self, event: str, **fields: Any) -> None:
-        self._write(logging.WARNING, event, fields)
-
-    def error(self, event: str, **fields: Any) -> None:
-        self._write(logging.ERROR, event, fields)
-
-    def exception(self, event: str, **fields: Any) -> None:
-        self._write(logging.ERROR, event, {"exc_info": True, **fields})
-
-    def critical(self, event: str, **fields: Any) -> None:
-        self._write(logging.CRITICAL, event, fields)
-
-    def _write(self, level: int, event: str, fields: dict[str, Any]) -> None:
-        if self._logger.isEnabledFor(level):
-            exc_info = fields.pop("exc_info", None)
-            message = Event(event, {"member": self._member_id, **fields})
-            self._logger.log(level, message, exc_info=exc_info, stacklevel=3)  # 3: the caller of info(), error(), ...
+    def process(self, event: str, fields: MutableMapping[str, Any]) -> tuple[Event, dict[str, Any]]:
+        exc_info = fields.pop("exc_info", None)
+        return Event(event, {"member": self._member_id, **fields}), {"exc_info": exc_info}
 
 
 def library_log(member_id: int) -> MemberLogger:

@@ -10,7 +10,6 @@ A damaged snapshot is repaired: the member writes a new snapshot from its memory
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -47,9 +46,9 @@ class Scrub:
     async def read_all(self, bytes_per_s: int, data_dir: str, wal: Wal, log: Any) -> None:
         """Do one pass."""
         files, progress = Files(), _Pass(bytes_per_s)
-        if damage := await progress.read(lambda: scrub.check_log(files, wal.full_segments())):
+        if damage := await progress.read(scrub.check_log(files, wal.full_segments())):
             log.error("scrub_found_damage", error=damage, action=REBUILD)
-        if damage := await progress.read(lambda: scrub.check_snapshots(files, data_dir)):
+        if damage := await progress.read(scrub.check_snapshots(files, data_dir)):
             log.error("scrub_found_damage", error=damage, action=REPLACED)
             self._replace_snapshots()
         self.ended_ms, self.read_bytes, self.damage = clock.wall_ms(), progress.read_bytes, progress.damage
@@ -62,11 +61,10 @@ class _Pass:
         self.damage: list[str] = []
         self._bytes_per_s = bytes_per_s
 
-    async def read(self, begin: Callable[[], Iterator[int]]) -> str | None:
+    async def read(self, steps: Iterator[int]) -> str | None:
         """Read to the end, or up to the first damage. Returns a description of the damage."""
-        steps = begin()
         try:
-            while (step := await trio.to_thread.run_sync(functools.partial(next, steps, None))) is not None:
+            while (step := await trio.to_thread.run_sync(lambda: next(steps, None))) is not None:
                 self.read_bytes += step
                 await trio.sleep(step / self._bytes_per_s)
         except (StorageCorrupt, OSError) as error:

@@ -15,8 +15,8 @@ because the operator may have lost all users with the right to change others.
 
 from __future__ import annotations
 
-from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from itertools import chain
 from typing import Any, Final
 
@@ -24,8 +24,8 @@ import msgspec
 
 from raftkv import config
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error, Reply
-from raftkv.group.request import OwnResponder, Request
+from raftkv.commands.replies import Error
+from raftkv.group.request import ErrorResponder, Request
 from raftkv.group.settings import group_settings
 from raftkv.group.snapshots.file_jobs import Job, ignore
 from raftkv.machine.interface import IN_DATABASE_0
@@ -80,13 +80,17 @@ class SharedSettings:
         self._submit: Callable[[list[Job]], None] = ignore
         self._looked_ms = 0
         self._own_password_is_unchecked = False
-        self._new_password: NewPassword | None = None
+        self._ended_password: str | None = None
+        """The content of a NEW-PASSWORD that was dealt with, but could not be removed."""
+
+        self._under_way: set[str] = set()
+        """The names of the requests that `_ask` has sent, and that have no answer yet."""
+
         self.users_of_file: Mapping[bytes, bytes] = {}
         """The users in `client.users_file`. They are in force, and the leader puts them into the log, while nobody has
         ever changed users in this cluster."""
 
         self.may_found_users = True
-        self._first_users = FirstUsers(member)
 
     def use_directory(self, data_dir: str, submit: Callable[[list[Job]], None]) -> None:
         """Store shared settings in `data_dir` from now on. `submit` runs work with files in a thread."""
@@ -223,7 +227,8 @@ class SharedSettings:
             self._check_own_password()
             is_new = self.users is None and self._member.replica.leads
             if is_new and self.users_of_file and self.may_found_users:
-                self._first_users.submit(self.users_of_file)
+                founded = partial(self._member.log.info, "users_founded", file=self._member.settings.client.users_file)
+                self._ask("users", [users_command(0, self.users_of_file)], founded)
             self._look_for_new_password()
 
     def _check_own_password(self) -> None:
@@ -239,7 +244,9 @@ class SharedSettings:
                 self._tell_override(PASSWORD, "(hidden)", "(hidden)")
 
     def _look_for_new_password(self) -> None:
-        if self._data_dir is None or (self._new_password is not None and self._new_password.is_under_way):
+        """Carry a new password from the data directory into the log. The file is removed only when the cluster has the
+        password."""
+        if self._data_dir is None or "password" in self._under_way:
             return
         path = f"{self._data_dir}/{NEW_PASSWORD_FILE}"
         try:
@@ -249,82 +256,41 @@ class SharedSettings:
         except OSError as error:
             self._member.log.warning("new_password_unreadable", file=path, reason=error.strerror)
             return
-        if self._new_password is None or self._new_password.text != text:
-            self._new_password = NewPassword(self._member, text, path)
-        self._new_password.submit()
-
-
-class OwnRequest(OwnResponder):
-    """Commands that the member sends into the log by itself. After a failure, it tries again one second later."""
-
-    def __init__(self, member: Member) -> None:
-        self.is_under_way = False
-        self._member = member
-
-    def _submit(self, commands: list[list[bytes]]) -> None:
-        self.is_under_way = True
-        size_bytes = sum(map(len, chain(*commands)))
-        self._member.replica.submit(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, self, system=True)
-
-    @abstractmethod
-    def on_answer(self, *, is_error: bool) -> None: ...
-
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        self.is_under_way = False
-        self.on_answer(is_error=any(isinstance(reply, Error) for reply in replies[start:stop]))
-
-    def on_encoded(self, replies: Sequence[bytes]) -> None:
-        self.is_under_way = False
-        self.on_answer(is_error=any(reply.startswith(b"-") for reply in replies))
-
-    def on_failed(self, error: Error) -> None:  # noqa: ARG002
-        self.is_under_way = False
-
-
-class FirstUsers(OwnRequest):
-    """Gives a new cluster its first users."""
-
-    def submit(self, users: Mapping[bytes, bytes]) -> None:
-        if not self.is_under_way:
-            self._submit([users_command(0, users)])
-
-    def on_answer(self, *, is_error: bool) -> None:
-        if not is_error:
-            self._member.log.info("users_founded", file=self._member.settings.client.users_file)
-
-
-class NewPassword(OwnRequest):
-    """Carries a new password from the data directory into the log. The file is removed only when the cluster has the
-    password."""
-
-    def __init__(self, member: Member, text: str, path: str) -> None:
-        super().__init__(member)
-        self.text = text
-        self._path = path
-        self._is_done = False
-
-    def submit(self) -> None:
-        if self._is_done:
-            return None
-        if self.text != NO_PASSWORD and not is_hash(self.text):
-            return self._end("new_password_refused", "the file was not made by `raftkv password`; nothing was changed")
-        commands = [settings_command({PASSWORD: "" if self.text == NO_PASSWORD else self.text})]
+        if text == self._ended_password:
+            return
+        if text != NO_PASSWORD and not is_hash(text):
+            reason = "the file was not made by `raftkv password`; nothing was changed"
+            self._end_password(path, text, "new_password_refused", reason)
+            return
+        commands = [settings_command({PASSWORD: "" if text == NO_PASSWORD else text})]
         users = self._member.replica.system_machine.users
         if DEFAULT_USER in users.texts:
             commands.insert(0, users_command(users.index, {DEFAULT_USER: b""}))
-        self._submit(commands)
-        return None
+        reason = "an operator has put a new password into the data directory of this member"
+        self._ask("password", commands, partial(self._end_password, path, text, "password_reset", reason))
 
-    def on_answer(self, *, is_error: bool) -> None:
-        if not is_error:
-            self._end("password_reset", "an operator has put a new password into the data directory of this member")
-
-    def _end(self, event: str, reason: str) -> None:
+    def _end_password(self, path: str, text: str, event: str, reason: str) -> None:
         """Report the end, and remove the file. If the file cannot be removed, ignore it from now on: it must not change
         the password again every second."""
-        self._is_done = True
-        self._member.log.warning(event, file=self._path, reason=reason)
+        self._member.log.warning(event, file=path, reason=reason)
         try:
-            Files().unlink(self._path)
+            Files().unlink(path)
         except OSError as error:
-            self._member.log.warning("new_password_file_stays", file=self._path, reason=error.strerror)
+            self._ended_password = text
+            self._member.log.warning("new_password_file_stays", file=path, reason=error.strerror)
+        else:
+            self._ended_password = None
+
+    def _ask(self, name: str, commands: list[list[bytes]], on_done: Callable[[], object]) -> None:
+        """Send commands into the log, unless those with this name are under way. After a failure, the next look tries
+        again."""
+
+        def on_end(error: Error | None) -> None:
+            self._under_way.discard(name)
+            if error is None:
+                on_done()
+
+        if name not in self._under_way:
+            self._under_way.add(name)
+            size_bytes, responder = sum(map(len, chain(*commands))), ErrorResponder(on_end)
+            self._member.replica.submit(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, responder, system=True)

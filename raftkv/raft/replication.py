@@ -219,7 +219,8 @@ def send_appends(state: RaftState) -> None:
         if peer in state.awaiting_commit and progress.commit_told < log.commit == log.last_index == progress.next - 1:
             # An Append without entries. A heartbeat would have to wait until this follower's disk has the entries, too.
             progress.commit_told = log.commit
-            state.send(peer, Append(state.term, log.commit, log.term(log.commit), log.commit, [], True))
+            append = Append(state.term, log.commit, log.term(log.commit), log.commit, [], only_tells_commit=True)
+            state.send(peer, append)
     state.wanting_snapshot = wanting_snapshot
 
 

@@ -31,7 +31,7 @@ from raftkv.net.event_loop import EventLoop
 from raftkv.server.embed import run_server
 from raftkv.server.file_modes import exposed_settings_file
 from raftkv.server.machine_loading import make_machine
-from raftkv.server.settings_reloading import Reloading
+from raftkv.server.settings_reloading import reload
 from raftkv.settings import Settings
 
 SWITCH_INTERVAL_S = 0.0005
@@ -58,12 +58,12 @@ async def _serve(settings: Settings, load: Callable[[], Settings], log: Any) -> 
     # Listen for signals before the member reads its log, so that it can be stopped while it does.
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
         async with run_server(settings, lambda: make_machine(settings), log=log, make_event_loop=EventLoop) as server:
-            reloading = Reloading(settings, load, server._supervisor.change_settings, log)
+            used = settings
             async for number in signals:
                 if number != signal.SIGHUP:
                     log.info("stopping", signal=signal.Signals(number).name)
                     return
-                await reloading.reload()
+                used = await reload(used, load, server._supervisor.change_settings, log)
 
 
 def _exit_code(error: ConfigError | Fatal | OSError, log: Any) -> int:

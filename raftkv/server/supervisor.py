@@ -182,7 +182,7 @@ class Supervisor:
             (request, clients), self._entering = self._entering, None
             for client in clients:
                 member.client_port.adopt(client)
-            member.server.cluster_setup.requests.take(request)
+            member.server.cluster_setup.take(request)
 
     def _change_to(self, member: MemberLife | None) -> None:
         self.member = member
@@ -212,11 +212,6 @@ class Supervisor:
 
 def _worst(error: Exception) -> Exception:
     """Return the exception of a group that decides what happens next: a Fatal one, or else the first."""
-    leaves = list(_leaves(error))
-    return next((leaf for leaf in leaves if isinstance(leaf, Fatal)), leaves[0])
-
-
-def _leaves(error: Exception) -> list[Exception]:
-    if not isinstance(error, ExceptionGroup):
-        return [error]
-    return [leaf for inner in error.exceptions for leaf in _leaves(inner)]
+    while isinstance(error, ExceptionGroup):
+        error = (error.subgroup(Fatal) or error).exceptions[0]
+    return error

@@ -17,7 +17,7 @@ write fails, the element is lost, as it would be in Redis.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container
 from heapq import heapify, heappop, heappush
 from sys import getsizeof
 from typing import Final, Protocol
@@ -30,7 +30,7 @@ from raftkv.clients.parts.waiting.repeated_reads import RepeatedReads
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
-from raftkv.group.request import OwnResponder
+from raftkv.group.request import ErrorResponder
 from raftkv.machine.interface import IN_DATABASE_0, waiting_of
 from raftkv.member import clock
 from raftkv.member.member import Member
@@ -243,9 +243,11 @@ class Waiting(Part[Waiter]):
         command = waiting_of(replica.machine).give_back(argv, reply)
         if command is not None:
             databases = {0: database} if database else IN_DATABASE_0
-            replica.submit(Kind.WRITE, [command], databases, sum(map(len, command)), _Return(self))
+            replica.submit(
+                Kind.WRITE, [command], databases, sum(map(len, command)), ErrorResponder(self._report_return)
+            )
 
-    def report_return(self, error: Error | None) -> None:
+    def _report_return(self, error: Error | None) -> None:
         """Log that an element was put back, or is lost."""
         if count := self._returns.count(self.member.now_ms()):
             log = self.member.log
@@ -255,21 +257,3 @@ class Waiting(Part[Waiter]):
                 log.warning(
                     "element_lost", reason="its client was gone, and it could not be put back", error=error.text
                 )
-
-
-class _Return(OwnResponder):
-    """The `Responder` of a command that puts an element back."""
-
-    def __init__(self, clients: Waiting) -> None:
-        self._report = clients.report_return
-
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
-        reply = replies[start]
-        self._report(reply if isinstance(reply, Error) else None)
-
-    def on_encoded(self, replies: Sequence[bytes]) -> None:
-        error = replies[0][1:-2].decode(errors="replace") if replies[0].startswith(b"-") else None
-        self._report(None if error is None else Error(error))
-
-    def on_failed(self, error: Error) -> None:
-        self._report(error)
