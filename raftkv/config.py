@@ -230,14 +230,28 @@ def _read_table(text: str) -> dict[str, str]:
 # ---- relations --------------------------------------------------------------------------------------------
 
 
+_AT_MOST = (
+    ("peer.frame_bytes_max", "peer.queue_bytes_max"),
+    ("raft.append_bytes_max", "raft.inflight_bytes_max"),
+    ("client.turn_bytes", "client.query_buffer_bytes_max"),
+    ("raft.no_leader_wait_ms", "raft.request_timeout_ms"),
+    ("session.ttl_ms", "session.ttl_ms_max"),
+    ("effects.retry_ms_min", "effects.retry_ms_max"),
+    ("peer.reconnect_ms_min", "peer.reconnect_ms_max"),
+)
+"""The first setting must not be higher than the second."""
+
+
 def _broken(settings: Settings) -> Iterator[tuple[tuple[str, ...], str]]:
     """All broken relations: the names of the settings, and the reason. The error names one of these settings, so the
     reason must fit each of them."""
     yield from _broken_addresses(settings)
     yield from _broken_members(settings)
-    yield from _broken_sizes(settings)
     yield from _broken_tls(settings)
-    raft, peer = settings.raft, settings.peer
+    raft = settings.raft
+    if settings.peer.frame_bytes_max < raft.append_bytes_max + FRAME_SLACK_BYTES:
+        names = ("raft.append_bytes_max", "peer.frame_bytes_max")
+        yield names, f"an append and {FRAME_SLACK_BYTES} more bytes must fit into a frame ({_now(settings, names)})"
     if raft.election_timeout_ms_min >= raft.election_timeout_ms_max:
         # With equal timeouts, members start elections at the same moment, and split the votes again and again.
         yield _pair("raft.election_timeout_ms_min", "below", "raft.election_timeout_ms_max", settings)
@@ -245,14 +259,9 @@ def _broken(settings: Settings) -> Iterator[tuple[tuple[str, ...], str]]:
         # One lost or late heartbeat must not cause an election.
         names = ("raft.heartbeat_interval_ms", "raft.election_timeout_ms_min")
         yield names, f"three heartbeat intervals must fit into the shortest election timeout ({_now(settings, names)})"
-    if raft.no_leader_wait_ms > raft.request_timeout_ms:
-        yield _pair("raft.no_leader_wait_ms", "at most", "raft.request_timeout_ms", settings)
-    if settings.session.ttl_ms > settings.session.ttl_ms_max:
-        yield _pair("session.ttl_ms", "at most", "session.ttl_ms_max", settings)
-    if settings.effects.retry_ms_min > settings.effects.retry_ms_max:
-        yield _pair("effects.retry_ms_min", "at most", "effects.retry_ms_max", settings)
-    if peer.reconnect_ms_min > peer.reconnect_ms_max:
-        yield _pair("peer.reconnect_ms_min", "at most", "peer.reconnect_ms_max", settings)
+    for small, large in _AT_MOST:
+        if BY_NAME[small].get(settings) > BY_NAME[large].get(settings):
+            yield _pair(small, "at most", large, settings)
 
 
 def _broken_members(settings: Settings) -> Iterator[tuple[tuple[str, ...], str]]:
@@ -297,19 +306,6 @@ def _broken_addresses(settings: Settings) -> Iterator[tuple[tuple[str, ...], str
     if client.routing == "redirect" and not client.advertise and client.host in everywhere:
         concerned = ("client.routing", "client.host", "client.advertise")
         yield concerned, f"clients cannot be redirected to {client.host}: set client.advertise"
-
-
-def _broken_sizes(settings: Settings) -> Iterator[tuple[tuple[str, ...], str]]:
-    peer, raft, client = settings.peer, settings.raft, settings.client
-    if peer.frame_bytes_max < raft.append_bytes_max + FRAME_SLACK_BYTES:
-        names = ("raft.append_bytes_max", "peer.frame_bytes_max")
-        yield names, f"an append and {FRAME_SLACK_BYTES} more bytes must fit into a frame ({_now(settings, names)})"
-    if peer.frame_bytes_max > peer.queue_bytes_max:
-        yield _pair("peer.frame_bytes_max", "at most", "peer.queue_bytes_max", settings)
-    if raft.append_bytes_max > raft.inflight_bytes_max:
-        yield _pair("raft.append_bytes_max", "at most", "raft.inflight_bytes_max", settings)
-    if client.turn_bytes > client.query_buffer_bytes_max:
-        yield _pair("client.turn_bytes", "at most", "client.query_buffer_bytes_max", settings)
 
 
 def _broken_tls(settings: Settings) -> Iterator[tuple[tuple[str, ...], str]]:
