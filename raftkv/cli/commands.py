@@ -259,7 +259,7 @@ def member_remove(member_id: MemberId, at: At = HERE, password: Password = "") -
     """
     from raftkv.cli import member
 
-    member.remove(member_id, at, password)
+    member.change("REMOVE", member_id, at, password)
 
 
 @members.command("promote")
@@ -272,7 +272,7 @@ def member_promote(member_id: MemberId, at: At = HERE, password: Password = "") 
     """
     from raftkv.cli import member
 
-    member.promote(member_id, at, password)
+    member.change("PROMOTE", member_id, at, password)
 
 
 @members.command("demote")
@@ -287,7 +287,7 @@ def member_demote(member_id: MemberId, at: At = HERE, password: Password = "") -
     """
     from raftkv.cli import member
 
-    member.demote(member_id, at, password)
+    member.change("DEMOTE", member_id, at, password)
 
 
 @members.command("verify")

@@ -20,6 +20,11 @@ from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
 
 VERDICT_STYLES = {"equal": "green", "differs": "bold red"}
+OUTCOMES = {
+    "REMOVE": "was removed. No other member can have its number",
+    "PROMOTE": "is a voter",
+    "DEMOTE": "is a learner",
+}
 
 
 def add(member_id: int, address: str, learner: bool, at: str, password: str) -> None:
@@ -29,19 +34,10 @@ def add(member_id: int, address: str, learner: bool, at: str, password: str) -> 
     typer.echo(f"member {member_id} is a {'learner' if learner else 'voter'} at {full_address(address)}")
 
 
-def remove(member_id: int, at: str, password: str) -> None:
-    _change(["RAFT.NODE", "REMOVE", str(member_id)], member_id, at, password)
-    typer.echo(f"member {member_id} was removed. No other member can have its number")
-
-
-def promote(member_id: int, at: str, password: str) -> None:
-    _change(["RAFT.NODE", "PROMOTE", str(member_id)], member_id, at, password)
-    typer.echo(f"member {member_id} is a voter")
-
-
-def demote(member_id: int, at: str, password: str) -> None:
-    _change(["RAFT.NODE", "DEMOTE", str(member_id)], member_id, at, password)
-    typer.echo(f"member {member_id} is a learner")
+def change(action: str, member_id: int, at: str, password: str) -> None:
+    """`action`: one of OUTCOMES."""
+    _change(["RAFT.NODE", action, str(member_id)], member_id, at, password)
+    typer.echo(f"member {member_id} {OUTCOMES[action]}")
 
 
 def show_members(at: str, password: str, *, as_json: bool = False) -> None:

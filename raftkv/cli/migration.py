@@ -18,7 +18,6 @@ from raftkv.cli.backup import check_new, fetch_backup, progress_bar
 from raftkv.cli.options import full_address
 from raftkv.cli.tables import escape, print_line
 from raftkv.client.connection import background_tasks
-from raftkv.cluster.backup import OnBytes
 from raftkv.errors import NotDone, YourFault
 from raftkv.migration.append_only import AppendOnlyFiles, check, files_at
 from raftkv.migration.applying import Applier, position_to_apply
@@ -27,7 +26,7 @@ from raftkv.migration.exporting import export
 from raftkv.migration.following import Follower
 from raftkv.migration.loading import Loader, Report, delete_half
 from raftkv.migration.rdb_file import BESIDE, RdbFile
-from raftkv.migration.source import ReplicaLink, SourceAddress, key_counts, newest_offset
+from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
 from raftkv.storage.files import Files
 
 SHOW_S = 0.25
@@ -80,7 +79,7 @@ async def _load(file: RdbFile, address: str, password: str, replace: bool) -> Re
             await delete_half(carrier, state.position)
         with progress_bar("importing", file.size_bytes) as on_bytes:
             loader = Loader(file, carrier, replace=replace, deadline_of=_if_not_over, position=Position())
-            report = await loader.load(_counting(on_bytes))
+            report = await loader.load(on_bytes)
         await carrier.finish()
         return report
 
@@ -94,27 +93,13 @@ async def _carry_out(
         await position_to_apply(carrier, source, replace=replace)
         applier = Applier(carrier, Position(source=source))
         with progress_bar("importing", files.size_bytes) as on_bytes:
-            await files.carry_out(applier, source, _counting(on_bytes))
+            await files.carry_out(applier, source, on_bytes)
         await applier.finish()
-        [keyspace] = await carrier.ask(("INFO", "keyspace"))
-    keys = sum(key_counts(keyspace).values())
+        keys = sum((await carrier.key_counts()).values())
     told = f"{applier.commands} newer commands were carried out. The cluster has {keys} keys"
     if applier.is_in_transaction:
         told += ". The last transaction has no end, and was left out"
     return applier.report, told
-
-
-def _counting(on_bytes: OnBytes) -> OnBytes:
-    """Return a function that is called with a position, and calls `on_bytes` with the number of bytes since the last
-    one."""
-    done = 0
-
-    def on_position(at: int) -> None:
-        nonlocal done
-        on_bytes(at - done)
-        done = at
-
-    return on_position
 
 
 def follow_redis(url: str, at: str, password: str, replace: bool, until_synced: bool, finish: bool) -> bool:
@@ -166,7 +151,7 @@ async def _follow(
 
 
 async def _end_when_synced(link: ReplicaLink, follower: Follower) -> None:
-    await follower.wait_until_synced()
+    await follower.synced.wait()
     await _end(link, follower)
 
 

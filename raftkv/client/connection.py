@@ -16,6 +16,7 @@ import trio
 
 from raftkv.client.protocol import ClientProtocol, Command, NotSent
 from raftkv.client.tls import why_refused
+from raftkv.errors import RaftkvError
 from raftkv.settings import split_address
 
 RECEIVE_BYTES = 64 * 1024
@@ -68,6 +69,23 @@ class Connection:
             self._has_output.set()
             await done.wait()
         return pipeline.result()
+
+    async def call_all(self, commands: Sequence[Command]) -> list[Any]:
+        """Like `ask`, but also raises the first error reply."""
+        replies = await self.ask(commands)
+        for reply in replies:
+            if isinstance(reply, RaftkvError):
+                raise reply
+        return replies
+
+    async def log_in(self, nursery: trio.Nursery, greeting: Command) -> None:
+        """Begin to `run` in `nursery`, and send the first command. Raises as `call_all`."""
+        nursery.start_soon(self.run)
+        try:
+            await self.call_all([greeting])
+        except BaseException:  # also a cancellation: the connection would go on as the user default
+            self.close("it could not log in")
+            raise
 
     async def run(self) -> None:
         """Send and receive until the connection ends."""

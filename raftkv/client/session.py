@@ -30,11 +30,9 @@ class OnceSession:
     async def open(cls, connection: Connection) -> Self:
         """Raises NotDone if no session can be opened now, and CommandError if the members do not know sessions."""
         try:
-            [reply] = await connection.ask([("RAFT.SESSION", "OPEN", "TTL", TTL_MS)])
+            [reply] = await connection.call_all([("RAFT.SESSION", "OPEN", "TTL", TTL_MS)])
         except Lost as error:
             raise NotDone(str(error)) from error  # if a session was opened, it expires unused
-        if isinstance(reply, RaftkvError):
-            raise reply
         return cls(reply)
 
     async def take_numbers(self, count: int) -> range:

@@ -42,12 +42,6 @@ class CommandFile(NamedTuple):
     path: str
     begin: int
 
-    def pieces(self) -> Iterator[bytes]:
-        """Yield whole commands, some together. Raises YourFault."""
-        with closing(map_file(self.path)) as data:
-            for start, end in _whole_commands(self.path, cast(bytes, data), self.begin):
-                yield data[start:end]
-
 
 class AppendOnlyFiles(NamedTuple):
     """What the files have.
@@ -63,20 +57,17 @@ class AppendOnlyFiles(NamedTuple):
     commands: list[CommandFile]
     left_bytes: int
 
-    async def carry_out(self, applier: Applier, source: str, on_position: Callable[[int], object]) -> None:
-        """Give the cluster the same data. `on_position` is called with the number of bytes that are done. Raises
-        YourFault and NotDone."""
-        done = 0
+    async def carry_out(self, applier: Applier, source: str, on_bytes: Callable[[int], object]) -> None:
+        """Give the cluster the same data. `on_bytes` is called as by `Loader`. Raises YourFault and NotDone."""
         if self.copy is None:
             await applier.clear()
         else:
-            await applier.load(self.copy, source, 0, on_position)
-            done = self.copy.at
-        for file in self.commands:
-            for piece in file.pieces():
-                await applier.apply(piece, source)
-                done += len(piece)
-                on_position(done)
+            await applier.load(self.copy, source, 0, on_bytes)
+        for path, begin in self.commands:
+            with closing(map_file(path)) as data:
+                for start, end in _whole_commands(path, cast(bytes, data), begin):
+                    await applier.apply(data[start:end], source)
+                    on_bytes(end - start)
         await applier.leave_out_transaction()
 
 

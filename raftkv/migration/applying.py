@@ -26,7 +26,6 @@ from raftkv.migration.deadlines import SLEEP_MS, WAKE_SCRIPT, asleep, with_sleep
 from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_STEPS_MAX, FIELD_DEADLINES, Loader, Report
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.rdb_file import RdbFile
-from raftkv.migration.source import key_counts
 from raftkv.redis.registry import COMMANDS
 from raftkv.wire.words import NOTHING_YET
 
@@ -52,13 +51,12 @@ async def position_to_apply(carrier: Carrier, source: str, *, replace: bool) -> 
     if state is not None and state.position.source == source:
         return state.position
     if not replace:
-        [keyspace] = await carrier.ask(("INFO", "keyspace"))
         if state is not None and state.position.source:
             raise YourFault(
                 f"this cluster follows {state.position.source}, and not {source}. With --replace, all its data are"
                 " replaced"
             )
-        if key_counts(keyspace):
+        if await carrier.key_counts():
             raise YourFault(
                 f"the cluster has keys already, but the changes of {source} need the same keys as there. With"
                 " --replace, all data of the cluster are replaced"
@@ -87,14 +85,14 @@ class Applier:
         steps = [Step(0, words, self._position) for words in ([b"FLUSHALL"], [b"FUNCTION", b"FLUSH"])]
         await self._carrier.carry(steps)
 
-    async def load(self, file: RdbFile, history: str, offset: int, on_position: Callable[[int], object]) -> None:
+    async def load(self, file: RdbFile, history: str, offset: int, on_bytes: Callable[[int], object]) -> None:
         """Replace all data of the cluster by those of a file. history, offset: the position of its newest command.
-        `on_position` is called as by `Loader`."""
+        `on_bytes` is called as by `Loader`."""
         await self.clear()
         loader = Loader(file, self._carrier, replace=True, deadline_of=asleep, position=self._position)
-        self.report = await loader.load(on_position)
+        self.report = await loader.load(on_bytes)
         position = Position(None, self._position.source, history, offset, file.stream_database)
-        await self._carrier.carry([self._mark(position)])
+        await self._store(position)
         self._advance(position)
 
     def _begin_reading(self) -> None:
@@ -179,23 +177,22 @@ class Applier:
             self._advance(self._read)
         else:
             self._advance(msgspec.structs.replace(self._read, again=tuple(again)))
-            await self._carrier.carry([self._mark()])
+            await self._store(self._position)
 
     def _advance(self, position: Position) -> None:
         self._position = self._read = position
 
-    def _mark(self, position: Position | None = None) -> Step:
-        """Return a step that only stores the position."""
-        return Step(0, [b"EXISTS", STATE_KEY], position or self._position)
+    async def _store(self, position: Position) -> None:
+        """Only store the position."""
+        await self._carrier.carry([Step(0, [b"EXISTS", STATE_KEY], position)])
 
     async def finish(self) -> None:
         """Wake all deadlines, and end the import. Applications may use the cluster meanwhile."""
         for name in self._position.again:
             self.report.skip(_NOT_AGAIN, name)
         self._position = msgspec.structs.replace(self._position, is_ending=True)
-        await self._carrier.carry([self._mark()])
-        [keyspace] = await self._carrier.ask(("INFO", "keyspace"))
-        for number in key_counts(keyspace):
+        await self._store(self._position)
+        for number in await self._carrier.key_counts():
             cursor = b"0"
             while True:
                 scan = ("SCAN", cursor, "COUNT", _WAKE_KEYS)

@@ -28,6 +28,7 @@ from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, complete_address, hello, reply_error, user_of_variables
 from raftkv.client.tls import context_from_variables
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
+from raftkv.migration.source import key_counts
 
 STATE_KEY: Final = b"raftkv:import"
 """In database 0. It is deleted when the import is complete."""
@@ -122,12 +123,16 @@ class Carrier:
 
     async def ask(self, *commands: Command) -> list[Any]:
         """Return the replies to commands that may be repeated. Raises NotDone, and CommandError if one is refused."""
-        patience = self._patience()
+        until_s = self._patience()
         while True:
             try:
-                return _without_errors(await (await self._connected()).ask(commands))
+                return await (await self._connected()).call_all(commands)
             except (NotDone, OutcomeUnknown) as error:
-                await self._pause(error, patience)
+                await self._pause(error, until_s)
+
+    async def key_counts(self) -> dict[int, int]:
+        """Return database -> how many keys it has. Raises as `ask`."""
+        return key_counts((await self.ask(("INFO", "keyspace")))[0].decode())
 
     async def carry(self, steps: Sequence[Step]) -> list[Outcome]:
         """Carry out commands, and return the outcome of each. Raises NotDone if the cluster takes no commands, and
@@ -169,7 +174,7 @@ class Carrier:
     async def _commit(self, steps: Sequence[Step], state: bytes | None) -> list[Outcome] | _Refusal:
         """Carry out a transaction that leaves `state` in STATE_KEY."""
         transaction, places = _transaction(steps, state)
-        patience, refusal = self._patience(), None
+        until_s, refusal = self._patience(), None
         while True:
             try:
                 connection = await self._connected()
@@ -190,7 +195,7 @@ class Carrier:
                 refusal = _refusal(reply, [replies[1 + place] for place in places])
                 self._disconnect("has refused a transaction")
             except (NotDone, OutcomeUnknown) as error:
-                await self._pause(error, patience)
+                await self._pause(error, until_s)
 
     # ---- the connection
 
@@ -208,7 +213,7 @@ class Carrier:
                 connection.close("another member leads")
                 connection = await self._open(leader)
         try:
-            _, self._found = _without_errors(await connection.ask([("WATCH", STATE_KEY), ("GET", STATE_KEY)]))
+            _, self._found = await connection.call_all([("WATCH", STATE_KEY), ("GET", STATE_KEY)])
         except BaseException:
             connection.close("cannot watch a key")
             raise
@@ -217,46 +222,25 @@ class Carrier:
 
     async def _open(self, address: str) -> Connection:
         connection = await open_connection(address, tls=self._tls, silence_ms_max=SILENCE_MS_MAX, calls_max=10)
-        self._nursery.start_soon(connection.run)
-        try:
-            _without_errors(await connection.ask([hello(self._password, user_of_variables())]))
-        except BaseException:
-            connection.close("cannot log in")
-            raise
+        await connection.log_in(self._nursery, hello(self._password, user_of_variables()))
         return connection
 
-    def _patience(self) -> _Patience:
-        return _Patience(PATIENCE_S if self._has_connected else FIRST_PATIENCE_S)
+    def _patience(self) -> float:
+        """Return until when to try."""
+        return trio.current_time() + (PATIENCE_S if self._has_connected else FIRST_PATIENCE_S)
 
     def _disconnect(self, reason: str) -> None:
         if self._connection is not None:
             self._connection.close(reason)
             self._connection = None
 
-    async def _pause(self, error: RaftkvError, patience: _Patience) -> None:
+    async def _pause(self, error: RaftkvError, until_s: float) -> None:
         """Wait before the next attempt, which asks another member. Raises NotDone if that has been tried for long."""
         self._disconnect("is not used any more")
-        if patience.is_over:
+        if trio.current_time() > until_s:
             raise NotDone(f"the cluster takes no commands: {error}") from error
         self._addresses.append(self._addresses.pop(0))
         await trio.sleep(PAUSE_S)
-
-
-class _Patience:
-    def __init__(self, seconds: float) -> None:
-        self._end_s = trio.current_time() + seconds
-
-    @property
-    def is_over(self) -> bool:
-        return trio.current_time() > self._end_s
-
-
-def _without_errors(replies: list[Any]) -> list[Any]:
-    """Return the replies. Raises the first error reply."""
-    for reply in replies:
-        if isinstance(reply, RaftkvError):
-            raise reply
-    return replies
 
 
 class _Refusal(NamedTuple):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from typing import IO, Final, Protocol
+from typing import IO, Final
 
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE
@@ -49,11 +49,7 @@ IN_MEMORY_BYTES_MAX: Final = 8 << 20
 """A large value needs a temporary file from this size on."""
 
 
-class _Output(Protocol):
-    def write(self, data: bytes, /) -> object: ...
-
-
-def export(backup: str, output: _Output, on_bytes: Callable[[int], object], *, only_functions: bool = False) -> int:
+def export(backup: str, output: IO[bytes], on_bytes: Callable[[int], object], *, only_functions: bool = False) -> int:
     """Write the backup with this path as an RDB file. Return how many keys the file has.
 
     `on_bytes` is called with the number of bytes of the backup that were read since the last call. Raises YourFault if
@@ -77,7 +73,7 @@ def export(backup: str, output: _Output, on_bytes: Callable[[int], object], *, o
 class _RdbWriter:
     """Writes the records of a snapshot as records of an RDB file."""
 
-    def __init__(self, output: _Output, meta: SnapshotMeta) -> None:
+    def __init__(self, output: IO[bytes], meta: SnapshotMeta) -> None:
         self._output = output
         self._date_ahead_ms = meta.taken_ms - meta.time_ms
         self._parts: list[bytes] = [HEADER]

@@ -22,7 +22,7 @@ from raftkv.migration.carrier import Carrier, Position, Step
 from raftkv.migration.deadlines import asleep
 from raftkv.migration.loading import Loader
 from raftkv.migration.rdb_file import RdbFile
-from raftkv.migration.source import CONNECTION_ERRORS, Copy, ReplicaLink, copy_keys, key_counts
+from raftkv.migration.source import CONNECTION_ERRORS, Copy, ReplicaLink, copy_keys
 
 
 class Follower(Applier):
@@ -30,6 +30,7 @@ class Follower(Applier):
 
     loaded_bytes, copy_bytes: how much of the copy is loaded. Both are 0 while none is being loaded.
     copied_again: how many keys were copied again at the end.
+    synced: set when the cluster has everything that we have received.
     """
 
     def __init__(self, link: ReplicaLink, carrier: Carrier, position: Position, *, replace: bool = False) -> None:
@@ -39,7 +40,7 @@ class Follower(Applier):
         self.copied_again = 0
         self._link, self._replace = link, replace
         self._end: int | None = None
-        self._synced = trio.Event()
+        self.synced = trio.Event()
         self._wants_answer = False
 
     @property
@@ -61,10 +62,6 @@ class Follower(Applier):
     def is_finishing(self) -> bool:
         """Whether everything is applied, and only the deadlines still sleep."""
         return self._position.is_ending
-
-    async def wait_until_synced(self) -> None:
-        """Wait until the cluster has everything that we have received."""
-        await self._synced.wait()
 
     def end_at(self, offset: int) -> None:
         """Let `run` return when everything up to this offset is applied, and everything that was received."""
@@ -97,8 +94,8 @@ class Follower(Applier):
             except (*CONNECTION_ERRORS, YourFault):
                 return
             file.flush()
-            [keyspace] = await self._carrier.ask(("INFO", "keyspace"))
-            await self._carrier.carry([Step(number, [b"UNLINK", *names], position) for number in key_counts(keyspace)])
+            databases = await self._carrier.key_counts()
+            await self._carrier.carry([Step(number, [b"UNLINK", *names], position) for number in databases])
             with RdbFile(file.name) as copy:
                 loader = Loader(copy, self._carrier, replace=True, deadline_of=asleep, position=position)
                 report = await loader.load(lambda _: None)
@@ -106,7 +103,7 @@ class Follower(Applier):
         self.report.skipped += report.skipped
         self.report.samples |= report.samples
         self._advance(msgspec.structs.replace(position, again=()))
-        await self._carrier.carry([self._mark()])
+        await self._store(self._position)
 
     def _take(self, words: list[bytes], history: str) -> None:
         super()._take(words, history)
@@ -121,7 +118,7 @@ class Follower(Applier):
             self._wants_answer = False
             self._link.acknowledge()
         if self.behind_bytes <= 0:
-            self._synced.set()
+            self.synced.set()
 
     async def _load(self, copy: Copy) -> None:
         """Replace all data of the cluster by the copy. Raises YourFault if that might lose something."""
@@ -138,8 +135,8 @@ class Follower(Applier):
         os.unlink(copy.path)
         self.loaded_bytes = self.copy_bytes = 0
 
-    def _on_loaded(self, at: int) -> None:
-        self.loaded_bytes = at
+    def _on_loaded(self, count: int) -> None:
+        self.loaded_bytes += count
 
     async def _checked(self, copy: Copy) -> RdbFile:
         """Open a copy and check it, before all data of the cluster are deleted for it. Raises YourFault."""

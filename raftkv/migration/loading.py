@@ -85,15 +85,18 @@ class Loader:
 
         self._bytes = 0
 
-    async def load(self, on_position: Callable[[int], object]) -> Report:
-        """Load everything. `on_position` is called again and again with the number of bytes that are done. Raises
+    async def load(self, on_bytes: Callable[[int], object]) -> Report:
+        """Load everything. `on_bytes` is called with the number of bytes that were done since the last call. Raises
         YourFault and NotDone."""
+        told = 0
         for record in self._file.records():
             await self._load(record)
             if len(self._steps) >= BATCH_STEPS_MAX or self._bytes >= BATCH_BYTES_MAX:
                 await self._flush()
-                on_position(self._file.at)
+                on_bytes(self._file.at - told)
+                told = self._file.at
         await self._flush()
+        on_bytes(self._file.at - told)
         return self.report
 
     async def _load(self, record: Record) -> None:

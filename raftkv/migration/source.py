@@ -13,14 +13,15 @@ send it. What cannot be applied yet waits on the disk (`Spool`).
 
 from __future__ import annotations
 
-import os
 import re
 import socket
 import tempfile
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
 from typing import IO, Final, NamedTuple, Self
 from urllib.parse import unquote, urlsplit
 
@@ -110,7 +111,7 @@ class Spool:
 
     def __init__(self, directory: str) -> None:
         self._directory = directory
-        self._parts: deque[str] = deque()
+        self._parts: deque[Path] = deque()
         """The paths of full parts."""
 
         self._last = bytearray()
@@ -120,10 +121,9 @@ class Spool:
         """Raises OSError."""
         self._last += data
         if len(self._last) >= PART_BYTES:
-            file = _new_file(self._directory)
-            with file:
+            with _new_file(self._directory) as file:
                 file.write(self._last)
-            self._parts.append(file.name)
+            self._parts.append(Path(file.name))
             self._last = bytearray()
         self.wake()
 
@@ -137,27 +137,21 @@ class Spool:
         if not self._parts:
             data, self._last = bytes(self._last), bytearray()
             return data
-        return _taken(self._parts.popleft())
+        data = self._parts[0].read_bytes()
+        self._parts.popleft().unlink()
+        return data
 
     def wake(self) -> None:
         self._changed.set()
 
     def clear(self) -> None:
         while self._parts:
-            os.unlink(self._parts.popleft())
+            self._parts.popleft().unlink()
         self._last.clear()
 
 
 def _new_file(directory: str) -> IO[bytes]:
     return tempfile.NamedTemporaryFile(dir=directory, delete=False)
-
-
-def _taken(path: str) -> bytes:
-    """Return the content of a file, and delete the file."""
-    with open(path, "rb") as file:
-        data = file.read()
-    os.unlink(path)
-    return data
 
 
 class ReplicaLink:
@@ -186,7 +180,7 @@ class ReplicaLink:
         has_connected = False
         while True:
             try:
-                async with await _Conversation.begin(self.source) as conversation:
+                async with _conversation_with(self.source) as conversation:
                     try:
                         await self._synchronize(conversation)
                     except (IndexError, ValueError) as error:
@@ -219,14 +213,14 @@ class ReplicaLink:
         _, history, offset = reply
         self.copied_bytes = 0
         with _new_file(self._directory) as file:
-            await conversation.receive_file(file.write, self._on_copied)
+            await conversation.receive_file(partial(self._on_copied, file))
         self.spool.clear()
         self.history, self.received, self.applied = history, int(offset), 0
         self.copy = Copy(file.name, history, int(offset))
         self.spool.wake()
 
-    def _on_copied(self, count: int) -> None:
-        self.copied_bytes += count
+    def _on_copied(self, file: IO[bytes], data: bytes) -> None:
+        self.copied_bytes += file.write(data)
 
     async def _receive(self, conversation: _Conversation) -> None:
         async with background_tasks() as nursery:
@@ -249,7 +243,7 @@ async def newest_offset(source: SourceAddress) -> int | None:
     """Ask a Redis for the offset of its newest command. None: it does not answer."""
     try:
         with trio.fail_after(5):
-            async with await _Conversation.begin(source) as conversation:
+            async with _conversation_with(source) as conversation:
                 info = await conversation.ask("INFO", "replication")
     except (*CONNECTION_ERRORS, YourFault):
         return None
@@ -262,7 +256,7 @@ async def copy_keys(
 ) -> None:
     """Write an RDB file with these keys of all databases, as a Redis has them now. Raises CONNECTION_ERRORS, and
     YourFault if it refuses that or has another history."""
-    async with await _Conversation.begin(source) as conversation:
+    async with _conversation_with(source) as conversation:
         if f"master_replid:{history}" not in await conversation.ask("INFO", "replication"):
             raise YourFault(f"{source} was restarted, or another server has taken its place")
         write(b"REDIS0014")
@@ -278,10 +272,29 @@ async def copy_keys(
         write(END)
 
 
-def key_counts(keyspace: bytes | str) -> dict[int, int]:
+def key_counts(keyspace: str) -> dict[int, int]:
     """Return database -> how many keys it has, from the reply to INFO. Empty databases are not in it."""
-    text = keyspace if isinstance(keyspace, str) else keyspace.decode()
-    return {int(number): int(keys) for number, keys in re.findall(r"^db(\d+):keys=(\d+)", text, re.MULTILINE)}
+    return {int(number): int(keys) for number, keys in re.findall(r"^db(\d+):keys=(\d+)", keyspace, re.MULTILINE)}
+
+
+@asynccontextmanager
+async def _conversation_with(source: SourceAddress) -> AsyncIterator[_Conversation]:
+    """Connect and log in. Raises YourFault if the source does not let us in."""
+    stream: trio.abc.Stream
+    with trio.fail_after(SILENCE_S_MAX):
+        if source.has_tls:
+            stream = await trio.open_ssl_over_tcp_stream(source.host, source.port, ssl_context=make_context())
+            tcp = stream.transport_stream
+        else:
+            stream = tcp = await trio.open_tcp_stream(source.host, source.port)
+    try:
+        tcp.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(SILENCE_S_MAX * 1000))
+        conversation = _Conversation(stream)
+        if source.password:
+            await conversation.ask("AUTH", *filter(None, (source.user, source.password)))
+        yield conversation
+    finally:
+        await trio.aclose_forcefully(stream)
 
 
 class _Conversation:
@@ -290,32 +303,6 @@ class _Conversation:
     def __init__(self, stream: trio.abc.Stream) -> None:
         self._stream = stream
         self._rest = b""
-
-    @classmethod
-    async def begin(cls, source: SourceAddress) -> Self:
-        """Connect and log in. Raises YourFault if the source does not let us in."""
-        stream: trio.abc.Stream
-        with trio.fail_after(SILENCE_S_MAX):
-            if source.has_tls:
-                stream = await trio.open_ssl_over_tcp_stream(source.host, source.port, ssl_context=make_context())
-                tcp = stream.transport_stream
-            else:
-                stream = tcp = await trio.open_tcp_stream(source.host, source.port)
-            tcp.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(SILENCE_S_MAX * 1000))
-            conversation = cls(stream)
-            try:
-                if source.password:
-                    await conversation.ask("AUTH", *filter(None, (source.user, source.password)))
-            except BaseException:
-                await trio.aclose_forcefully(stream)
-                raise
-        return conversation
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await trio.aclose_forcefully(self._stream)
 
     async def send(self, *words: str | bytes) -> None:
         with trio.fail_after(SILENCE_S_MAX):
@@ -340,11 +327,9 @@ class _Conversation:
             return line[1:].encode()
         if line == "$-1":
             return b""
-        size, text = int(line[1:]), bytearray(self._rest)
-        while len(text) < size + 2:
-            text += await self._more()
-        self._rest = bytes(text[size + 2 :])
-        return bytes(text[:size])
+        text = bytearray()
+        await self._receive_exactly(int(line[1:]) + 2, text.extend)
+        return bytes(text[:-2])
 
     async def receive(self) -> bytes:
         """Return the next bytes, whenever they come. b"": the source has closed the connection."""
@@ -353,26 +338,25 @@ class _Conversation:
             return data
         return bytes(await self._stream.receive_some(RECEIVE_BYTES))
 
-    async def receive_file(self, write: Callable[[bytes], object], on_bytes: Callable[[int], object]) -> None:
+    async def receive_file(self, write: Callable[[bytes], object]) -> None:
         """Receive an RDB file. Its size comes first, or a mark that comes again after the file."""
         header = await self._line()
-        held, self._rest = self._rest, b""
-        if header.startswith("$EOF:"):
-            # The source sends nothing behind the mark until we have acknowledged something.
-            mark = header.removeprefix("$EOF:").encode()
-            while not held.endswith(mark):
-                write(held[: -len(mark)])
-                held = held[-len(mark) :] + await self._more()
-                on_bytes(len(held) - len(mark))
-            write(held[: -len(mark)])
+        if not header.startswith("$EOF:"):
+            await self._receive_exactly(int(header.removeprefix("$")), write)
             return
-        left = int(header.removeprefix("$"))
-        while left:
-            data = held or await self._more()
-            held = b""
-            write(data[:left])
-            on_bytes(len(data[:left]))
-            self._rest, left = data[left:], left - len(data[:left])
+        # The source sends nothing behind the mark until we have acknowledged something.
+        mark = header.removeprefix("$EOF:").encode()
+        held, self._rest = self._rest, b""
+        while not held.endswith(mark):
+            write(held[: -len(mark)])
+            held = held[-len(mark) :] + await self._more()
+        write(held[: -len(mark)])
+
+    async def _receive_exactly(self, count: int, write: Callable[[bytes], object]) -> None:
+        while count > 0:
+            data = self._rest or await self._more()
+            write(data[:count])
+            self._rest, count = data[count:], count - len(data)
 
     async def _line(self) -> str:
         """Return the next line. Empty lines only say that the source is still busy."""

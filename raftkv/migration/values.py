@@ -46,12 +46,11 @@ TYPE_NAMES: Final = {
 
 def is_large(value: Value) -> bool:
     """Whether the value needs several commands."""
-    cut = (
-        value.type_number in _READERS
-        or value.type_number in type_numbers.STREAMS
-        or value.type_number == type_numbers.STRING
+    return value.plain_bytes > PART_BYTES and value.type_number in (
+        type_numbers.STRING,
+        *type_numbers.STREAMS,
+        *_READERS,
     )
-    return cut and value.plain_bytes > PART_BYTES
 
 
 def whole(data: bytes, key: Key, deadline_ms: int | None, *, replace: bool) -> Words:
@@ -99,18 +98,14 @@ def parts(data: bytes, key: Key, deadline_ms: int | None) -> Iterator[Words]:
     """Yield commands that together create a key with a large value. The key must not exist. `data`: the file."""
     number = key.value.type_number
     if number == type_numbers.STRING:
-        yield from _parts_of_string(key.name, FieldReader(data, at=key.value.start).string())
+        text = FieldReader(data, at=key.value.start).string()
+        yield from ([b"APPEND", key.name, text[at : at + PART_BYTES]] for at in range(0, len(text), PART_BYTES))
     elif number in type_numbers.STREAMS:
         yield from _parts_of_stream(key.name, read_stream(FieldReader(data, at=key.value.start), number))
     else:
         yield from _parts_of_collection(data, key)
     if deadline_ms is not None:  # at the end, so that no half of a value can expire
         yield [b"PEXPIREAT", key.name, b"%d" % deadline_ms]
-
-
-def _parts_of_string(name: bytes, text: bytes) -> Iterator[Words]:
-    for at in range(0, len(text), PART_BYTES):
-        yield [b"APPEND", name, text[at : at + PART_BYTES]]
 
 
 def _parts_of_collection(data: bytes, key: Key) -> Iterator[Words]:

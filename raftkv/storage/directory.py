@@ -15,6 +15,7 @@ In the second case the next start removes the segments.
 
 from __future__ import annotations
 
+import os
 from zlib import crc32
 
 import msgspec
@@ -78,7 +79,7 @@ class DirectoryLock:
         write = self._files.pwritev_dsync if dsync else self._files.pwritev
         try:
             self._files.truncate(self._fd, 0)
-            write(self._fd, [f"{self._files.process_id()}\n".encode()], 0)
+            write(self._fd, [f"{os.getpid()}\n".encode()], 0)
         except OSError as error:
             if dsync and error.errno in NOT_SUPPORTED:  # an old kernel
                 return False

@@ -271,10 +271,6 @@ class Files:
             return False
         return True
 
-    def process_id(self) -> int:
-        """The id of this process. The lock file names it, so that others know who has the lock."""
-        return os.getpid()
-
     # ---- small files
 
     def read_whole(self, path: str) -> bytes:

@@ -161,7 +161,9 @@ class Console:
             if path == "/api/state" and method == "GET":
                 return await self._state(session, address)
             if path == "/api/transfer" and method == "POST":
-                return await self._transfer(session, _decoded(body, Transfer).to, address)
+                to = _decoded(body, Transfer).to
+                await self._ask(session, self._own_address, [(*TRANSFER, str(to))], address)
+                return {"leader": to}
             if path == "/api/backup" and method == "POST":
                 return await self._take_backup(session, address)
         except CommandError as error:
@@ -257,19 +259,8 @@ class Console:
                 connection = await open_connection(at, tls=tls, silence_ms_max=PATIENCE_MS, calls_max=8)
             session.connections[at] = connection
             assert self._nursery is not None
-            self._nursery.start_soon(connection.run)
-            try:
-                [greeted] = await connection.ask([session.greeting])
-                if isinstance(greeted, RaftkvError):
-                    raise greeted
-            except BaseException:  # also a cancellation: the connection would go on as the user default
-                connection.close("it could not log in")
-                raise
-        replies = await connection.ask(commands)
-        for reply in replies:
-            if isinstance(reply, RaftkvError):
-                raise reply
-        return replies
+            await connection.log_in(self._nursery, session.greeting)
+        return await connection.call_all(commands)
 
     def _connect_here(self, address: str) -> Connection:
         ours, theirs = socket.socketpair()
@@ -319,10 +310,6 @@ class Console:
         """Whether the page should offer what needs this command."""
         account = self._server.users.get(session.user)
         return account is not None and account.refusal([str(word).encode() for word in command]) is None
-
-    async def _transfer(self, session: DashboardSession, to: int, address: str) -> dict[str, Any]:
-        await self._ask(session, self._own_address, [(*TRANSFER, str(to))], address)
-        return {"leader": to}
 
     async def _take_backup(self, session: DashboardSession, address: str) -> dict[str, Any]:
         """Take a snapshot of this member's state, and return the address at which the page can fetch it once."""

@@ -17,7 +17,7 @@ from __future__ import annotations
 import contextlib
 import pkgutil
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from http import HTTPStatus
 from typing import Final
 
@@ -103,14 +103,6 @@ class HttpRequest(msgspec.Struct):
     body: bytes = b""
 
 
-class BadRequest(Exception):
-    """A request that is too long or malformed. `status`: for the answer."""
-
-    def __init__(self, status: int, reason: str) -> None:
-        super().__init__(reason)
-        self.status = status
-
-
 class Place:
     """One of the `CONNECTIONS_MAX` places. owner: the IP address of the other side, or LOGGED_IN."""
 
@@ -130,11 +122,6 @@ class HttpPort:
         self._pace = trio.Lock()
         self._metrics = b""
         self._metrics_due_ms = 0
-        self._pages: dict[str, Callable[[], Answer]] = {
-            "/livez": lambda: Answer(200, b"ok\n"),  # a member that hangs gives no answer
-            "/readyz": lambda: _health(problem_of(server)),
-            "/metrics": lambda: Answer(200, self._newest_metrics(), METRICS),
-        }
 
     async def run(self, listeners: list[trio.SocketListener]) -> None:
         """Serve until cancelled."""
@@ -198,10 +185,9 @@ class HttpPort:
             with trio.move_on_after(REQUEST_S) as patience:
                 try:
                     request = await _receive(connection, stream)
-                except (h11.RemoteProtocolError, BadRequest) as error:
-                    status = error.status if isinstance(error, BadRequest) else error.error_status_hint
+                except h11.RemoteProtocolError as error:
                     if connection.our_state in (h11.IDLE, h11.SEND_RESPONSE):
-                        await _send(connection, stream, Answer(status, f"{error}\n".encode()), is_head=False)
+                        await _send(connection, stream, Answer(error.error_status_hint, f"{error}\n".encode()))
                     return
             if patience.cancelled_caught or request is None:
                 return
@@ -230,8 +216,12 @@ class HttpPort:
             return Answer(200, pieces, "application/octet-stream", (download,))
         if request.method not in ("GET", "HEAD"):
             return Answer(405, b"only GET and HEAD\n", headers=(("Allow", "GET, HEAD"),))
-        if path in self._pages:
-            return self._pages[path]()
+        if path == "/readyz" and (problem := problem_of(self._server)):
+            return Answer(503, f"{problem}\n".encode())
+        if path in ("/livez", "/readyz"):  # a member that hangs gives no answer
+            return Answer(200, b"ok\n")
+        if path == "/metrics":
+            return Answer(200, self._newest_metrics(), METRICS)
         if path in FILES:
             kind, content = FILES[path]
             return Answer(200, content, kind)
@@ -252,10 +242,6 @@ def problem_of(server: ServingMember) -> str:
     return ""
 
 
-def _health(problem: str) -> Answer:
-    return Answer(503, f"{problem}\n".encode()) if problem else Answer(200, b"ok\n")
-
-
 async def _receive(connection: h11.Connection, stream: trio.SocketStream) -> HttpRequest | None:
     """Receive one request. None: the other side sends no more."""
     request: HttpRequest | None = None
@@ -272,7 +258,7 @@ async def _receive(connection: h11.Connection, stream: trio.SocketStream) -> Htt
         elif isinstance(event, h11.Data):
             body += event.data
             if len(body) > BODY_BYTES_MAX:
-                raise BadRequest(413, f"the body of a request has at most {BODY_BYTES_MAX} bytes")
+                raise h11.RemoteProtocolError(f"the body of a request has at most {BODY_BYTES_MAX} bytes", 413)
         elif isinstance(event, h11.EndOfMessage) and request is not None:
             request.body = body
             return request
@@ -280,31 +266,28 @@ async def _receive(connection: h11.Connection, stream: trio.SocketStream) -> Htt
             return None
 
 
-async def _send(connection: h11.Connection, stream: trio.SocketStream, answer: Answer, *, is_head: bool) -> None:
+async def _send(
+    connection: h11.Connection, stream: trio.SocketStream, answer: Answer, *, is_head: bool = False
+) -> None:
     """Send an answer. Without a length, h11 sends it in chunks."""
+
+    async def send(event: h11.Event) -> None:
+        if data := connection.send(event):
+            with trio.move_on_after(SEND_S) as patience:
+                await stream.send_all(data)
+            if patience.cancelled_caught:
+                raise trio.BrokenResourceError("the other side takes nothing")
+
     headers = [("Content-Type", answer.kind), *SECURITY_HEADERS, *answer.headers]
     body = answer.body
     if isinstance(body, bytes):
         headers.append(("Content-Length", str(len(body))))
-    await _send_some(
-        stream,
-        connection.send(
-            h11.Response(status_code=answer.status, reason=HTTPStatus(answer.status).phrase, headers=headers)
-        ),
-    )
+    await send(h11.Response(status_code=answer.status, reason=HTTPStatus(answer.status).phrase, headers=headers))
     if not is_head:
         if isinstance(body, bytes):
-            await _send_some(stream, connection.send(h11.Data(data=body)))
+            await send(h11.Data(data=body))
         else:
             async with contextlib.aclosing(body) as pieces:  # type: ignore[type-var]
                 async for piece in pieces:
-                    await _send_some(stream, connection.send(h11.Data(data=piece)))
-    await _send_some(stream, connection.send(h11.EndOfMessage()))
-
-
-async def _send_some(stream: trio.SocketStream, data: bytes | None) -> None:
-    if data:
-        with trio.move_on_after(SEND_S) as patience:
-            await stream.send_all(data)
-        if patience.cancelled_caught:
-            raise trio.BrokenResourceError("the other side takes nothing")
+                    await send(h11.Data(data=piece))
+    await send(h11.EndOfMessage())
