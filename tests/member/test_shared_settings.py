@@ -306,6 +306,15 @@ def test_an_operator_who_lost_the_password_sets_another_one(cluster: Cluster, tm
         assert not file.exists()
 
 
+def test_an_operator_may_remove_the_password_twice(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.server.shared.use_directory(str(tmp_path), run_jobs)
+    for password in ("lost", "lost-again"):
+        assert cluster.connect().ask(f"config set requirepass {password}") == OK
+        (tmp_path / NEW_PASSWORD_FILE).write_text(NO_PASSWORD)
+        cluster.advance(1100)
+        assert cluster.connect().ask("ping") == Simple("PONG")
+
+
 def test_a_new_password_waits_until_there_is_a_leader(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     cluster = make_cluster(voters=3, at=2)
     cluster.server.shared.use_directory(str(tmp_path), run_jobs)
