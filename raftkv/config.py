@@ -17,6 +17,7 @@ import re
 import tomllib
 import typing
 from collections.abc import Iterable, Iterator, Mapping
+from operator import attrgetter
 from pathlib import Path
 
 import msgspec
@@ -138,8 +139,7 @@ def _complete(settings: Settings) -> Settings:
     return dataclasses.replace(settings, cluster=dataclasses.replace(settings.cluster, members=members))
 
 
-def _blame(names: Iterable[str], given: Mapping[str, _Given], settings: Settings) -> _Given:
-    names = list(names)
+def _blame(names: tuple[str, ...], given: Mapping[str, _Given], settings: Settings) -> _Given:
     for name in names:
         if name in given:
             return given[name]
@@ -260,7 +260,7 @@ def _broken(settings: Settings) -> Iterator[tuple[tuple[str, ...], str]]:
         names = ("raft.heartbeat_interval_ms", "raft.election_timeout_ms_min")
         yield names, f"three heartbeat intervals must fit into the shortest election timeout ({_now(settings, names)})"
     for small, large in _AT_MOST:
-        if BY_NAME[small].get(settings) > BY_NAME[large].get(settings):
+        if attrgetter(small)(settings) > attrgetter(large)(settings):
             yield _pair(small, "at most", large, settings)
 
 

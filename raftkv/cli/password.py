@@ -30,7 +30,9 @@ def change_password(directory: Path, remove: bool) -> bool:
     if not has_data(Files(), str(directory)):
         raise YourFault(f"{directory} is not the data directory of a member. Nothing was changed")
     file = directory / NEW_PASSWORD_FILE
-    _write(file, NO_PASSWORD if remove else hashed(_ask().encode("utf-8", "surrogateescape")))
+    text = NO_PASSWORD if remove else hashed(_ask().encode("utf-8", "surrogateescape"))
+    Files().replace_whole(str(directory), file.name, text.encode() + b"\n")
+    Files().give_to_owner(str(directory))
     if not _is_taken(file):
         typer.echo(
             "The password is not changed yet. The member of this directory changes it as soon as it runs and knows a"
@@ -49,11 +51,6 @@ def _ask() -> str:
     if not text:
         raise YourFault("the new password is empty. Nothing was changed. To remove the password, use --remove")
     return text
-
-
-def _write(file: Path, text: str) -> None:
-    Files().replace_whole(str(file.parent), file.name, text.encode() + b"\n")
-    Files().give_to_owner(str(file.parent))
 
 
 def _is_taken(file: Path) -> bool:

@@ -117,8 +117,7 @@ class AuditTrail:
     def _append(self, lines: list[dict[str, Any]]) -> None:
         """Open the file each time, so that other programs may move it away."""
         files = Files()
-        fd = _open(files, self._path)
-        try:
+        with files.closing(_open(files, self._path)) as fd:
             end = files.size(fd)
             if self._previous is None:
                 self._previous = _last_hash(files.pread(fd, TAIL_BYTES, max(0, end - TAIL_BYTES)))
@@ -132,8 +131,6 @@ class AuditTrail:
             files.pwritev(fd, [b"".join(texts)], end)
             self._previous = previous
             self._told += lost
-        finally:
-            files.close(fd)
 
 
 def check_writable(path: str, data_dir: str) -> None:
@@ -142,11 +139,8 @@ def check_writable(path: str, data_dir: str) -> None:
     try:
         with contextlib.suppress(OSError):  # opening the log tells what is wrong
             files.make_directory(data_dir)  # the file may be in it, or beside it
-        fd = _open(files, path)
-        try:
+        with files.closing(_open(files, path)) as fd:
             files.pread(fd, 1, 0)  # pipes and terminals can be opened, but have no positions
-        finally:
-            files.close(fd)
     except OSError as error:
         if error.errno not in NO_SPACE:
             to_do = "name an ordinary file in a directory where the user of this member may write"

@@ -323,15 +323,14 @@ class Peers:
     async def _connect(self, peer_id: int, address: str) -> ByteStream:
         """Return a connection on which both ends have proven themselves."""
         contexts = self._certificates.contexts
-        if self._tls == "off" or contexts is None:
-            return await self._proven(await trio.open_tcp_stream(*split_address(address)), peer_id)
-        plain = await trio.open_tcp_stream(*split_address(address))
-        try:
-            return await self._proven(await encrypted(plain, contexts.dialling, server_side=False), peer_id)
-        except (OSError, ProtocolError, trio.BrokenResourceError) as error:
-            if self._tls == "required":
-                raise
-            self._complaints.say(peer_id, "peer_without_tls", _reason(error), address=address)
+        if self._tls != "off" and contexts is not None:
+            plain = await trio.open_tcp_stream(*split_address(address))
+            try:
+                return await self._proven(await encrypted(plain, contexts.dialling, server_side=False), peer_id)
+            except (OSError, ProtocolError, trio.BrokenResourceError) as error:
+                if self._tls == "required":
+                    raise
+                self._complaints.say(peer_id, "peer_without_tls", _reason(error), address=address)
         return await self._proven(await trio.open_tcp_stream(*split_address(address)), peer_id)
 
     async def _proven(self, stream: ByteStream, peer_id: int) -> ByteStream:

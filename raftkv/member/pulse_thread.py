@@ -57,13 +57,13 @@ class _Connection:
         self.peer_id = peer_id
         self.instance = instance
         self.heard: HeardPulse | None = None
-        self._sock = sock
+        self.sock = sock
         self._parser = FrameParser(FRAME_BYTES_MAX)
 
     def receive(self, now_ms: int) -> None:
         """Note the newest pulse. Raises OSError or ProtocolError when the connection is broken."""
         try:
-            data = self._sock.recv(RECEIVE_BYTES)
+            data = self.sock.recv(RECEIVE_BYTES)
         except BlockingIOError:
             return
         if not data:
@@ -76,14 +76,11 @@ class _Connection:
     def send(self, frame: bytes) -> None:
         """Send a pulse. If the other member reads nothing at the moment, the pulse is left out."""
         try:
-            sent = self._sock.send(frame)
+            sent = self.sock.send(frame)
         except BlockingIOError:
             return
         if sent < len(frame):
             raise ConnectionResetError("half a pulse was sent")
-
-    def close(self) -> None:
-        self._sock.close()
 
 
 class PulseThread:
@@ -174,4 +171,4 @@ class PulseThread:
     def _drop(self, peer_id: int) -> None:
         old = self._connections.pop(peer_id, None)
         if old is not None:
-            old.close()
+            old.sock.close()

@@ -10,7 +10,7 @@ A damaged snapshot is repaired: the member writes a new snapshot from its memory
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, Final
 
 import trio
@@ -45,32 +45,23 @@ class Scrub:
 
     async def read_all(self, bytes_per_s: int, data_dir: str, wal: Wal, log: Any) -> None:
         """Do one pass."""
-        files, progress = Files(), _Pass(bytes_per_s)
-        if damage := await progress.read(scrub.check_log(files, wal.full_segments())):
-            log.error("scrub_found_damage", error=damage, action=REBUILD)
-        if damage := await progress.read(scrub.check_snapshots(files, data_dir)):
-            log.error("scrub_found_damage", error=damage, action=REPLACED)
-            self._replace_snapshots()
-        self.ended_ms, self.read_bytes, self.damage = clock.wall_ms(), progress.read_bytes, progress.damage
-        log.info("scrubbed", read_bytes=self.read_bytes, damaged=len(self.damage))
-
-
-class _Pass:
-    def __init__(self, bytes_per_s: int) -> None:
-        self.read_bytes = 0
-        self.damage: list[str] = []
-        self._bytes_per_s = bytes_per_s
-
-    async def read(self, steps: Iterator[int]) -> str | None:
-        """Read to the end, or up to the first damage. Returns a description of the damage."""
-        try:
-            while (step := await trio.to_thread.run_sync(lambda: next(steps, None))) is not None:
-                self.read_bytes += step
-                await trio.sleep(step / self._bytes_per_s)
-        except (StorageCorrupt, OSError) as error:
-            self.damage.append(str(error))
-            return str(error)
-        return None
+        files, read_bytes, damage = Files(), 0, []
+        checks = {
+            REBUILD: scrub.check_log(files, wal.full_segments()),
+            REPLACED: scrub.check_snapshots(files, data_dir),
+        }
+        for action, steps in checks.items():
+            try:
+                while (step := await trio.to_thread.run_sync(next, steps, None)) is not None:
+                    read_bytes += step
+                    await trio.sleep(step / bytes_per_s)
+            except (StorageCorrupt, OSError) as error:
+                damage.append(str(error))
+                log.error("scrub_found_damage", error=str(error), action=action)  # noqa: TRY400
+                if action is REPLACED:
+                    self._replace_snapshots()
+        self.ended_ms, self.read_bytes, self.damage = clock.wall_ms(), read_bytes, damage
+        log.info("scrubbed", read_bytes=read_bytes, damaged=len(damage))
 
 
 REBUILD: Final = (

@@ -36,25 +36,18 @@ _ADDRESS: Final = re.compile(r"localhost|[0-9.]+|(\[[0-9A-Fa-f:]+\]|[\w.-]+):[0-
 _PART_OF_A_SET: Final = re.compile(r".*\.[0-9]+\.incr\.aof")
 
 
-class CommandFile(NamedTuple):
-    """A file with commands from the byte `begin` on."""
-
-    path: str
-    begin: int
-
-
 class AppendOnlyFiles(NamedTuple):
     """What the files have.
 
     size_bytes: their size together.
     copy: all data of one moment, or None.
-    commands: the files with the commands since then.
+    commands: the files with the commands since then, as (path, byte at which they begin).
     left_bytes: the size of an incomplete command at the end.
     """
 
     size_bytes: int
     copy: RdbFile | None
-    commands: list[CommandFile]
+    commands: list[tuple[str, int]]
     left_bytes: int
 
     async def carry_out(self, applier: Applier, source: str, on_bytes: Callable[[int], object]) -> None:
@@ -125,11 +118,11 @@ def check(paths: list[Path], on_bytes: Callable[[int], object]) -> AppendOnlyFil
     """Check the files of `files_at`, or a single RDB file. Raises YourFault. `on_bytes` is called with the number of
     bytes that were read since the last call."""
     copy: RdbFile | None = None
-    commands: list[CommandFile] = []
+    commands: list[tuple[str, int]] = []
     left_bytes = 0
     for path in map(str, paths):
         if left_bytes:
-            raise YourFault(f"{commands[-1].path} is damaged or incomplete: its last command is cut off")
+            raise YourFault(f"{commands[-1][0]} is damaged or incomplete: its last command is cut off")
         if (copy or commands) and not os.path.getsize(path):
             continue  # nothing has changed since the copy
         with closing(map_file(path)) as mapped:
@@ -142,7 +135,7 @@ def check(paths: list[Path], on_bytes: Callable[[int], object]) -> AppendOnlyFil
             end = begin
             for start, end in _whole_commands(path, data, begin):
                 on_bytes(end - start)
-            commands.append(CommandFile(path, begin))
+            commands.append((path, begin))
             left_bytes = len(data) - end
     return AppendOnlyFiles(sum(map(os.path.getsize, paths)), copy, commands, left_bytes)
 

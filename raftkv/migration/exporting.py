@@ -14,7 +14,6 @@ from typing import IO, Final
 
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE
-from raftkv.redis.engine.values import Value
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.crc64 import crc64
@@ -126,7 +125,9 @@ class _RdbWriter:
             if record.more:
                 self._streams[place] = pieces
             else:
-                self._put_value(record, value_from(record.type_name, pieces))
+                writer = FieldWriter(self._date_ahead_ms)
+                type_number = write_value(writer, value_from(record.type_name, pieces))
+                self._put_key(*place, record.deadline_ms, type_number, *writer.parts)
             return
         if place not in self._large:
             self._large[place] = _LargeValue(record.type_name)
@@ -138,11 +139,6 @@ class _RdbWriter:
             while data := large.body.read(WRITTEN_BYTES):
                 self._put(data)
             self._large.pop(place).body.close()
-
-    def _put_value(self, record: ValuePieces, value: Value) -> None:
-        writer = FieldWriter(self._date_ahead_ms)
-        type_number = write_value(writer, value)
-        self._put_key(record.database, record.name, record.deadline_ms, type_number, *writer.parts)
 
     def _put_key(self, database: int, name: bytes, deadline_ms: int | None, type_number: int, *value: bytes) -> None:
         if database != self._database:

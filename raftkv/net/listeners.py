@@ -34,14 +34,11 @@ CLIENT_KEEPALIVE_IDLE_S = 300
 
 class Listeners:
     def __init__(
-        self,
-        clients: list[trio.SocketListener],
-        peers: list[trio.SocketListener],
-        http: list[trio.SocketListener] | None = None,
+        self, clients: list[trio.SocketListener], peers: list[trio.SocketListener], http: list[trio.SocketListener]
     ) -> None:
         self._clients = clients
         self._peers = peers
-        self._http = http or []
+        self._http = http
 
     @classmethod
     async def listen(cls, settings: Settings) -> Listeners:

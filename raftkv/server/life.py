@@ -9,6 +9,7 @@ decides whether another life follows. A life closes everything that it has opene
 from __future__ import annotations
 
 import contextlib
+from collections import defaultdict
 from functools import partial
 from random import Random
 from typing import Any
@@ -45,6 +46,7 @@ from raftkv.member.peers import MemberIdentity, Peers
 from raftkv.member.pulse_thread import PulseThread
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import Listeners, accept_clients
+from raftkv.net.rate_limit import RateLimit
 from raftkv.raft.messages import Heartbeat
 from raftkv.raft.state import Role
 from raftkv.settings import Settings
@@ -64,7 +66,6 @@ HAND_OVER_MS = 1000
 DEATHS_MIN = 3
 """After this many lives in a row that ended at the same log entry, the entry is probably the cause."""
 
-REPORT_INTERVAL_MS = 10_000
 STOP_GRACE_MS = 3000
 """How long a stopping member waits for the replies to commands that are under way."""
 
@@ -155,8 +156,8 @@ class MemberLife:
         self._store = store
         self._accepting = trio.CancelScope()
         self.event_loop = event_loop
-        self._reported: dict[str, tuple[int, int]] = {}
-        """The command at which the machine raised -> when this was last logged, and how often it has happened since."""
+        self._reported: defaultdict[str, RateLimit] = defaultdict(RateLimit)
+        """The command at which the machine raised -> how often this is logged."""
 
         self._skipped = SkippedEntries(Files(), None if plan.waits else plan.settings.node.data_dir)
         self._applying = self._open_applying(machine)
@@ -390,14 +391,10 @@ class MemberLife:
 
     def _report(self, what: str, error: Exception) -> None:
         """Log an exception of the machine that does not stop the member. A client can cause the same exception again
-        and again, so the log gets one line per `REPORT_INTERVAL_MS`. The next line says how many were left out."""
-        now_ms, machine = clock.now_ms(), type(self.replica.machine).__name__
-        last_ms, unsaid = self._reported.get(what, (now_ms - REPORT_INTERVAL_MS, 0))
-        if now_ms - last_ms < REPORT_INTERVAL_MS:
-            self._reported[what] = last_ms, unsaid + 1
-            return
-        self._reported[what] = now_ms, 0
-        self._plan.log.error("machine_raised", asked=what, machine=machine, left_out=unsaid, exc_info=error)
+        and again, so the log gets one line in ten seconds. The next line says how many were left out."""
+        if count := self._reported[what].count(clock.now_ms()):
+            machine = type(self.replica.machine).__name__
+            self._plan.log.error("machine_raised", asked=what, machine=machine, left_out=count - 1, exc_info=error)
 
     def _tell_verdict(self, verdict: ConsistencyVerdict) -> None:
         log = self._plan.log

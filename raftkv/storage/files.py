@@ -80,6 +80,13 @@ class Files:
     def close(self, fd: int) -> None:
         os.close(fd)
 
+    @contextlib.contextmanager
+    def closing(self, fd: int) -> Iterator[int]:
+        try:
+            yield fd
+        finally:
+            self.close(fd)
+
     def permissions(self, path: str) -> int:
         """The nine permission bits, as chmod sets them."""
         return os.stat(path).st_mode & 0o777
@@ -274,11 +281,8 @@ class Files:
     # ---- small files
 
     def read_whole(self, path: str) -> bytes:
-        fd = self.open_read(path)
-        try:
+        with self.closing(self.open_read(path)) as fd:
             return self.pread(fd, self.size(fd), 0)
-        finally:
-            self.close(fd)
 
     def read_json(self, directory: str, name: str, kind: type[T]) -> T | None:
         """Return the content of a small file, or None if there is none. Raises OSError, and ValueError for damage."""
@@ -301,25 +305,19 @@ class Files:
     def read_small(self, path: str, bytes_max: int) -> bytes:
         """Like `read_whole`, for a path that a client has sent. It may name a device that never ends. Raises OSError,
         and ValueError for a path with a zero byte."""
-        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
-        try:
+        with self.closing(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)) as fd:
             about = os.fstat(fd)
             if not stat.S_ISREG(about.st_mode) or about.st_size > bytes_max:
                 raise OSError(errno.EINVAL, f"is no ordinary file of at most {bytes_max} bytes", path)
             return self.pread(fd, about.st_size, 0)
-        finally:
-            self.close(fd)
 
     def replace_whole(self, directory: str, name: str, data: bytes) -> None:
         """Write a small file, durably. After a crash, the file has either the old or the new content."""
         path = os.path.join(directory, name)
-        fd = self.create(path + ".tmp")
-        try:
+        with self.closing(self.create(path + ".tmp")) as fd:
             self.truncate(fd, 0)
             self.pwritev(fd, [data], 0)
             self.fdatasync(fd)
-        finally:
-            self.close(fd)
         self.rename(path + ".tmp", path)
         self.fsync_directory(directory)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
 
 import msgspec
 
@@ -44,9 +45,10 @@ class MemoryLogStore(LogStore):
             self.append([write])
         snapshot_position, entries = self._log
         members = [(entry.index, entry.data) for entry in entries if entry.kind == EntryKind.MEMBERSHIP]
+        terms = [(next(run).index, term) for term, run in groupby(entries, lambda entry: entry.term)]
         last = snapshot_position[0] + len(entries)
         self.recovered = RecoveredLog(
-            self._hard_state, snapshot_position[0] + 1, last, _terms(entries), snapshot_position, members
+            self._hard_state, snapshot_position[0] + 1, last, terms, snapshot_position, members
         )
 
     def append(self, writes: Sequence[Write]) -> None:
@@ -78,15 +80,6 @@ class MemoryLogStore(LogStore):
 
     def close(self) -> None:
         self._closed = True
-
-
-def _terms(entries: list[Entry]) -> list[tuple[int, int]]:
-    """See `RecoveredLog.terms`."""
-    runs: list[tuple[int, int]] = []
-    for entry in entries:
-        if not runs or runs[-1][1] != entry.term:
-            runs.append((entry.index, entry.term))
-    return runs
 
 
 def _entries_behind(new: LogPosition, old: LogPosition, entries: list[Entry]) -> list[Entry]:

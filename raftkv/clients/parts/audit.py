@@ -66,8 +66,7 @@ class AuditedClient(Client, Protocol):
 class Audit(Part[AuditedClient]):
     def begin(self, user: bytes, address: str, row: Command, argv: list[bytes]) -> AuditedCommand | None:
         """Return what notes the outcome of a command, if the audit trail shows it."""
-        if row.subcommands and len(argv) > 1:
-            row = row.subcommand(argv[1]) or row
+        row = row.meant(argv)
         if self.member.audit is None or not is_audited(row):
             return None
         return AuditedCommand(self.member.audit, self.member.replica, printable(user), address, row, _shown(row, argv))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Mapping
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -82,11 +83,7 @@ class Latency(Part[Client]):
         slow_ns_min = settings.slow_us_min * 1000 if settings.slow_us_min >= 0 else NEVER_NS
         meter.slow_ns_min = min(slow_ns_min, meter.long_event_ns_min)
         self.watch(0 <= settings.slow_us_min < LOOKED_AT_US)
-        self._limit_entries()
-
-    def _limit_entries(self) -> None:
-        while len(self.slow_log) > self.member.settings.log.slow_commands_max:
-            self.slow_log.pop()
+        self.slow_log = deque(islice(self.slow_log, settings.slow_commands_max), settings.slow_commands_max)
 
     def on_slow(self, argv: list[bytes], duration_ns: int) -> None:
         """A command has taken long. Called while the machine may still be in the middle of a log entry."""
@@ -103,7 +100,6 @@ class Latency(Part[Client]):
         self.slow_log.appendleft(
             SlowCommand(self._last_id, unix_s, duration_ns // 1000, list(_shown(argv)), address, name)
         )
-        self._limit_entries()
 
     def _client_of(self, argv: list[bytes]) -> tuple[str, bytes]:
         """Return the address and the name of the client that waits for this command. They are empty if it is connected

@@ -169,10 +169,6 @@ class Tracking(msgspec.Struct, eq=False):
             else:
                 self.delayed.append(keys)
 
-    def go_on_from(self, before: Tracking) -> None:
-        """Take the place of the client's old object. A transaction may change the mode while messages are delayed."""
-        self.is_busy, self.delayed, self.delayed_keys = before.is_busy, before.delayed, before.delayed_keys
-
     def on_answered(self) -> None:
         """The client has all its answers."""
         self.is_busy = False
@@ -253,9 +249,9 @@ class TrackingTable(Part[TrackingClient]):
     def start(self, tracking: Tracking) -> None:
         """Let a client hear of changes from now on, and in no other way than this."""
         client = tracking.client
-        if client.tracking is not None:
-            self._drop(client.tracking)
-            tracking.go_on_from(client.tracking)
+        if (old := client.tracking) is not None:  # a transaction may change the mode while messages are delayed
+            self._drop(old)
+            tracking.is_busy, tracking.delayed, tracking.delayed_keys = old.is_busy, old.delayed, old.delayed_keys
         client.tracking = self.trackings[client.id] = tracking
         if tracking.redirect:
             self.targets[tracking.redirect] += 1
