@@ -20,7 +20,7 @@ from raftkv.cli.tables import escape, print_line
 from raftkv.client.connection import background_tasks
 from raftkv.errors import NotDone, YourFault
 from raftkv.migration.append_only import AppendOnlyFiles, check, files_at
-from raftkv.migration.applying import Applier, position_to_apply
+from raftkv.migration.applying import Applier, key_counts_in, position_to_apply
 from raftkv.migration.carrier import Carrier, Position
 from raftkv.migration.exporting import export
 from raftkv.migration.following import Follower
@@ -95,7 +95,7 @@ async def _carry_out(
         with progress_bar("importing", files.size_bytes) as on_bytes:
             await files.carry_out(applier, source, on_bytes)
         await applier.finish()
-        keys = sum((await carrier.key_counts()).values())
+        keys = sum((await key_counts_in(carrier)).values())
     told = f"{applier.commands} newer commands were carried out. The cluster has {keys} keys"
     if applier.is_in_transaction:
         told += ". The last transaction has no end, and was left out"

@@ -26,6 +26,7 @@ from raftkv.migration.deadlines import SLEEP_MS, WAKE_SCRIPT, asleep, with_sleep
 from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_STEPS_MAX, FIELD_DEADLINES, Loader, Report
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.rdb_file import RdbFile
+from raftkv.migration.source import key_counts
 from raftkv.redis.registry import COMMANDS
 from raftkv.wire.words import NOTHING_YET
 
@@ -44,6 +45,12 @@ _NOT_FOR_US: Final = frozenset({b"PING", b"PUBLISH", b"SPUBLISH", b"SELECT", b"R
 """Commands that change no data. Subscribers of the cluster get no messages from the source."""
 
 
+async def key_counts_in(carrier: Carrier) -> dict[int, int]:
+    """Return database -> how many keys the cluster has in it. Raises NotDone."""
+    [keyspace] = await carrier.ask(("INFO", "keyspace"))
+    return key_counts(keyspace)
+
+
 async def position_to_apply(carrier: Carrier, source: str, *, replace: bool) -> Position:
     """Connect to the cluster, and return where to go on. Raises YourFault if the cluster has other data, unless
     `replace`, and NotDone."""
@@ -56,7 +63,7 @@ async def position_to_apply(carrier: Carrier, source: str, *, replace: bool) -> 
                 f"this cluster follows {state.position.source}, and not {source}. With --replace, all its data are"
                 " replaced"
             )
-        if await carrier.key_counts():
+        if await key_counts_in(carrier):
             raise YourFault(
                 f"the cluster has keys already, but the changes of {source} need the same keys as there. With"
                 " --replace, all data of the cluster are replaced"
@@ -192,7 +199,7 @@ class Applier:
             self.report.skip(_NOT_AGAIN, name)
         self._position = msgspec.structs.replace(self._position, is_ending=True)
         await self._store(self._position)
-        for number in await self._carrier.key_counts():
+        for number in await key_counts_in(self._carrier):
             cursor = b"0"
             while True:
                 scan = ("SCAN", cursor, "COUNT", _WAKE_KEYS)

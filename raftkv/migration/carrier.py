@@ -28,7 +28,6 @@ from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, complete_address, hello, reply_error, user_of_variables
 from raftkv.client.tls import context_from_variables
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
-from raftkv.migration.source import key_counts
 
 STATE_KEY: Final = b"raftkv:import"
 """In database 0. It is deleted when the import is complete."""
@@ -129,10 +128,6 @@ class Carrier:
                 return await (await self._connected()).call_all(commands)
             except (NotDone, OutcomeUnknown) as error:
                 await self._pause(error, until_s)
-
-    async def key_counts(self) -> dict[int, int]:
-        """Return database -> how many keys it has. Raises as `ask`."""
-        return key_counts((await self.ask(("INFO", "keyspace")))[0].decode())
 
     async def carry(self, steps: Sequence[Step]) -> list[Outcome]:
         """Carry out commands, and return the outcome of each. Raises NotDone if the cluster takes no commands, and

@@ -17,7 +17,7 @@ import msgspec
 import trio
 
 from raftkv.errors import YourFault
-from raftkv.migration.applying import Applier
+from raftkv.migration.applying import Applier, key_counts_in
 from raftkv.migration.carrier import Carrier, Position, Step
 from raftkv.migration.deadlines import asleep
 from raftkv.migration.loading import Loader
@@ -94,7 +94,7 @@ class Follower(Applier):
             except (*CONNECTION_ERRORS, YourFault):
                 return
             file.flush()
-            databases = await self._carrier.key_counts()
+            databases = await key_counts_in(self._carrier)
             await self._carrier.carry([Step(number, [b"UNLINK", *names], position) for number in databases])
             with RdbFile(file.name) as copy:
                 loader = Loader(copy, self._carrier, replace=True, deadline_of=asleep, position=position)

@@ -272,9 +272,10 @@ async def copy_keys(
         write(END)
 
 
-def key_counts(keyspace: str) -> dict[int, int]:
+def key_counts(keyspace: bytes | str) -> dict[int, int]:
     """Return database -> how many keys it has, from the reply to INFO. Empty databases are not in it."""
-    return {int(number): int(keys) for number, keys in re.findall(r"^db(\d+):keys=(\d+)", keyspace, re.MULTILINE)}
+    text = keyspace if isinstance(keyspace, str) else keyspace.decode()
+    return {int(number): int(keys) for number, keys in re.findall(r"^db(\d+):keys=(\d+)", text, re.MULTILINE)}
 
 
 @asynccontextmanager
