@@ -16,7 +16,8 @@ import typer
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
-from raftkv.testing.simulator.seeds import FailedSeed, run_seeds
+from raftkv.testing.failure import SimulationFailed
+from raftkv.testing.simulator.seeds import run_seeds
 from raftkv.testing.simulator.simulation import SimulationReport
 
 TRACE_LINES = 60
@@ -33,25 +34,24 @@ def main(
     start = first if seed is None else seed
     console = Console(stderr=True)
     totals: Counter[str] = Counter()
-    failures: list[FailedSeed] = []
-    with _progress(console, seeds) as progress:
+    failures: list[SimulationFailed] = []
+    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+    with Progress(*columns, console=console, transient=True, disable=seeds == 1 or not console.is_terminal) as progress:
         task = progress.add_task("seeds", total=seeds)
         for result in run_seeds(range(start, start + seeds), jobs):
             if isinstance(result, SimulationReport):
                 _add(totals, result)
             else:
                 failures.append(result)
-                progress.console.print(result.text, markup=False, highlight=False, soft_wrap=True)
+                progress.console.print(str(result), markup=False, highlight=False, soft_wrap=True)
             progress.advance(task)
-    if failures:
-        _show_trace(failures[0], trace, to_terminal=seeds == 1)
-    _summary(seeds, len(failures), totals)
+    if failures and trace is not None:
+        trace.write_text("\n".join(failures[0].events) + "\n", "utf-8")
+    elif failures and seeds == 1:
+        sys.stdout.write("\n".join(failures[0].events[-TRACE_LINES:]) + "\n")
+    parts = ", ".join(f"{count} {name}" for name, count in totals.items())
+    sys.stdout.write(f"{seeds} seeds, {len(failures)} failed; {parts}\n")
     raise SystemExit(1 if failures else 0)
-
-
-def _progress(console: Console, seeds: int) -> Progress:
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
-    return Progress(*columns, console=console, transient=True, disable=seeds == 1 or not console.is_terminal)
 
 
 def _add(totals: Counter[str], report: SimulationReport) -> None:
@@ -60,19 +60,6 @@ def _add(totals: Counter[str], report: SimulationReport) -> None:
     totals["leaders"] += report.terms
     totals["simulated seconds"] += report.simulated_ms // 1000
     totals["events"] += report.events
-
-
-def _show_trace(failure: FailedSeed, path: Path | None, *, to_terminal: bool) -> None:
-    lines = failure.events
-    if path is not None:
-        path.write_text("\n".join(lines) + "\n", "utf-8")
-    elif to_terminal:
-        sys.stdout.write("\n".join(lines[-TRACE_LINES:]) + "\n")
-
-
-def _summary(seeds: int, failed: int, totals: Counter[str]) -> None:
-    parts = ", ".join(f"{count} {name}" for name, count in totals.items())
-    sys.stdout.write(f"{seeds} seeds, {failed} failed; {parts}\n")
 
 
 if __name__ == "__main__":

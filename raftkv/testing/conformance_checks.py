@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
-from raftkv.errors import NonDeterministic, Unsupported
+from raftkv.errors import Unsupported
 from raftkv.machine.digests import HASH_MODULUS
 from raftkv.machine.interface import ReadContext, StateMachine
 from raftkv.machine.strict import watch
@@ -36,6 +36,7 @@ from raftkv.testing.conformance_run import (
     call_write,
     check_replies,
     context_of,
+    must_not_raise,
     new_machine,
     outcome_of,
 )
@@ -115,9 +116,8 @@ class ConformanceChecks:
             whole = context_of(entry, index)
             if entry.members is not None:
                 call_system_write(machine, entry, whole)
-            call_write(
-                machine, whole.part(0, 0), []
-            )  # the passing of time may change the state, and must do so before the comparison
+            # The passing of time may change the state, and must do so before the comparison.
+            call_write(machine, whole.part(0, 0), [])
             for at, argv in enumerate(entry.commands):
                 before = machine.state_hash()
                 [reply] = call_write(machine, whole.part(at, at + 1), [argv])
@@ -138,12 +138,8 @@ class ConformanceChecks:
         time_ms, random = self.log[index - 1].time_ms, Random(f"{self.seed}:{index}")
 
         def ask(what: Any, call: Callable[[], Any]) -> Any:
-            try:
+            with must_not_raise("every argv is answered", index, what):
                 answer = call()
-            except NonDeterministic as error:
-                raise ContractBroken("nothing from outside", index, str(error)) from error
-            except Exception as error:
-                raise ContractBroken("every argv is answered", index, f"{what} raised {error!r}") from error
             if (machine.state_hash(), _deadline_ms(machine, index)) != before:
                 raise ContractBroken("reads change nothing", index, f"{what} has changed the state")
             return answer
@@ -193,19 +189,15 @@ class ConformanceChecks:
         samples, because that takes long."""
         if not self._has_snapshots:
             return
-        machine = new_machine(self.factory)
+        machine, rule = new_machine(self.factory), "a restored machine is the same"
         for index in self._indices():
             apply_entry(machine, self.log[index - 1], index)
             restored = new_machine(self.factory)
             restored.restore(iter(list(machine.snapshot())))
             if restored.state_hash() != self.expected[index - 1].state:
-                raise ContractBroken(
-                    "a restored machine is the same", index, "after restore() the state_hash() differs"
-                )
+                raise ContractBroken(rule, index, "after restore() the state_hash() differs")
             if (sum(restored.digests()) - sum(machine.digests())) % HASH_MODULUS:
-                raise ContractBroken(
-                    "a restored machine is the same", index, "after restore() the sum of digests() differs"
-                )
+                raise ContractBroken(rule, index, "after restore() the sum of digests() differs")
 
     def _snapshot_at(self, index: int) -> None:
         if not self._has_snapshots:
@@ -266,7 +258,5 @@ class ConformanceChecks:
 
 
 def _deadline_ms(machine: StateMachine, index: int) -> int | None:
-    try:
+    with must_not_raise("deadlines pass", index, "deadline_ms()"):
         return machine.deadline_ms()
-    except Exception as error:
-        raise ContractBroken("deadlines pass", index, f"deadline_ms() raised {error!r}") from error

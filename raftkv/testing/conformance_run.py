@@ -12,7 +12,8 @@ import os
 import pickle
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 import msgspec
@@ -71,16 +72,21 @@ def context_of(entry: LoggedCommands, index: int, *, wants_replies: bool = True)
     )
 
 
+@contextmanager
+def must_not_raise(rule: str, index: int, what: object) -> Iterator[None]:
+    """Around a call of the machine: an exception breaks `rule`. `what` names the call."""
+    try:
+        yield
+    except NonDeterministic as error:
+        raise ContractBroken("nothing from outside", index, str(error)) from error
+    except (Exception, SystemExit) as error:
+        raise ContractBroken(rule, index, f"{error!r} was raised by {what}") from error
+
+
 def call_write(machine: StateMachine, context: Context, commands: list[list[bytes]]) -> list[Reply]:
     """Call `handle_write` and check what must hold for every call. Raises ContractBroken."""
-    try:
+    with must_not_raise("every argv is answered", context.index, f"one of {commands}"):
         replies = machine.handle_write(context, [list(argv) for argv in commands])
-    except NonDeterministic as error:
-        raise ContractBroken("nothing from outside", context.index, str(error)) from error
-    except (Exception, SystemExit) as error:
-        raise ContractBroken(
-            "every argv is answered", context.index, f"{error!r} was raised by one of {commands}"
-        ) from error
     if context.wants_replies:
         check_replies(replies, commands, context.index)
     return replies
@@ -114,12 +120,8 @@ def apply_entry(
 
 
 def call_system_write(machine: StateMachine, entry: LoggedCommands, context: Context) -> None:
-    try:
+    with must_not_raise("system writes are taken", context.index, f"the new members {entry.members}"):
         machine.handle_system_write("config", entry.members, context)
-    except NonDeterministic as error:
-        raise ContractBroken("nothing from outside", context.index, str(error)) from error
-    except Exception as error:
-        raise ContractBroken("system writes are taken", context.index, f"{error!r} for {entry.members}") from error
 
 
 def outcome_of(machine: StateMachine, replies: list[Reply], context: Context) -> EntryOutcome:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
+
 
 class RuleBroken(AssertionError):
     """`rule`: name of the invariant or check. `what`: the values that contradict it."""
@@ -12,14 +14,18 @@ class RuleBroken(AssertionError):
         self.what = what
 
 
+@dataclass(eq=False)
 class SimulationFailed(AssertionError):
     """The run of `seed` broke `rule`. `events` has the last events before that, oldest first."""
 
-    def __init__(self, seed: int, rule: str, what: str, now_us: int, events: list[str]) -> None:
-        super().__init__(
-            f"seed {seed}, after {now_us / 1e6:.3f} simulated seconds: {rule}: {what}\n"
-            f"replay: python -m raftkv.testing {seed}    (or: make sim SEED={seed})"
+    seed: int
+    rule: str
+    what: str
+    now_us: int
+    events: list[str] = field(repr=False)
+
+    def __str__(self) -> str:
+        return (
+            f"seed {self.seed}, after {self.now_us / 1e6:.3f} simulated seconds: {self.rule}: {self.what}\n"
+            f"replay: python -m raftkv.testing {self.seed}    (or: make sim SEED={self.seed})"
         )
-        self.seed = seed
-        self.rule = rule
-        self.events = events

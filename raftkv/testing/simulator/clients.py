@@ -11,19 +11,22 @@ all writes in their order, and also lost and repeated ones. The first letter of 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from random import Random
 from typing import ClassVar, Final
 
 from raftkv.commands.command import Kind
+from raftkv.commands.replies import Error, Reply
 from raftkv.group.admission import DISKS_FULL
 from raftkv.group.request import OUTCOME_UNKNOWN
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.event_recorder import EventRecorder
-from raftkv.testing.simulator.history import Operation, Outcome, RecordingResponder
+from raftkv.testing.simulator.history import Operation, Outcome, parse_reply
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.schedule import Schedule
+from raftkv.wire.resp_encode import encode
 
 Commands = list[list[bytes]]
 
@@ -36,43 +39,38 @@ OUTCOME_UNKNOWN_REPLY: Final = ("error", OUTCOME_UNKNOWN.text)
 """A member may say this only if a snapshot has taken the place of entries."""
 
 
+@dataclass
 class Clients:
     """All ordinary clients of a run. `operations` has every request that they sent, with its answer."""
 
-    def __init__(
-        self,
-        schedule: Schedule,
-        random: Random,
-        scenario: Scenario,
-        members: Mapping[int, SimulatedMember],
-        events: EventRecorder,
-    ) -> None:
+    schedule: Schedule
+    _random: Random
+    scenario: Scenario
+    members: Mapping[int, SimulatedMember]
+    events: EventRecorder
+
+    def __post_init__(self) -> None:
         self.operations: list[Operation] = []
         self.outstanding = 0
         """Number of requests that have no answer yet and whose member is still running."""
         self.working = True
         """Set to False to make the clients stop."""
-        self._schedule = schedule
-        self._random = random
-        self._scenario = scenario
-        self._members = members
-        self._events = events
         self._tokens = 0
-        self._draw = self._draw_register if scenario.machine == "register" else self._draw_redis
+        self._draw = self._draw_register if self.scenario.machine == "register" else self._draw_redis
 
     def start(self) -> None:
-        for _ in range(self._scenario.clients):
+        for _ in range(self.scenario.clients):
             self._think(None)
 
     def _think(self, last: Operation | None) -> None:
         redirected_to = None if last is None else last.redirected_to
-        self._schedule.after(self._random.randint(*self._scenario.think_us), self._act, redirected_to)
+        self.schedule.after(self._random.randint(*self.scenario.think_us), self._act, redirected_to)
 
     def _act(self, member_id: int | None) -> None:
         if self.working:
             kind, commands = self._draw()
-            member = self._members[member_id or self._random.choice(sorted(self._members))]
-            database = 0 if self._scenario.machine == "register" else self._random.choice((0, 0, 0, 1))
+            member = self.members[member_id or self._random.choice(sorted(self.members))]
+            database = 0 if self.scenario.machine == "register" else self._random.choice((0, 0, 0, 1))
             self.ask(member, kind, commands, self._think, database)
 
     # ---- one request
@@ -87,19 +85,17 @@ class Clients:
     ) -> Operation:
         """Send `commands` to `member` as one request. `then` is called once: when the answer comes, or when the client
         stops waiting for it."""
-        operation = Operation(len(self.operations), kind, commands, self._schedule.now_us, database)
+        operation = Operation(len(self.operations), kind, commands, self.schedule.now_us, database)
+        operation.is_part = commands[0][0].startswith((b"RAFT.", b"EXEC", b"WATCH", b"RPUSH"))
         self.operations.append(operation)
-        request = _ClientRequest(self, self._schedule, operation, member, then)
-        self._events.record("ask", operation.number, member.id, kind.name, database, commands)
+        request = _ClientRequest(self, operation, member, then)
+        self.events.record("ask", operation.number, member.id, kind.name, database, commands)
         if not member.is_up:
             request.end(Outcome.NOT_DONE, [])  # connection refused
             return operation
-        request.begin(RecordingResponder(operation, self._random.random() < 0.5, request.on_answer))
-        self._schedule.after(self._scenario.client_timeout_ms * 1000, request.on_timeout)
+        request.begin(resp3=self._random.random() < 0.5)
+        self.schedule.after(self.scenario.client_timeout_ms * 1000, request.end, Outcome.UNKNOWN, [])
         return operation
-
-    def record(self, *what: object) -> None:
-        self._events.record(*what)
 
     # ---- choosing the commands
 
@@ -144,45 +140,56 @@ class Clients:
 
     def _key(self) -> bytes:
         keys = (b"a1", b"a2", b"c1", b"r1", b"r2")
-        return self._random.choice((*keys, b"t1", b"t2") if self._scenario.expiring else keys)
+        return self._random.choice((*keys, b"t1", b"t2") if self.scenario.expiring else keys)
 
 
+@dataclass
 class _ClientRequest:
-    """One request, from the moment when the client sends it until the client has an answer or stops waiting."""
+    """One request, from the moment when the client sends it until the client has an answer or stops waiting.
 
-    def __init__(
-        self,
-        clients: Clients,
-        schedule: Schedule,
-        operation: Operation,
-        member: SimulatedMember,
-        then: Callable[[Operation], None],
-    ) -> None:
-        self._clients = clients
-        self._schedule = schedule
-        self._operation = operation
-        self._member = member
-        self._then = then
-        self._snapshot_index = 0
-        self._open = False
-        self._ended = False
+    It is the `Responder` of its commands. Every reply is encoded and parsed again, so that both ways in which a member
+    may answer (objects and encoded bytes) give comparable results.
+    """
 
-    def begin(self, responder: RecordingResponder) -> None:
-        self._open = True
+    _clients: Clients
+    _operation: Operation
+    _member: SimulatedMember
+    _then: Callable[[Operation], None]
+    remote = readonly = False
+
+    def begin(self, *, resp3: bool) -> None:
+        self.resp3 = resp3
         self._snapshot_index = self._member.snapshot_index
         self._clients.outstanding += 1
-        self._member.open_requests[self._operation.number] = self.on_process_died
-        self._member.submit(self._operation.kind, self._operation.commands, self._operation.database, responder)
+        self._member.open_requests[self._operation.number] = self._on_process_died
+        self._member.submit(self._operation.kind, self._operation.commands, self._operation.database, self)
 
-    def on_answer(self, outcome: Outcome, replies: list[object]) -> None:
-        if not self._open:
-            raise RuleBroken("no answer from the dead", f"a crashed member answers operation {self._operation.number}")
-        self._close()
-        del self._member.open_requests[self._operation.number]
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self._on_answer(Outcome.OK, [encode(reply, self.resp3) for reply in replies[start:stop]])
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self._on_answer(Outcome.OK, replies)
+
+    def on_redirect(self, leader_id: int) -> None:
+        self._operation.redirected_to = leader_id
+        self._on_answer(Outcome.NOT_DONE, [])
+
+    def on_not_done(self, error: Error) -> None:
+        self._on_answer(Outcome.NOT_DONE, [encode(error, self.resp3)])
+
+    def on_unknown(self, error: Error) -> None:
+        self._on_answer(Outcome.UNKNOWN, [encode(error, self.resp3)])
+
+    def _on_answer(self, outcome: Outcome, encoded: Sequence[bytes]) -> None:
+        number = self._operation.number
+        if self._member.open_requests.pop(number, None) is None:
+            raise RuleBroken("one answer", f"operation {number} is answered again, or by a member that has crashed")
+        if outcome is Outcome.OK and len(encoded) != len(self._operation.commands):
+            raise RuleBroken("one reply each", f"{len(encoded)} replies to {self._operation.commands}")
+        self._clients.outstanding -= 1
+        replies = [parse_reply(reply) for reply in encoded]
         if OUTCOME_UNKNOWN_REPLY in replies and self._member.snapshot_index == self._snapshot_index:
-            raise RuleBroken(
-                "a living member knows", f"member {self._member.id} lost operation {self._operation.number}"
-            )
+            raise RuleBroken("a living member knows", f"member {self._member.id} lost operation {number}")
         if DISK_FULL_REPLY in replies:
             outcome, replies = self._without_refused(replies)
         self.end(outcome, replies)
@@ -196,26 +203,18 @@ class _ClientRequest:
         self._operation.commands = [argv for argv, _ in done]
         return Outcome.OK, [reply for _, reply in done]
 
-    def on_process_died(self) -> None:
-        self._close()
-        self.end(Outcome.UNKNOWN, [])
-
-    def on_timeout(self) -> None:
-        self.end(Outcome.UNKNOWN, [])
-
-    def _close(self) -> None:
-        self._open = False
+    def _on_process_died(self) -> None:
         self._clients.outstanding -= 1
+        self.end(Outcome.UNKNOWN, [])
 
     def end(self, outcome: Outcome, replies: list[object]) -> None:
         """Give the client its answer. An answer that comes after the client has stopped waiting is ignored."""
-        if self._ended:
+        if self._operation.outcome is not None:
             return
-        self._ended = True
         self._operation.outcome = outcome
-        self._operation.returned_us = self._schedule.now_us
+        self._operation.returned_us = self._clients.schedule.now_us
         self._operation.replies = replies
-        self._clients.record("told", self._operation.number, outcome.name, replies)
+        self._clients.events.record("told", self._operation.number, outcome.name, replies)
         self._then(self._operation)
 
 
@@ -229,18 +228,29 @@ class SpecialClients:
 
     kind: ClassVar[str]
 
-    def __init__(
-        self, schedule: Schedule, scenario: Scenario, members: Mapping[int, SimulatedMember], clients: Clients
-    ) -> None:
-        self.schedule = schedule
-        self.scenario = scenario
-        self.members = members
+    def __init__(self, clients: Clients) -> None:
         self.clients = clients
-        self.random = Random(f"{self.kind}/{scenario.seed}")
+        self.schedule = clients.schedule
+        self.scenario = clients.scenario
+        self.random = Random(f"{self.kind}/{self.scenario.seed}")
         self.operations: list[Operation] = []
 
     def any_member(self, redirected_to: int | None = None) -> SimulatedMember:
-        return self.members[redirected_to or self.random.choice(sorted(self.members))]
+        return self.clients.members[redirected_to or self.random.choice(sorted(self.clients.members))]
+
+    def ask(self, kind: Kind, commands: Commands, then: Callable[[Operation], None], redirected_to: int | None) -> None:
+        """Send a request to any member, unless the clients have stopped."""
+        if self.clients.working:
+            self.clients.ask(self.any_member(redirected_to), kind, commands, then)
+
+    def think(self, then: Callable[..., None], *arguments: object, between_us: tuple[int, int] | None = None) -> None:
+        """Call `then` after a random pause, by default the one of the scenario."""
+        self.schedule.after(self.random.randint(*(between_us or self.scenario.think_us)), then, *arguments)
+
+    def new_write(self, argv: list[bytes]) -> Operation:
+        """Return a new operation for the checker, which begins now."""
+        self.operations.append(Operation(len(self.operations), Kind.WRITE, [argv], self.schedule.now_us))
+        return self.operations[-1]
 
     def operations_to_check(self) -> list[Operation]:
         """Return all operations. One that was never answered has an unknown outcome."""

@@ -6,6 +6,7 @@ back, by up to a year.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from random import Random
 
 from raftkv.testing.simulator.schedule import Schedule
@@ -16,24 +17,24 @@ YEAR_MS = 365 * 24 * HOUR_MS
 JUMPS_MS = (-YEAR_MS, -HOUR_MS, -10_000, -500, -20, 20, 500, 10_000, HOUR_MS, YEAR_MS)
 
 
+@dataclass
 class Clock:
     """`drift_ppm`: parts per million that the clocks run too fast; negative: too slow. `start_ms`: first value of the
     monotonic clock; it differs between members, as on real machines. `wall_offset_ms`: error of the wall clock; it may
     be changed at any time."""
 
-    def __init__(self, schedule: Schedule, *, drift_ppm: int = 0, start_ms: int = 0, wall_offset_ms: int = 0) -> None:
-        self._schedule = schedule
-        self._drift_ppm = drift_ppm
-        self._start_ms = start_ms
-        self.wall_offset_ms = wall_offset_ms
+    schedule: Schedule
+    drift_ppm: int
+    start_ms: int
+    wall_offset_ms: int
 
     def _elapsed_ms(self) -> int:
-        now_us = self._schedule.now_us
-        return (now_us + now_us * self._drift_ppm // 1_000_000) // 1000
+        now_us = self.schedule.now_us
+        return (now_us + now_us * self.drift_ppm // 1_000_000) // 1000
 
     def now_ms(self) -> int:
         """Read the monotonic clock."""
-        return self._start_ms + self._elapsed_ms()
+        return self.start_ms + self._elapsed_ms()
 
     def jump(self, random: Random) -> None:
         """Set the wall clock forward or back by a random step."""

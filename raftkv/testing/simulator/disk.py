@@ -14,6 +14,7 @@ The disk also remembers everything that was ever durable, because the invariant 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from random import Random
 
 from raftkv.raft.messages import Entry, HardState
@@ -22,38 +23,32 @@ from raftkv.storage.memory import MemoryLogStore
 from raftkv.testing.simulator.schedule import Schedule
 
 
-def _ignore(_what: object) -> None:
-    """The default for callbacks."""
-
-
+@dataclass
 class Disk:
-    """`sync_us`: shortest and longest time of a sync. `on_synced(sequence)` is called after a sync, `on_failed()` when
-    a sync fails."""
+    """`sync_us`: shortest and longest time of a sync. `committed`: the entries that the cluster has committed; an
+    installed snapshot stands for them. `on_synced(sequence)` is called after a sync, `on_failed()` when one fails."""
 
-    def __init__(self, schedule: Schedule, random: Random, sync_us: tuple[int, int]) -> None:
-        self._schedule = schedule
-        self._random = random
-        self._sync_us = sync_us
+    _schedule: Schedule
+    _random: Random
+    _sync_us: tuple[int, int]
+    _committed: list[Entry]
+    _on_synced: Callable[[int], None]
+    _on_failed: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self.slow_factor = 1
         self.fails_next = False
-        self.on_synced: Callable[[int], None] = _ignore
-        self.on_failed: Callable[[], None] = lambda: None
-        self.on_durable: Callable[[Write], None] = _ignore
-
         self.store = MemoryLogStore()
         self.hard_state = HardState()
         self.snapshot_position: LogPosition = (0, 0)
         self.entries: list[Entry] = []
         """The durable entries, from index 1 on."""
-        self.committed_up_to: Callable[[int], list[Entry]] = lambda index: []  # noqa: ARG005
-        """Returns the committed entries up to an index. An installed snapshot stands for them."""
         self.ever_durable: set[tuple[int, int]] = set()
         """(index, term) of every entry that was ever durable here."""
         self.lost: set[tuple[int, int]] = set()
         """(index, term) of the entries that were here when `lose_data` was called."""
         self.votes: dict[int, int] = {}
         """Term -> the vote in this term that became durable."""
-
         self._waiting: list[tuple[int, Write]] = []
         self._under_way: list[tuple[int, Write]] = []
         self._life = 0
@@ -99,13 +94,13 @@ class Disk:
         if life != self._life:
             return
         if self.fails_next:
-            self.on_failed()
+            self._on_failed()
             return
         for _, write in self._under_way:
             self._make_durable(write)
         sequence = self._under_way[-1][0]
         self._under_way = []
-        self.on_synced(sequence)
+        self._on_synced(sequence)
         if self._waiting:
             self._start()
 
@@ -118,9 +113,8 @@ class Disk:
         if write.snapshot_position is not None:
             self.snapshot_position = write.snapshot_position
             if not self.has(*write.snapshot_position):
-                self.entries = self.committed_up_to(write.snapshot_position[0])
+                self.entries = self._committed[: write.snapshot_position[0]]
                 self.ever_durable.update((entry.index, entry.term) for entry in self.entries)
         if write.entries:
             self.entries[write.entries[0].index - 1 :] = write.entries
             self.ever_durable.update((entry.index, entry.term) for entry in write.entries)
-        self.on_durable(write)

@@ -6,7 +6,8 @@ Several faults can be active at once. `end_all` ends all of them and repairs eve
 from __future__ import annotations
 
 import errno
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from dataclasses import dataclass
 from random import Random
 
 from raftkv.commands.command import Kind
@@ -25,18 +26,15 @@ from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.schedule import Schedule
 
 
+@dataclass
 class _Operator:
     """Receives the answer to an operator's command (`raftkv.group.request.Responder`). Only one answer matters: OK to a
     change of the members. Then the change must be committed."""
 
-    resp3 = False
-    remote = False
-    readonly = False
-
-    def __init__(self, argv: list[bytes], schedule: Schedule, observed: ObservedCluster) -> None:
-        self._argv = argv
-        self._schedule = schedule
-        self._observed = observed
+    _argv: list[bytes]
+    _schedule: Schedule
+    _observed: ObservedCluster
+    resp3 = remote = readonly = False
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         if replies[start:stop] == [OK]:
@@ -77,31 +75,23 @@ class _Operator:
         return int(member_id) in (membership.members if b"LEARNER" in words else membership.voters)
 
 
+@dataclass
 class Faults:
     """Starts random faults at random intervals, with the weights of the scenario."""
 
-    def __init__(
-        self,
-        schedule: Schedule,
-        random: Random,
-        scenario: Scenario,
-        members: Mapping[int, SimulatedMember],
-        network: Network,
-        events: EventRecorder,
-        observed: ObservedCluster,
-    ) -> None:
-        self._observed = observed
-        self._schedule = schedule
-        self._random = random
-        self._scenario = scenario
-        self._members = members
-        self._network = network
-        self._events = events
+    _schedule: Schedule
+    _random: Random
+    _scenario: Scenario
+    _network: Network
+    _events: EventRecorder
+    _observed: ObservedCluster
+
+    def __post_init__(self) -> None:
+        self._members = self._observed.members
         self._over = False
-        self._kinds = {name: getattr(self, name) for name in scenario.faults}
 
     def start(self) -> None:
-        if self._kinds:
+        if self._scenario.faults:
             self._wait()
 
     def _wait(self) -> None:
@@ -110,10 +100,10 @@ class Faults:
 
     def _start_fault(self) -> None:
         if not self._over:
-            names = list(self._kinds)
-            name = self._random.choices(names, [self._scenario.faults[name] for name in names])[0]
+            faults = self._scenario.faults
+            [name] = self._random.choices(list(faults), list(faults.values()))
             self._events.record("fault", name)
-            self._kinds[name]()
+            getattr(self, name)()
             self._wait()
 
     def end_all(self) -> None:

@@ -17,8 +17,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from random import Random
-from typing import Protocol
+from typing import Concatenate, ParamSpec
 
 from raftkv.commands.command import Kind
 from raftkv.errors import LeaseInForce, ProtocolError
@@ -47,21 +48,38 @@ TURNS_MAX = 1000
 """A step that needs more turns than this is considered endless."""
 
 
-class Observer(Protocol):
-    """Is told everything that a simulated member does. `invariants/base.py` implements it."""
+class Observer:
+    """Is told everything that a simulated member does. Each invariant is one, and overrides what it needs."""
 
-    def committed_up_to(self, index: int) -> list[Entry]:
-        """Return the committed entries up to `index`."""
+    def on_start(self, member: SimulatedMember) -> None:
+        """The member's process has started, with what its disk had."""
 
-    def on_start(self, member: SimulatedMember) -> None: ...
+    def on_write(self, member: SimulatedMember, write: Write) -> None:
+        """The member hands `write` to its disk. `member.log` does not have it yet."""
 
-    def on_write(self, member: SimulatedMember, write: Write) -> None: ...
+    def on_send(self, member: SimulatedMember, peer: int, message: PeerMessage) -> None:
+        """The member sends `message` to `peer`."""
 
-    def on_durable(self, member: SimulatedMember, write: Write) -> None: ...
+    def after_step(self, member: SimulatedMember) -> None:
+        """The member has handled all inputs of one step."""
 
-    def on_send(self, member: SimulatedMember, peer: int, message: PeerMessage) -> None: ...
 
-    def after_step(self, member: SimulatedMember) -> None: ...
+_Given = ParamSpec("_Given")
+
+
+def _input(
+    handle: Callable[Concatenate[SimulatedMember, Replica, _Given], None],
+) -> Callable[Concatenate[SimulatedMember, _Given], None]:
+    """Make a method an input. A call puts it into the inbox, and the next step runs it with the replica."""
+
+    def put(member: SimulatedMember, /, *given: _Given.args, **named: _Given.kwargs) -> None:
+        if (replica := member.replica) is not None:
+            # Clients' commands come last, as in the real event loop.
+            inbox = member._submitted if handle.__name__ == "submit" else member._inbox
+            inbox.append(partial(handle, member, replica, *given, **named))
+            member._wake()
+
+    return put
 
 
 class SimulatedMember:
@@ -76,7 +94,8 @@ class SimulatedMember:
         network: Network,
         clock: Clock,
         new_machine: Callable[[], StateMachine],
-        observer: Observer,
+        observers: Sequence[Observer],
+        committed: list[Entry],
         events: EventRecorder,
     ) -> None:
         self.id = member_id
@@ -84,11 +103,7 @@ class SimulatedMember:
         self.snapshots = MemorySnapshotStore()
         """The snapshots on disk. A finished snapshot survives a crash."""
         self.clock = clock
-        self.disk = Disk(schedule, random, scenario.sync_us)
-        self.disk.on_synced = self._on_synced
-        self.disk.on_failed = self._disk_failed
-        self.disk.on_durable = lambda write: observer.on_durable(self, write)
-        self.disk.committed_up_to = observer.committed_up_to
+        self.disk = Disk(schedule, random, scenario.sync_us, committed, self._on_synced, self._disk_failed)
         self.replica: Replica | None = None
         self.log: list[Entry] = []
         """All entries that this member has now, in memory, on disk or as part of its snapshot."""
@@ -116,12 +131,14 @@ class SimulatedMember:
         self._scenario = scenario
         self._network = network
         self._new_machine = new_machine
-        self._observer = observer
+        self._observers = observers
+        self._committed = committed
         self._events = events
         self._links: dict[int, SimulatedLink] = {}
         self._pulses: dict[int, tuple[SimulatedLink, Pulse, int]] = {}
         """Peer -> (link, its newest pulse, when the pulse arrived)."""
-        self._inbox: list[tuple[Callable[..., None], tuple[object, ...]]] = []
+        self._inbox: list[Callable[[], None]] = []
+        self._submitted: list[Callable[[], None]] = []
         self._woken = False
         self._ticked_ms = 0
         self._synced_sequence = 0
@@ -174,8 +191,9 @@ class SimulatedMember:
         )
         self.replica.health.on_date(self._ticked_ms, self.clock.wall_ms())
         self.replica.comparison.check.tell = _require_equal_states
-        self._measure_room(self.replica)
-        self._observer.on_start(self)
+        self.replica.disk_room.on_measured(is_enough=self.has_room)
+        for observer in self._observers:
+            observer.on_start(self)
         self._tick(self.life)
         self._send_pulses(self.life)
 
@@ -188,17 +206,15 @@ class SimulatedMember:
         self.life += 1
         self.paused = False
         self.disk.crash()
-        self._inbox, self._links, self._pulses = [], {}, {}
+        self._inbox, self._submitted, self._links, self._pulses = [], [], {}, {}
         self._synced_sequence = 0
         self._promises.clear()
         self._busy_until_us = 0
         self._woken = False
         self._network.on_crash(self.id)
-        broken, self.open_requests = self.open_requests, {}
-        for connection in broken.values():
-            connection()
-        waits, self.open_waits = self.open_waits, {}
-        for connection in waits.values():
+        broken = [*self.open_requests.values(), *self.open_waits.values()]
+        self.open_requests, self.open_waits = {}, {}
+        for connection in broken:
             connection()
 
     def lose_data(self) -> None:
@@ -233,54 +249,18 @@ class SimulatedMember:
         self._synced_sequence = sequence
         if not self.paused:
             self._keep_promises()
-        self._put(self._synced, sequence)
+        self._synced(sequence)
 
     def _keep_promises(self) -> None:
         while self._promises and self._promises[0][0] <= self._synced_sequence:
             self._send(self._promises.popleft()[1])
 
-    # ---- inputs from the network, the clients and the disk
-
-    def on_link_up(self, peer: int, link: SimulatedLink) -> None:
-        self._put(self._link_up, peer, link)
-
-    def on_link_down(self, peer: int, link: SimulatedLink) -> None:
-        self._put(self._link_down, peer, link)
-
-    def on_arrival(self, peer: int, link: SimulatedLink, what: PeerMessage | bytes) -> None:
-        self._put(self._arrival, peer, link, what)
-
-    def on_datagram(self, peer: int, what: PeerMessage | bytes) -> None:
-        self._put(self._datagram, peer, what)
+    # ---- pulses and ticks
 
     def on_pulse(self, peer: int, link: SimulatedLink, pulse: Pulse) -> None:
         """The pulse thread receives a pulse, even while the event loop is busy."""
         if self.is_responsive:
             self._pulses[peer] = link, pulse, self.clock.now_ms()
-
-    def submit(self, kind: Kind, commands: list[list[bytes]], database: int, responder: Responder) -> None:
-        """Hand in a client's commands. All of them use the same `database`."""
-        self._put(self._submit, kind, commands, database, responder)
-
-    def wait(self, ticket: int, command: list[bytes]) -> None:
-        """Let a client wait until `command` can be carried out."""
-        self._put(self._wait, ticket, command)
-
-    def stop_waiting(self, ticket: int) -> None:
-        self._put(self._stop_waiting, ticket)
-
-    def campaign(self) -> None:
-        """Make the member start an election, as if it had not heard from a leader for too long."""
-        self._put(self._campaign)
-
-    def trigger_election(self) -> None:
-        """Make the member start an election although there may be a leader, as an operator can."""
-        self._put(self._trigger_election)
-
-    def _put(self, handle: Callable[..., None], *what: object) -> None:
-        if self.replica is not None:
-            self._inbox.append((handle, what))
-            self._wake()
 
     def _wake(self) -> None:
         if not self._woken and not self.paused:
@@ -317,13 +297,12 @@ class SimulatedMember:
         self._woken = False
         if self.replica is None or self.paused:
             return
-        inbox, self._inbox = self._inbox, []
+        inbox, self._inbox, self._submitted = self._inbox + self._submitted, [], []
         now_ms = self.clock.now_ms()
         self._hear_pulses(self.replica)
         self.replica.on_clock(now_ms)
-        # Clients' commands come last, as in the real event loop.
-        for handle, what in sorted(inbox, key=lambda item: item[0] == self._submit):
-            handle(self.replica, *what)
+        for handle in inbox:
+            handle()
         if now_ms - self._ticked_ms >= self._scenario.tick_ms // 2:
             self.awake_ms += min(now_ms - self._ticked_ms, 2 * self._scenario.tick_ms)
             self._ticked_ms = now_ms
@@ -334,12 +313,14 @@ class SimulatedMember:
             self.on_event(self, event)
         if self.replica.effects.has_input:
             self._begin_effects(self.replica)
-        self._observer.after_step(self)
+        for observer in self._observers:
+            observer.after_step(self)
 
     def _send(self, sends: Sequence[tuple[int, PeerMessage]]) -> None:
         for peer, message in sends:
             self._events.record(self.id, peer, message)
-            self._observer.on_send(self, peer, message)
+            for observer in self._observers:
+                observer.on_send(self, peer, message)
             self._network.send(self.id, peer, message, self._links.get(peer))
 
     def _turns(self, replica: Replica) -> None:
@@ -356,11 +337,12 @@ class SimulatedMember:
 
     def _carry_out(self, turn: Turn) -> None:
         if turn.write is not None:
-            self._observer.on_write(self, turn.write)
+            for observer in self._observers:
+                observer.on_write(self, turn.write)
             if turn.write.snapshot_position is not None:
                 index, term = turn.write.snapshot_position
                 if index > len(self.log) or self.log[index - 1].term != term:
-                    self.log = self._observer.committed_up_to(index)
+                    self.log = self._committed[:index]
             if turn.write.entries:
                 self.log[turn.write.entries[0].index - 1 :] = turn.write.entries
             self.disk.submit(turn.sequence, turn.write)
@@ -381,10 +363,11 @@ class SimulatedMember:
         if life != self.life:
             return
         job = self._jobs.popleft()
-        self._put(self._job_done, job, *job.carry_out())
+        self._job_done(job, *job.carry_out())
         if self._jobs:
             self._begin_job()
 
+    @_input
     def _job_done(self, replica: Replica, job: Job, result: object, error: Exception | None) -> None:
         replica.snapshots.on_job_done(job, result, error)
 
@@ -397,14 +380,18 @@ class SimulatedMember:
         if life != self.life or self.replica is None:
             return
         well = self.carry_out_effect(due)
-        self._put(self._effect_ended, due.id, well)
+        self._effect_ended(due.id, well)
         if due.effect.durable and not well and self.replica.effects.leading:
             self._schedule.after(50_000, self._carry_out_effect, life, due)
 
+    @_input
     def _effect_ended(self, replica: Replica, effect_id: str, well: bool) -> None:
         replica.effects.on_ended(effect_id, well)
 
-    def _link_up(self, replica: Replica, peer: int, link: SimulatedLink) -> None:
+    # ---- inputs from the network, the clients and the disk
+
+    @_input
+    def on_link_up(self, replica: Replica, peer: int, link: SimulatedLink) -> None:
         if peer in self._links:
             replica.on_link_down(peer)
         self._links[peer] = link
@@ -417,7 +404,10 @@ class SimulatedMember:
             self._events.record("down", self.id, peer, link.number)
             replica.on_link_down(peer)
 
-    def _arrival(self, replica: Replica, peer: int, link: SimulatedLink, what: PeerMessage | bytes) -> None:
+    on_link_down = _input(_link_down)
+
+    @_input
+    def on_arrival(self, replica: Replica, peer: int, link: SimulatedLink, what: PeerMessage | bytes) -> None:
         if self._links.get(peer) is not link:
             return
         if not isinstance(what, bytes):
@@ -434,7 +424,8 @@ class SimulatedMember:
             self._network.break_link(self.id, peer)
             self._link_down(replica, peer, link)
 
-    def _datagram(self, replica: Replica, peer: int, what: PeerMessage | bytes) -> None:
+    @_input
+    def on_datagram(self, replica: Replica, peer: int, what: PeerMessage | bytes) -> None:
         if isinstance(what, bytes):
             (what,) = FrameParser().feed(what)
         replica.on_message(peer, what)
@@ -442,40 +433,49 @@ class SimulatedMember:
     def set_room(self, *, is_enough: bool) -> None:
         """Say whether the disk has room for entries. This stays so after a restart of the process."""
         self.has_room = is_enough
-        self._put(self._measure_room)
+        self._measure_room()
 
+    @_input
     def _measure_room(self, replica: Replica) -> None:
         replica.disk_room.on_measured(is_enough=self.has_room)
 
-    def request_snapshot(self) -> None:
+    @_input
+    def request_snapshot(self, replica: Replica) -> None:
         """Make the member take a snapshot, as BGSAVE does."""
-        self._put(self._request_snapshot)
-
-    def _request_snapshot(self, replica: Replica) -> None:
         replica.snapshots.request(replica.applied)
 
-    def _submit(
+    @_input
+    def submit(
         self, replica: Replica, kind: Kind, commands: list[list[bytes]], database: int, responder: Responder
     ) -> None:
+        """Hand in a client's commands. All of them use the same `database`."""
         size_bytes = sum(len(argument) for argv in commands for argument in argv)
         databases = dict.fromkeys(range(len(commands)), database) if database else {}
         system = any(map(replica.system_machine.is_system, commands))
         replica.submit(kind, commands, databases, size_bytes, responder, system)
 
-    def _wait(self, replica: Replica, ticket: int, command: list[bytes]) -> None:
+    @_input
+    def wait(self, replica: Replica, ticket: int, command: list[bytes]) -> None:
+        """Let a client wait until `command` can be carried out."""
         replica.waiting.begin(ticket, 0, command)
 
-    def _stop_waiting(self, replica: Replica, ticket: int) -> None:
+    @_input
+    def stop_waiting(self, replica: Replica, ticket: int) -> None:
         replica.waiting.stop(ticket)
 
+    @_input
     def _synced(self, replica: Replica, sequence: int) -> None:
         self._keep_promises()  # some may have waited while this process was stopped
         replica.on_synced(sequence)
 
-    def _campaign(self, replica: Replica) -> None:
+    @_input
+    def campaign(self, replica: Replica) -> None:
+        """Make the member start an election, as if it had not heard from a leader for too long."""
         replica.node.campaign()
 
-    def _trigger_election(self, replica: Replica) -> None:
+    @_input
+    def trigger_election(self, replica: Replica) -> None:
+        """Make the member start an election although there may be a leader, as an operator can."""
         with suppress(LeaseInForce):
             replica.trigger_election()
 

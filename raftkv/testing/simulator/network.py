@@ -53,8 +53,6 @@ class Stream:
     """One direction of a link. `floor_us`: the next message arrives after this time, so that the order is kept.
     `stalled`: messages that wait because the direction is cut."""
 
-    __slots__ = ("arrives_until_us", "floor_us", "parser", "stalled")
-
     def __init__(self, floor_us: int) -> None:
         self.floor_us = floor_us
         self.arrives_until_us = 1 << 62
@@ -64,8 +62,6 @@ class Stream:
 
 class SimulatedLink:
     """`number` distinguishes the link from earlier links between the same members. `streams`: one for each sender."""
-
-    __slots__ = ("alive", "number", "pair", "streams")
 
     def __init__(self, number: int, pair: tuple[int, int], now_us: int) -> None:
         self.number = number

@@ -132,6 +132,9 @@ def draw_scenario(seed: int) -> Scenario:
     transactions_random = Random(f"transactions of {seed}")
     sessions_random = Random(f"sessions/{seed}")
     waiting_random = Random(f"waiting clients/{seed}")
+    # With `datagrams` the pieces of a snapshot are large: a piece that overtakes another one, which no real link
+    # allows, costs a long wait each time.
+    chunk_bytes = files_random.choice((400, 1 << 18) if datagrams else (20, 100, 1 << 18))
     return Scenario(
         # The runs of the lower seeds stay as they are, because many tests know what these seeds find.
         waiting_clients=0 if seed < 1000 else waiting_random.choice((0, 0, 3, 6)),
@@ -142,10 +145,7 @@ def draw_scenario(seed: int) -> Scenario:
         members=choice((3, 3, 4, 5, 5)),
         spares=operators_random.choice((0, 0, 1, 2)),
         machine=choice(("redis", "redis", "redis", "register")),
-        replica=_with_read_settings(
-            _draw_settings(random, sessions_random, operators_random, _draw_chunk_bytes(files_random, datagrams)),
-            reading_random,
-        ),
+        replica=_draw_settings(random, sessions_random, operators_random, reading_random, chunk_bytes),
         duration_ms=choice((1500, 2500, 4000)),
         tick_ms=choice((10, 20, 40)),
         delay_us=choice(((50, 300), (100, 2000), (500, 15_000))),
@@ -165,15 +165,16 @@ def draw_scenario(seed: int) -> Scenario:
         client_timeout_ms=choice((300, 1500, 60_000)),
         expiring=chance() < 0.7,
         fault_interval_ms=choice(((30, 200), (100, 600), (300, 1500))),
-        faults=_draw_faults(random)
-        | _draw_operators(operators_random)
+        # All faults at once would hide each other. Operators mostly do nothing.
+        faults=_some_of(ALL_FAULTS, random, random.randint(2, len(ALL_FAULTS)))
+        | _some_of(OPERATORS, operators_random, operators_random.choice((0, 0, 1, 3)))
         | files_random.choice(({}, {}, SNAPSHOT_FAULTS))
         | slowness_random.choice(({}, {}, SLOW_MACHINES)),
     )
 
 
 def _draw_settings(
-    random: Random, sessions_random: Random, operators_random: Random, chunk_bytes: int
+    random: Random, sessions_random: Random, operators_random: Random, reading_random: Random, chunk_bytes: int
 ) -> GroupSettings:
     choice = random.choice
     election_ms_min = choice((100, 150, 400))
@@ -187,6 +188,8 @@ def _draw_settings(
             inflight_appends_max=choice((1, 2, 64)),
             inflight_bytes_max=choice((1, 500, 16 * 1024 * 1024)),
             log_cache_bytes_max=choice((0, 2000, 16 * 1024 * 1024)),
+            # A lease allows for the largest difference between two clocks of a scenario.
+            lease_drift_percent_max=reading_random.choice((0, 10)),
         ),
         snapshots=SnapshotSettings(
             log_entries_max=operators_random.choice((3, 20, 100, 1_000_000)),
@@ -207,29 +210,9 @@ def _draw_settings(
         frame_bytes_max=choice((FRAME_SLACK_BYTES + 200, 64 * 1024 * 1024)),
         no_leader_wait_ms=choice((200, 1000, 3000)),
         request_timeout_ms=choice((400, 1500, 5000)),
+        verify_interval_ms=reading_random.choice((0, 300)),
     )
 
 
-def _with_read_settings(settings: GroupSettings, random: Random) -> GroupSettings:
-    """Add whether there are leases, and how often the members' states are compared. The lease allows for the largest
-    difference between two clocks of a scenario."""
-    raft = msgspec.structs.replace(settings.raft, lease_drift_percent_max=random.choice((0, 10)))
-    return msgspec.structs.replace(settings, raft=raft, verify_interval_ms=random.choice((0, 300)))
-
-
-def _draw_chunk_bytes(random: Random, datagrams: bool) -> int:
-    """Return the size of the pieces in which a snapshot is sent. With `datagrams` the pieces are large: a piece that
-    overtakes another one, which no real link allows, costs a long wait each time."""
-    return random.choice((400, 1 << 18) if datagrams else (20, 100, 1 << 18))
-
-
-def _draw_operators(random: Random) -> dict[str, int]:
-    """Return what operators do. Mostly they do nothing."""
-    names = random.sample(sorted(OPERATORS), random.choice((0, 0, 1, 3)))
-    return {name: OPERATORS[name] for name in sorted(names)}
-
-
-def _draw_faults(random: Random) -> dict[str, int]:
-    """Return a random selection of the faults. All faults at once would hide each other."""
-    names = random.sample(sorted(ALL_FAULTS), random.randint(2, len(ALL_FAULTS)))
-    return {name: ALL_FAULTS[name] for name in sorted(names)}
+def _some_of(faults: dict[str, int], random: Random, count: int) -> dict[str, int]:
+    return {name: faults[name] for name in sorted(random.sample(sorted(faults), count))}

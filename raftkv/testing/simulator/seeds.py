@@ -6,31 +6,19 @@ import multiprocessing
 import os
 from collections.abc import Iterator
 
-import msgspec
-
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.simulation import SimulationReport, run
 
 
-class FailedSeed(msgspec.Struct, frozen=True):
-    """A run that broke a rule. `text` names the rule and the command that repeats the run; `events` are the last
-    events."""
-
-    seed: int
-    rule: str
-    text: str
-    events: list[str]
-
-
-def run_seed(seed: int) -> SimulationReport | FailedSeed:
+def run_seed(seed: int) -> SimulationReport | SimulationFailed:
     """Run one seed. A broken rule is returned, not raised."""
     try:
         return run(seed)
     except SimulationFailed as failed:
-        return FailedSeed(seed, failed.rule, str(failed), failed.events)
+        return failed
 
 
-def run_seeds(seeds: range, jobs: int = 0) -> Iterator[SimulationReport | FailedSeed]:
+def run_seeds(seeds: range, jobs: int = 0) -> Iterator[SimulationReport | SimulationFailed]:
     """Yield the results in the order of the seeds. `jobs`: number of processes; 0 uses one for each processor."""
     if len(seeds) == 1 or jobs == 1:
         yield from map(run_seed, seeds)

@@ -11,8 +11,6 @@ is answered, and sometimes once more after that. Two rules are checked:
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from raftkv.commands.command import Kind
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.clients import SpecialClients
@@ -28,9 +26,8 @@ class SessionClients(SpecialClients):
     kind = "once"
 
     def start(self) -> None:
-        if self.scenario.machine == "redis":
-            for _ in range(self.scenario.session_clients):
-                _SessionClient(self).open()
+        for _ in range(self.scenario.session_clients):
+            _SessionClient(self).open()
 
 
 class _SessionClient:
@@ -45,49 +42,45 @@ class _SessionClient:
 
     def open(self, redirected_to: int | None = None) -> None:
         ttl = b"%d" % self._shared.scenario.session_ttl_ms
-        self._ask([[b"RAFT.SESSION", b"OPEN", b"TTL", ttl]], self._on_opened, redirected_to)
+        self._shared.ask(Kind.WRITE, [[b"RAFT.SESSION", b"OPEN", b"TTL", ttl]], self._on_opened, redirected_to)
 
     def _on_opened(self, attempt: Operation) -> None:
         if attempt.outcome is Outcome.OK and isinstance(attempt.replies[0], int):
             self._session, self._seq = attempt.replies[0], 0
             self._begin_writes()
         else:
-            self._later(RETRY_US, lambda: self.open(attempt.redirected_to))
+            self._shared.think(self.open, attempt.redirected_to, between_us=RETRY_US)
 
     # ---- the numbered writes
 
     def _begin_writes(self) -> None:
         if not self._shared.clients.working:
             return
-        now_us = self._shared.schedule.now_us
         self._pipeline = []
         for _ in range(self._shared.random.choice((1, 1, 2, 3))):
             self._seq += self._shared.random.choice((1, 1, 1, 5))
-            commands = [self._shared.clients.draw_write()]
-            operation = Operation(len(self._shared.operations), Kind.WRITE, commands, now_us)
-            self._shared.operations.append(operation)
-            self._pipeline.append((self._seq, operation))
+            self._pipeline.append((self._seq, self._shared.new_write(self._shared.clients.draw_write())))
         self._send(None)
 
     def _send(self, redirected_to: int | None) -> None:
         prefix = [b"RAFT.ONCE", b"%d" % self._session]
         commands = [[*prefix, b"%d" % seq, *operation.commands[0]] for seq, operation in self._pipeline]
-        self._ask(commands, self._on_answer, redirected_to)
+        self._shared.ask(Kind.WRITE, commands, self._on_answer, redirected_to)
 
     def _on_answer(self, attempt: Operation) -> None:
         if attempt.outcome is not Outcome.OK:
-            self._later(RETRY_US, lambda: self._send(attempt.redirected_to))
+            self._shared.think(self._send, attempt.redirected_to, between_us=RETRY_US)
             return
         answered = {int(argv[2]): reply for argv, reply in zip(attempt.commands, attempt.replies, strict=True)}
         for seq, operation in self._pipeline:
             if seq in answered:  # the others were refused because disks are full
                 self._record_reply(seq, operation, answered[seq])
         if any(_says(reply, "NOSESSION") for reply in attempt.replies):
-            self._later(RETRY_US, self.open)
+            self._shared.think(self.open, between_us=RETRY_US)
         elif self._shared.random.random() < 0.3:
-            self._later(self._shared.scenario.think_us, lambda: self._send(None))
+            self._shared.think(self._send, None)
         else:
-            self._later(self._shared.scenario.think_us, self._begin_writes)
+            self._shared.think(self._begin_writes)
 
     def _record_reply(self, seq: int, operation: Operation, reply: object) -> None:
         if reply == TOO_LARGE or _says(reply, "REPLYGONE") or _says(reply, "NOSESSION"):
@@ -98,16 +91,6 @@ class _SessionClient:
         elif operation.replies != [reply]:
             what = f"session {self._session}, number {seq}: {operation.replies} before, {reply!r} now"
             raise RuleBroken("exactly once", what)
-
-    # ---- asking
-
-    def _ask(self, commands: list[list[bytes]], then: Callable[[Operation], None], redirected_to: int | None) -> None:
-        if self._shared.clients.working:
-            member = self._shared.any_member(redirected_to)
-            self._shared.clients.ask(member, Kind.WRITE, commands, then)
-
-    def _later(self, between_us: tuple[int, int], what: Callable[[], None]) -> None:
-        self._shared.schedule.after(self._shared.random.randint(*between_us), what)
 
 
 def _says(reply: object, code: str) -> bool:

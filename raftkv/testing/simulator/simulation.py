@@ -26,7 +26,7 @@ from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.faults import Faults
 from raftkv.testing.simulator.history import Operation, Outcome
 from raftkv.testing.simulator.invariants import ALL_INVARIANTS
-from raftkv.testing.simulator.invariants.base import InvariantChecker, ObservedCluster
+from raftkv.testing.simulator.invariants.base import ObservedCluster
 from raftkv.testing.simulator.linearizability import check_history
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.network import Network
@@ -69,7 +69,7 @@ class Simulation:
         ids = range(1, scenario.members + 1)
         founders = Membership.founding({member_id: f"member{member_id}:1" for member_id in ids})
         self.observed = ObservedCluster(founders, scenario.replica)
-        checker = InvariantChecker(self.observed, ALL_INVARIANTS)
+        observers = [self.observed, *(kind(self.observed) for kind in ALL_INVARIANTS)]
         self.members = {
             member_id: SimulatedMember(
                 member_id,
@@ -80,19 +80,18 @@ class Simulation:
                 network=self.network,
                 clock=self._draw_clock(),
                 new_machine=new_machine or MACHINES[scenario.machine],
-                observer=checker,
+                observers=observers,
+                committed=self.observed.committed,
                 events=self.events,
             )
             for member_id in range(1, scenario.members + scenario.spares + 1)
         }
         self.observed.members = self.members
         self.clients = Clients(self.schedule, self.random, scenario, self.members, self.events)
-        self.session_clients = SessionClients(self.schedule, scenario, self.members, self.clients)
-        self.transaction_clients = TransactionClients(self.schedule, scenario, self.members, self.clients)
-        self.waiting_clients = JobClients(self.schedule, scenario, self.members, self.clients)
-        self.faults = Faults(
-            self.schedule, self.random, scenario, self.members, self.network, self.events, self.observed
-        )
+        self.session_clients = SessionClients(self.clients)
+        self.transaction_clients = TransactionClients(self.clients)
+        self.waiting_clients = JobClients(self.clients)
+        self.faults = Faults(self.schedule, self.random, scenario, self.network, self.events, self.observed)
 
     def _draw_clock(self) -> Clock:
         drift, spread_ms = self.scenario.drift_ppm_max, self.scenario.wall_spread_ms
@@ -110,17 +109,18 @@ class Simulation:
         try:
             self.start()
             self.clients.start()
-            self.session_clients.start()
-            self.transaction_clients.start()
-            self.waiting_clients.start()
+            if self.scenario.machine == "redis":
+                for special in (self.session_clients, self.transaction_clients, self.waiting_clients):
+                    special.start()
             self.faults.start()
             self.run_for(self.scenario.duration_ms)
             self.clients.working = False
             self.faults.end_all()
             self.converge()
             if self.waiting_clients.operations:
-                self.waiting_clients.serve_all(self.run_until, self.scenario.converge_ms_max)
-                self.run_until(self.has_recovered, self.scenario.converge_ms_max, "serving the last jobs everywhere")
+                within_ms = self.scenario.converge_ms_max
+                self.run_until(self.waiting_clients.are_served, within_ms, "serving clients whose list has jobs")
+                self.run_until(self.has_recovered, within_ms, "serving the last jobs everywhere")
                 self.waiting_clients.check_account()
             check_history(
                 self.clients.operations
@@ -205,12 +205,10 @@ class Simulation:
     def present_members(self) -> list[SimulatedMember]:
         """Return the members of the cluster, as the newest ready leader sees them. Return all processes when there is
         no such leader, or while the membership is being changed."""
-        leaders = [member for member in self.members.values() if member.leads]
+        leaders = [member.replica.node for member in self.members.values() if member.replica and member.leads]
         if not leaders:
             return list(self.members.values())
-        newest = max(leaders, key=lambda member: member.replica.node.term if member.replica else 0)
-        assert newest.replica is not None
-        node = newest.replica.node
+        node = max(leaders, key=lambda node: node.term)
         if node.membership.is_joint or node.membership.joining or not node.membership_is_committed:
             return list(self.members.values())
         return [self.members[member_id] for member_id in sorted(node.membership.members)]

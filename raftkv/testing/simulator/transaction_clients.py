@@ -24,7 +24,7 @@ PAIR = (b"n1", b"n2")
 
 
 class TransactionClients(SpecialClients):
-    """All clients of this kind, and what they share. There is one operation for each transaction: an INCR.
+    """All clients of this kind. There is one operation for each transaction: an INCR.
 
     carried_out, refused: how many transactions were carried out, or refused because a watched key had changed.
     """
@@ -33,84 +33,54 @@ class TransactionClients(SpecialClients):
     carried_out = refused = 0
 
     def start(self) -> None:
-        if self.scenario.machine == "redis":
-            for _ in range(self.scenario.transaction_clients):
-                _TransactionClient(self).begin()
+        for _ in range(self.scenario.transaction_clients):
+            self._begin(None)
 
-    def note_call(self) -> Operation:
-        """Record that a transaction is sent."""
-        operation = Operation(len(self.operations), Kind.WRITE, [[b"INCR", PAIR[0]]], self.schedule.now_us)
-        self.operations.append(operation)
-        return operation
-
-    def note_answer(self, operation: Operation, attempt: Operation, number: Callable[[object], object]) -> None:
-        """Record the answer. `number` takes the replies of the transaction's commands and returns the number that was
-        set."""
-        operation.returned_us = self.schedule.now_us
-        operation.outcome = attempt.outcome
-        if attempt.outcome is Outcome.OK:
-            [replies] = attempt.replies
-            if replies is None:
-                operation.outcome = Outcome.NOT_DONE
-                self.refused += 1
-            elif replies == TOO_LARGE:
-                operation.outcome = Outcome.UNKNOWN
-            else:
-                operation.replies = [number(replies)]
-                self.carried_out += 1
-
-
-class _TransactionClient:
-    def __init__(self, shared: TransactionClients) -> None:
-        self._shared = shared
-
-    def begin(self, redirected_to: int | None = None) -> None:
-        if self._shared.random.random() < 0.25:
-            self._increment_without_watching(redirected_to)
+    def _begin(self, redirected_to: int | None) -> None:
+        if self.random.random() < 0.25:
+            self._send(exec_command([[b"INCR", key] for key in PAIR], {}, []), _same_number, redirected_to)
         else:
-            key = self._shared.random.choice(PAIR)
-            self._ask(Kind.WRITE, watch_command([key]), lambda told: self._on_watched(key, told), redirected_to)
+            key = self.random.choice(PAIR)
+            self.ask(Kind.WRITE, [watch_command([key])], lambda told: self._on_watched(key, told), redirected_to)
 
     def _on_watched(self, key: bytes, attempt: Operation) -> None:
         stamp = attempt.replies[0] if attempt.outcome is Outcome.OK else None
         if isinstance(stamp, int):
             both = exec_command([[b"GET", each] for each in PAIR], {}, [])
-            self._ask(Kind.READ, both, lambda told: self._on_read((0, key, stamp), told), None)
+            self.ask(Kind.READ, [both], lambda told: self._on_read((0, key, stamp), told), None)
         else:
-            self._later(attempt)
+            self.think(self._begin, attempt.redirected_to)
 
     def _on_read(self, watched: WatchStamp, attempt: Operation) -> None:
         found = attempt.replies[0] if attempt.outcome is Outcome.OK else None
         if not isinstance(found, list):
-            return self._later(attempt)
+            return self.think(self._begin, attempt.redirected_to)
         if found[0] != found[1]:
             raise RuleBroken("all or nothing", f"one transaction read {found}")
         number = int(found[0] or b"0") + 1
         lines = [[b"SET", key, b"%d" % number] for key in PAIR]
         return self._send(exec_command(lines, {}, [watched]), lambda _: number, None)
 
-    def _increment_without_watching(self, redirected_to: int | None) -> None:
-        lines = [[b"INCR", key] for key in PAIR]
-        self._send(exec_command(lines, {}, []), _same_number, redirected_to)
-
     def _send(self, argv: list[bytes], number: Callable[[object], object], redirected_to: int | None) -> None:
-        operation = self._shared.note_call()
+        """Send a transaction. `number` takes the replies of its commands and returns the number that was set."""
+        operation = self.new_write([b"INCR", PAIR[0]])
 
-        def then(attempt: Operation) -> None:
-            self._shared.note_answer(operation, attempt, number)
-            self._later(attempt)
+        def on_answer(attempt: Operation) -> None:
+            operation.returned_us = self.schedule.now_us
+            operation.outcome = attempt.outcome
+            if attempt.outcome is Outcome.OK:
+                [replies] = attempt.replies
+                if replies is None:
+                    operation.outcome = Outcome.NOT_DONE
+                    self.refused += 1
+                elif replies == TOO_LARGE:
+                    operation.outcome = Outcome.UNKNOWN
+                else:
+                    operation.replies = [number(replies)]
+                    self.carried_out += 1
+            self.think(self._begin, attempt.redirected_to)
 
-        self._ask(Kind.WRITE, argv, then, redirected_to)
-
-    # ---- asking
-
-    def _ask(self, kind: Kind, argv: list[bytes], then: Callable[[Operation], None], redirected_to: int | None) -> None:
-        if self._shared.clients.working:
-            self._shared.clients.ask(self._shared.any_member(redirected_to), kind, [argv], then)
-
-    def _later(self, attempt: Operation) -> None:
-        think_us = self._shared.random.randint(*self._shared.scenario.think_us)
-        self._shared.schedule.after(think_us, self.begin, attempt.redirected_to)
+        self.ask(Kind.WRITE, [argv], on_answer, redirected_to)
 
 
 def _same_number(replies: object) -> object:

@@ -13,7 +13,7 @@ account is possible:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from itertools import count
 from typing import Final
 
 from raftkv.commands.command import Kind
@@ -22,8 +22,6 @@ from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.clients import Clients, SpecialClients
 from raftkv.testing.simulator.history import Operation, Outcome
 from raftkv.testing.simulator.member import SimulatedMember
-from raftkv.testing.simulator.scenario import Scenario
-from raftkv.testing.simulator.schedule import Schedule
 
 LISTS: Final = (b"q1", b"q2")
 
@@ -33,10 +31,8 @@ class JobClients(SpecialClients):
 
     kind = "waiting"
 
-    def __init__(
-        self, schedule: Schedule, scenario: Scenario, members: Mapping[int, SimulatedMember], clients: Clients
-    ) -> None:
-        super().__init__(schedule, scenario, members, clients)
+    def __init__(self, clients: Clients) -> None:
+        super().__init__(clients)
         self.workers: dict[int, _Worker] = {}
         """Ticket -> the worker that waits with it."""
 
@@ -55,29 +51,24 @@ class JobClients(SpecialClients):
         self.got = 0
         """How many workers got a job."""
 
-        self._last_ticket = 0
+        self.tickets = count(1)
         self._events: set[tuple[int, int, int]] = set()
         """(member, its life, ticket) of each `ClientServed`."""
 
     def start(self) -> None:
-        if self.scenario.machine != "redis" or not self.scenario.waiting_clients:
+        if not self.scenario.waiting_clients:
             return
-        for member in self.members.values():
+        for member in self.clients.members.values():
             member.on_event = self._on_event
         for _ in range(self.scenario.waiting_clients):
             _Worker(self).begin()
         for _ in range(max(1, self.scenario.waiting_clients // 2)):
             self._push_later()
 
-    def new_ticket(self) -> int:
-        self._last_ticket += 1
-        return self._last_ticket
-
     # ---- adding jobs
 
     def _push_later(self, last: Operation | None = None) -> None:
-        redirected_to = None if last is None else last.redirected_to
-        self.schedule.after(self.random.randint(*self.scenario.think_us), self._push, redirected_to)
+        self.think(self._push, None if last is None else last.redirected_to)
 
     def _push(self, redirected_to: int | None) -> None:
         if self.clients.working:
@@ -92,7 +83,7 @@ class JobClients(SpecialClients):
         if isinstance(event, ClientServed):
             self._on_served(member, event)
         elif isinstance(event, WaitEnded | WaitLost):
-            self.clients.record("wait ended", member.id, type(event).__name__, event.ticket)
+            self.clients.events.record("wait ended", member.id, type(event).__name__, event.ticket)
             worker = self.workers.pop(event.ticket, None)
             if worker is None:
                 raise RuleBroken("one event", f"{event} comes after another event for the same client")
@@ -116,7 +107,7 @@ class JobClients(SpecialClients):
             self._require_unserved(event.ticket)
         worker = self.workers.get(event.ticket)
         if worker is not None and worker.member is member:
-            self.clients.record("served", member.id, event.ticket, job)
+            self.clients.events.record("served", member.id, event.ticket, job)
             del self.workers[event.ticket]
             self.got += 1
             worker.begin()
@@ -127,17 +118,16 @@ class JobClients(SpecialClients):
 
     # ---- the end
 
-    def serve_all(self, run_until: Callable[[Callable[[], bool], int, str], None], within_ms: int) -> None:
-        """Let all clients be served that still wait for a list with jobs."""
-        run_until(lambda: not self._has_idle_list(), within_ms, "serving clients whose list has jobs")
-
-    def _has_idle_list(self) -> bool:
+    def are_served(self) -> bool:
+        """Whether no client waits for a list that has jobs."""
         lists = self._lists()
-        return any(lists[key] for worker in self.workers.values() for key in worker.keys)
+        return not any(lists[key] for worker in self.workers.values() for key in worker.keys)
 
     def _lists(self) -> dict[bytes, list[bytes]]:
         """The jobs that are still there, as the member knows them that has applied most."""
-        newest = max((m.replica for m in self.members.values() if m.replica is not None), key=lambda r: r.applied)
+        newest = max(
+            (m.replica for m in self.clients.members.values() if m.replica is not None), key=lambda r: r.applied
+        )
         replies = newest.read_dirty([[b"LRANGE", key, b"0", b"-1"] for key in LISTS], {}, newest.node.now_ms)
         return {key: list(map(bytes, reply)) for key, reply in zip(LISTS, replies, strict=True)}  # type: ignore[arg-type]
 
@@ -165,8 +155,7 @@ class _Worker:
 
     def begin(self) -> None:
         """Think, and then wait at any member."""
-        shared = self._shared
-        shared.schedule.after(shared.random.randint(*shared.scenario.think_us), self._wait)
+        self._shared.think(self._wait)
 
     def _wait(self) -> None:
         shared = self._shared
@@ -177,9 +166,9 @@ class _Worker:
             self.begin()
             return
         self.keys = shared.random.choice(([LISTS[0]], [LISTS[1]], list(LISTS)))
-        ticket = shared.new_ticket()
+        ticket = next(shared.tickets)
         shared.workers[ticket] = self
-        shared.clients.record("wait", self.member.id, ticket, self.keys)
+        shared.clients.events.record("wait", self.member.id, ticket, self.keys)
         self.member.open_waits[ticket] = lambda: self._on_crash(ticket)
         self.member.wait(ticket, [b"BLPOP", *self.keys, b"0"])
         patience_ms = shared.random.choice((1, 20, 300, 100_000))
@@ -187,7 +176,7 @@ class _Worker:
 
     def _stop(self, ticket: int, life: int) -> None:
         if self._shared.workers.get(ticket) is self and self.member.life == life:
-            self._shared.clients.record("stop", self.member.id, ticket)
+            self._shared.clients.events.record("stop", self.member.id, ticket)
             self.member.stop_waiting(ticket)
 
     def _on_crash(self, ticket: int) -> None:

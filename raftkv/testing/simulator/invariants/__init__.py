@@ -3,7 +3,7 @@ Raft paper that it checks."""
 
 from __future__ import annotations
 
-from raftkv.testing.simulator.invariants.base import Invariant, InvariantChecker, ObservedCluster
+from raftkv.testing.simulator.invariants.base import Invariant
 from raftkv.testing.simulator.invariants.bounded_waiting import BoundedWaiting
 from raftkv.testing.simulator.invariants.commitment import Commitment
 from raftkv.testing.simulator.invariants.durable_promises import DurablePromises
@@ -25,5 +25,3 @@ ALL_INVARIANTS: tuple[type[Invariant], ...] = (
     MembershipInForce,
     BoundedWaiting,
 )
-
-__all__ = ["ALL_INVARIANTS", "Invariant", "InvariantChecker", "ObservedCluster"]
