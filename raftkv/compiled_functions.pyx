@@ -1069,7 +1069,7 @@ cdef double _meridian_distance(double latitude_1, double latitude_2) noexcept:
 cdef extern from *:
     """
     /* Sine and arc sine with the same bits on every machine. They calculate with fixed-point numbers, in units of
-       2**-126. The Python functions (redis/math/trigonometry.py) do so too, and round once at the end. Before that, the
+       2**-126. The Python functions (lua/elementary.py) are fixed-point too, and round once at the end. Before that, the
        last bits may be wrong, by less than `doubt` units. If this could change the rounded result, it is NaN. */
 
     typedef unsigned __int128 Fixed;

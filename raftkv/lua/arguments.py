@@ -13,12 +13,7 @@ from typing import Final
 from raftkv.lua.numbers import to_number, to_text
 from raftkv.lua.values import LuaError, Table, Value, type_name
 
-
-class _Nothing:
-    """The type of NOTHING."""
-
-
-NOTHING: Final = _Nothing()
+NOTHING: Final = object()
 """Stands for an argument that the script did not pass. It never gets into a script."""
 
 INTEGER_MIN: Final = -(1 << 63)

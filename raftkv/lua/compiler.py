@@ -89,29 +89,24 @@ _PLAIN_OPERATORS: Final = {"+": ast.Add(), "-": ast.Sub(), "*": ast.Mult()}
 _COMPARISONS: Final = {"<": ast.Lt(), "<=": ast.LtE(), ">": ast.Gt(), ">=": ast.GtE()}
 _ORDERS: Final = {"<": "less", "<=": "less_or_equal", ">": "less", ">=": "less_or_equal"}
 
-_BEGIN, _BODY = ast.parse(f"""
-def begin():
-    for _ in (steps := runtime.steps):
-        break
-    else:
-        raise OutOfSteps
-    if (depth := runtime.depth) >= {CALL_DEPTH_MAX}:
-        raise stack_overflow()
-
-def body():
-    try:
-        pass
-    except Exception as error:
-        raise leave(error)
-    finally:
-        runtime.depth = depth
-""").body
-assert isinstance(_BEGIN, ast.FunctionDef)
-assert isinstance(_BODY, ast.FunctionDef)
+_FRAME: Final[Any] = ast.parse(f"""
+for _ in (steps := runtime.steps):
+    break
+else:
+    raise OutOfSteps
+if (depth := runtime.depth) >= {CALL_DEPTH_MAX}:
+    raise stack_overflow()
+try:
+    pass
+except Exception as error:
+    raise leave(error)
+finally:
+    runtime.depth = depth
+""")
+"""The statements around the body of each function."""
+_FIRST_STEP, _CHECK_DEPTH, _TRY = _FRAME.body
 _ONE_STEP = ast.parse("for _ in steps: break\nelse: raise OutOfSteps").body[0]
 _MAKES_GENERATOR = ast.parse("if False: yield").body[0]
-_TRY = _BODY.body[0]
-assert isinstance(_TRY, ast.Try)
 
 
 class Globals(NamedTuple):
@@ -274,10 +269,8 @@ class _Writer:
         self._lua_function, self._python_function = node, _PythonFunction(False)
         self._statements, self._operations, self._temporaries = [], 0, 0
         size_before = self._expressions + len(self._homes)
-        variables = self._scopes.declared[id(node)]
+        variables = self._declare(node)
         self._line = node.line
-        for variable in variables:
-            self._homes[variable] = self._python_function
         parameters = parameters + [self._parameter(each) for each in variables[: len(node.parameters)]]
         for variable in variables[len(node.parameters) :]:
             uses_varargs = id(node) in self._scopes.with_varargs
@@ -291,15 +284,13 @@ class _Writer:
         self._line = node.end_line
         self._statements.append(self._give_back(ast.List([], _LOAD, lineno=self._place, col_offset=0)))
         self._line = node.line
-        assert isinstance(_BEGIN, ast.FunctionDef)
-        assert isinstance(_TRY, ast.Try)
         self._written.add(id(node))
         height = self._python_function.height
         self.shapes[name] = Shape(height, self._expressions + len(self._homes) - size_before)
         if self._is_resumable:  # It must not touch the depth: Python ends a forgotten generator at any time.
-            begin, end = _BEGIN.body[:1], []
+            begin, end = [_FIRST_STEP], []
         else:
-            begin, end = [*_BEGIN.body, self._go_deeper(1 + height)], _TRY.finalbody
+            begin, end = [_FIRST_STEP, _CHECK_DEPTH, self._go_deeper(1 + height)], _TRY.finalbody
         guarded = ast.Try(self._statements, _TRY.handlers, [], end, lineno=self._place, col_offset=0)
         body = [*self._nonlocal(), *begin, guarded]
         definition = self._definition(name, parameters, "varargs" if node.has_varargs else "_", body)
@@ -418,21 +409,15 @@ class _Writer:
                     result = ast.Tuple([result], _LOAD, lineno=self._place, col_offset=0)
                 self._statements.append(self._give_back(result))
             case tree.Break():
-                if self._python_function.loops:
-                    self._statements.append(ast.Break(lineno=self._place, col_offset=0))
-                elif self._python_function.is_block:
-                    self._python_function.breaks = True
-                    self._statements.append(self._give_back(ast.Tuple([], _LOAD, lineno=self._place, col_offset=0)))
-                else:
-                    raise self._scopes.refusal(node.line, b"no loop to break")
+                self._statements.append(self._break())
             case _:
                 if self._python_function.loops < _LOOPS_MAX:
                     self._loop(node)
                 else:
                     self._call_block(self._move([], lambda: self._loop(node)), [])
 
-    def _declare(self, node: tree.Statement) -> list[Variable]:
-        variables = self._scopes.declared[id(node)]
+    def _declare(self, node: tree.Statement | tree.FunctionBody) -> list[Variable]:
+        variables = self._scopes.declared.get(id(node), [])
         for variable in variables:
             self._homes[variable] = self._python_function
         return variables
@@ -583,12 +568,12 @@ class _Writer:
             if isinstance(node, (tree.NumericFor, tree.GenericFor, tree.While, tree.Repeat)):
                 self._block(node.block)
             if isinstance(node, tree.Repeat):
-                self._stop_if(self._condition(node.condition))
+                self._statements.append(self._if(self._condition(node.condition), [self._break()]))
 
         def write() -> None:
             if isinstance(node, tree.While):
-                condition = self._condition(node.condition)
-                self._stop_if(ast.UnaryOp(ast.Not(), condition, lineno=self._place, col_offset=0))
+                is_over = ast.UnaryOp(ast.Not(), self._condition(node.condition), lineno=self._place, col_offset=0)
+                self._statements.append(self._if(is_over, [self._break()]))
             if moved is None:
                 write_body()
             else:
@@ -597,8 +582,7 @@ class _Writer:
 
         moved = self._move(variables, write_body) if id(node) in self._scopes.shared_loops else None
         if moved is None:
-            for variable in variables:
-                self._homes[variable] = self._python_function
+            self._declare(node)
         self._python_function.loops += 1
         body = self._inner(write)
         self._python_function.loops -= 1
@@ -606,15 +590,12 @@ class _Writer:
         self._statements.append(ast.For(target, iterator, body, [end], lineno=self._place, col_offset=0))
         self._operations = outer + _LOOP_OPERATIONS
 
-    def _stop_if(self, test: ast.expr) -> None:
-        """Write the end of a loop."""
-        stop: ast.stmt
+    def _break(self) -> ast.stmt:
+        """Return the statement that ends the loop. The parser has made sure that there is one."""
         if self._python_function.loops:
-            stop = ast.Break(lineno=self._place, col_offset=0)
-        else:
-            self._python_function.breaks = True
-            stop = self._give_back(ast.Tuple([], _LOAD, lineno=self._place, col_offset=0))
-        self._statements.append(self._if(test, [stop]))
+            return ast.Break(lineno=self._place, col_offset=0)
+        self._python_function.breaks = True
+        return self._give_back(ast.Tuple([], _LOAD, lineno=self._place, col_offset=0))
 
     # ---- lists of values
 
@@ -933,17 +914,17 @@ class _Writer:
         for number, operation in enumerate(reversed(chain), 1):
             self._operations += 1
             operator, right = operation.operator, operation.right
+            right_code, right_kind = self._expression(right), self._scopes.kind(right)
             self._line = operation.line
             if operator in ("and", "or"):
-                code = self._either(operator, code, kind, right)
+                code = self._either(operator, code, kind, right_code)
                 kind = ANY
             elif operator in COMPARISONS:
-                code = self._comparison(operator, code, kind, right)
+                code = self._comparison(operator, code, kind, right_code, right_kind)
                 kind = "boolean"
             else:
-                other_kind = self._scopes.kind(right)
-                code = self._arithmetic(operator, code, kind, name, right, other_kind)
-                kind = "number" if kind == other_kind == "number" else ANY
+                code = self._arithmetic(operator, code, kind, right_code, right_kind, (name, self._description(right)))
+                kind = "number" if kind == right_kind == "number" else ANY
             name = ""
             if number % _CHAIN_MAX == 0:
                 now, code = self._hold(code)
@@ -953,25 +934,19 @@ class _Writer:
         parts = ast.Tuple([*finished, code], _LOAD, lineno=self._place, col_offset=0)
         return ast.Subscript(parts, self._constant(-1), _LOAD, lineno=self._place, col_offset=0)
 
-    def _either(self, operator: str, left: ast.expr, left_kind: str, right_node: tree.Expression) -> ast.expr:
+    def _either(self, operator: str, left: ast.expr, left_kind: str, right: ast.expr) -> ast.expr:
         """Write `and` and `or`."""
-        line = self._line
-        right = self._expression(right_node)
-        self._line = line
         if left_kind == "boolean":
             return ast.BoolOp(
-                ast.And() if operator == "and" else ast.Or(), [left, right], lineno=2 * line, col_offset=0
+                ast.And() if operator == "and" else ast.Or(), [left, right], lineno=self._place, col_offset=0
             )
         first, value = self._hold(left)
         truth = self._truth(first)
         return self._choice(truth, right, value) if operator == "and" else self._choice(truth, value, right)
 
     def _arithmetic(
-        self, operator: str, left: ast.expr, left_kind: str, left_name: str, right_node: tree.Expression, kind: str
+        self, operator: str, left: ast.expr, left_kind: str, right: ast.expr, kind: str, names: tuple[str, str]
     ) -> ast.expr:
-        line = self._line
-        right = self._expression(right_node)
-        self._line = line
         if left_kind == kind == "number":
             return self._plain_arithmetic(operator, left, right)
         first_left, left = self._hold(left)
@@ -984,8 +959,9 @@ class _Writer:
             test = self._compare(self._type(first_left), ast.Is(), number)
         else:
             test = self._are_numbers(first_left, first_right)
-        names = self._constant((left_name, self._description(right_node)))
-        slow = self._call("arithmetic", self._name("runtime"), self._constant(operator), left, right, names)
+        slow = self._call(
+            "arithmetic", self._name("runtime"), self._constant(operator), left, right, self._constant(names)
+        )
         return self._choice(test, self._plain_arithmetic(operator, left, right), slow)
 
     def _are_numbers(self, left: ast.expr, right: ast.expr) -> ast.expr:
@@ -1004,11 +980,7 @@ class _Writer:
             return self._call("power", self._name("runtime"), left, right)
         return self._call("divide" if operator == "/" else "modulo", left, right)
 
-    def _comparison(self, operator: str, left: ast.expr, left_kind: str, right_node: tree.Expression) -> ast.expr:
-        line = self._line
-        right = self._expression(right_node)
-        self._line = line
-        kind = self._scopes.kind(right_node)
+    def _comparison(self, operator: str, left: ast.expr, left_kind: str, right: ast.expr, kind: str) -> ast.expr:
         both_numbers = left_kind == kind == "number"
         if operator in ("==", "~="):
             same = operator == "=="
@@ -1017,20 +989,15 @@ class _Writer:
                 return self._compare(left, ast.Is() if same else ast.IsNot(), right)
             if both_numbers or "string" in (left_kind, kind):
                 return self._compare(left, ast.Eq() if same else ast.NotEq(), right)
-            first_left, left = self._hold(left)
-            first_right, right = self._hold(right)
-            test = self._are_numbers(first_left, first_right)
-            slow = self._call("equals", self._name("runtime"), left, right)
-            code = self._choice(test, self._compare(left, ast.Eq(), right), slow)
-            return code if same else ast.UnaryOp(ast.Not(), code, lineno=2 * line, col_offset=0)
-        if both_numbers:
+        elif both_numbers:
             return self._compare(left, _COMPARISONS[operator], right)
         first_left, left = self._hold(left)
         first_right, right = self._hold(right)
-        test = self._are_numbers(first_left, first_right)
         operands = (right, left) if operator in (">", ">=") else (left, right)  # Lua turns a > b into b < a.
-        slow = self._call(_ORDERS[operator], self._name("runtime"), *operands)
-        return self._choice(test, self._compare(left, _COMPARISONS[operator], right), slow)
+        slow = self._call(_ORDERS.get(operator, "equals"), self._name("runtime"), *operands)
+        fast = self._compare(left, _COMPARISONS.get(operator, ast.Eq()), right)
+        code = self._choice(self._are_numbers(first_left, first_right), fast, slow)
+        return ast.UnaryOp(ast.Not(), code, lineno=self._place, col_offset=0) if operator == "~=" else code
 
     # ---- conditions
 

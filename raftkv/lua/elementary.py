@@ -1,8 +1,9 @@
 """Exponential, logarithmic, trigonometric and hyperbolic functions with the same results on every machine.
 
 The functions of the C library are not exactly the same in each version and on each processor: about one result in a
-hundred differs in its last bit. Scripts store such results, and stored values must be the same on all members. So this
-module calculates with integers, in units of 2**-160, and rounds once at the end. `_ONE` is the number 1 in this unit.
+hundred differs in its last bit. Scripts and GEO commands store such results, and stored values must be the same on all
+members. So this module calculates with integers, in units of 2**-160, and rounds once at the end. `_ONE` is the number
+1 in this unit.
 
 Each function splits its argument into a multiple of a small step and a small rest. The results for the multiples are
 cached. For the rest, a few terms of a series are enough. The functions accept every double, as those of C do. A call
@@ -308,13 +309,13 @@ def _angles_of_parts() -> list[int]:
     return angles
 
 
-def _arc_tangent_series(above: int, below: int) -> int:
-    power = (above << _BITS) // below
-    square = power * power >> _BITS
+def _arc_tangent_series(above: int, below: int, bits: int = _BITS) -> int:
+    power = (above << bits) // below
+    square = power * power >> bits
     total, n = 0, 1
     while power:
         total += power // n if n % 4 == 1 else -(power // n)
-        power = power * square >> _BITS
+        power = power * square >> bits
         n += 2
     return total
 
@@ -322,14 +323,4 @@ def _arc_tangent_series(above: int, below: int) -> int:
 @lru_cache(64)
 def _pi(bits: int) -> int:
     """Return pi in units of 2**-bits (Machin's formula)."""
-    one = 1 << bits + 32
-
-    def arc_tangent_of_inverse(number: int) -> int:
-        total, power, n = 0, one // number, 1
-        while power:
-            total += power // n if n % 4 == 1 else -(power // n)
-            power //= number * number
-            n += 2
-        return total
-
-    return 4 * (4 * arc_tangent_of_inverse(5) - arc_tangent_of_inverse(239)) >> 32
+    return 4 * (4 * _arc_tangent_series(1, 5, bits + 32) - _arc_tangent_series(1, 239, bits + 32)) >> 32

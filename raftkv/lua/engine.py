@@ -57,21 +57,21 @@ class Engine:
     ) -> None:
         self.runtime = runtime
         standard = _standard_libraries(runtime, self._load_in_script) if with_standard else {}
-        self._globals = _read_only({**standard, **libraries})
+        self._globals = ReadonlyTable({**standard, **libraries})
         self._globals.hash[b"_G"] = self._globals
-        self._globals.meta = ReadonlyTable({b"__index": _unknown_field})
+        self._globals.meta = ReadonlyTable({b"__index": unknown_field})
         self._known: dict[str, Value] = {}
         for key, value in self._globals.hash.items():
             name = key.decode("latin-1")
             if value.__class__ is Table:
-                value = self._globals.hash[key] = _read_only(value.hash)
+                value = self._globals.hash[key] = ReadonlyTable(dict(value.hash))
             self._known[name] = value
             if isinstance(value, ReadonlyTable) and value is not self._globals:
                 for field, inner in value.hash.items():
                     if field.__class__ is bytes and inner is not None:
                         self._known[f"{name}.{field.decode('latin-1')}"] = inner
         if "string" in self._known:  # Otherwise the methods of strings are those of another engine.
-            runtime.text_meta = _read_only({b"__index": self._known["string"]})
+            runtime.text_meta = ReadonlyTable({b"__index": self._known["string"]})
         self._with_list = with_list
         self._namespace = _namespace(runtime, self._known) | {f"list.{path}": each for path, each in with_list.items()}
 
@@ -88,7 +88,9 @@ class Engine:
             return function
         if not has_keys:
             return lambda _argv, _keys: function()
-        return self._with_globals(function) if chunk.compiled.shares_globals else _with_tables(function)
+        if chunk.compiled.shares_globals:
+            return self._with_globals(function)
+        return lambda argv, keys: function(array(argv), array(keys))
 
     def _load_in_script(self, text: bytes, name: bytes) -> Chunk:
         """Compile a text for `loadstring` or `load`. Takes steps."""
@@ -125,12 +127,6 @@ class Engine:
         return run
 
 
-def _with_tables(function: Function) -> Program:
-    """Return the program for a function that gets ARGV and KEYS as tables. Most scripts read only `KEYS[1]` and the
-    like, and need none."""
-    return lambda argv, keys: function(array(argv), array(keys))
-
-
 def _standard_libraries(runtime: Runtime, translate: Callable[[bytes, bytes], Chunk]) -> dict[bytes, Value]:
     """Return the globals that redis-server gives to each script, without `redis`."""
     modules = {
@@ -142,30 +138,23 @@ def _standard_libraries(runtime: Runtime, translate: Callable[[bytes, bytes], Ch
         b"struct": packing,
         b"table": tables,
     }
-    basic = base.library(runtime, _read_only(coroutines.library(runtime)), loading.library(runtime, translate))
-    return {**basic, **{name: _read_only(module.library(runtime)) for name, module in modules.items()}}
+    basic = base.library(runtime, ReadonlyTable(coroutines.library(runtime)), loading.library(runtime, translate))
+    return {**basic, **{name: ReadonlyTable(module.library(runtime)) for name, module in modules.items()}}
 
 
-def _read_only(fields: Mapping[Any, Value]) -> ReadonlyTable:
-    return ReadonlyTable(dict(fields))
-
-
-def _unknown_field(_table: Value = None, name: Value = None, *_: Value) -> Value:
+def unknown_field(_table: Value = None, name: Value = None, *_: Value) -> Value:
     """Refuse to read a global that does not exist, for `_G.name`."""
     return operations.unknown_global(name if name.__class__ is bytes else b"?")
 
 
 def _namespace(runtime: Runtime, known: dict[str, Value]) -> dict[str, Any]:
-    """Return all names that compiled code may use."""
-    walk = operations.GenericFor(
-        runtime, known.get("next"), first(known["ipairs"](Table())) if "ipairs" in known else None
-    )
+    """Return all names that compiled code may use. The public functions of `operations.py` are among them."""
+    walk = operations.GenericFor(runtime, known.get("next"), base.ipairs_step)
     return {
         "__builtins__": {},
         "Exception": Exception,
         "OutOfSteps": OutOfSteps,
         "NO_FIELDS": {},
-        "bool": bool,
         "first": first,
         "float": float,
         "function": FunctionType,
@@ -178,37 +167,11 @@ def _namespace(runtime: Runtime, known: dict[str, Value]) -> dict[str, Any]:
         "type": type,
         "walk": walk,
         "zip": zip,
-        **{name: getattr(operations, name) for name in _OPERATIONS},
+        "ITEM": operations.ITEM,
+        **{
+            name: function
+            for name, function in vars(operations).items()
+            if function.__class__ is FunctionType and function.__module__ == operations.__name__ and name[0] != "_"
+        },
         **{f"lua.{path}": value for path, value in known.items()},
     }
-
-
-_OPERATIONS: Final = (
-    "ITEM",
-    "adjust",
-    "argument_table",
-    "arithmetic",
-    "assign",
-    "callable_value",
-    "check_steps",
-    "concatenate",
-    "construct",
-    "construct_mixed",
-    "construct_record",
-    "divide",
-    "equals",
-    "index",
-    "leave",
-    "length",
-    "less",
-    "less_or_equal",
-    "modulo",
-    "negate",
-    "numbers",
-    "power",
-    "set_global",
-    "spread",
-    "stack_overflow",
-    "unknown_global",
-)
-"""The functions of `operations.py` that compiled code calls."""

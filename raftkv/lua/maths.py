@@ -25,60 +25,57 @@ _RANDOM_MASK: Final = 2**48 - 1
 def library(runtime: Runtime) -> dict[bytes, Value]:
     """Return the functions and numbers of `math`."""
     return {
-        b"abs": _of_one(b"abs", abs),
-        b"acos": _slow(runtime, b"acos", elementary.arc_cosine),
-        b"asin": _slow(runtime, b"asin", elementary.arc_sine),
-        b"atan": _slow(runtime, b"atan", elementary.arc_tangent),
-        b"atan2": _slow_of_two(runtime, b"atan2", elementary.arc_tangent_2),
+        b"abs": _of_one("abs", abs),
+        b"acos": _slow(runtime, "acos", elementary.arc_cosine),
+        b"asin": _slow(runtime, "asin", elementary.arc_sine),
+        b"atan": _slow(runtime, "atan", elementary.arc_tangent),
+        b"atan2": _slow_of_two(runtime, "atan2", elementary.arc_tangent_2),
         b"ceil": _ceil,
-        b"cos": _slow(runtime, b"cos", elementary.cosine),
-        b"cosh": _slow(runtime, b"cosh", elementary.hyperbolic_cosine),
-        b"deg": _of_one(b"deg", lambda number: number / _RADIANS_PER_DEGREE),
-        b"exp": _slow(runtime, b"exp", elementary.exponential),
+        b"cos": _slow(runtime, "cos", elementary.cosine),
+        b"cosh": _slow(runtime, "cosh", elementary.hyperbolic_cosine),
+        b"deg": _of_one("deg", lambda number: number / _RADIANS_PER_DEGREE),
+        b"exp": _slow(runtime, "exp", elementary.exponential),
         b"floor": _floor,
         b"fmod": _fmod,
         b"frexp": _frexp,
         b"huge": inf,
         b"ldexp": _ldexp,
-        b"log": _slow(runtime, b"log", elementary.logarithm),
-        b"log10": _slow(runtime, b"log10", elementary.logarithm_10),
+        b"log": _slow(runtime, "log", elementary.logarithm),
+        b"log10": _slow(runtime, "log10", elementary.logarithm_10),
         b"max": _extreme(runtime, "max", gt),
         b"min": _extreme(runtime, "min", lt),
         b"mod": _fmod,
         b"modf": _modf,
         b"pi": pi,
-        b"pow": _slow_of_two(runtime, b"pow", elementary.power),
-        b"rad": _of_one(b"rad", lambda number: number * _RADIANS_PER_DEGREE),
-        b"sin": _slow(runtime, b"sin", elementary.sine),
-        b"sinh": _slow(runtime, b"sinh", elementary.hyperbolic_sine),
-        b"sqrt": _of_one(b"sqrt", lambda number: math.sqrt(number) if number >= 0 else nan),
-        b"tan": _slow(runtime, b"tan", elementary.tangent),
-        b"tanh": _slow(runtime, b"tanh", elementary.hyperbolic_tangent),
+        b"pow": _slow_of_two(runtime, "pow", elementary.power),
+        b"rad": _of_one("rad", lambda number: number * _RADIANS_PER_DEGREE),
+        b"sin": _slow(runtime, "sin", elementary.sine),
+        b"sinh": _slow(runtime, "sinh", elementary.hyperbolic_sine),
+        b"sqrt": _of_one("sqrt", lambda number: math.sqrt(number) if number >= 0 else nan),
+        b"tan": _slow(runtime, "tan", elementary.tangent),
+        b"tanh": _slow(runtime, "tanh", elementary.hyperbolic_tangent),
         **_random_numbers(runtime),
     }
 
 
-def _of_one(name: bytes, calculate: Callable[[float], float]) -> Function:
-    shown = name.decode()
-    return lambda number=NOTHING, *_: calculate(number_argument(number, 1, shown))
+def _of_one(name: str, calculate: Callable[[float], float]) -> Function:
+    return lambda number=NOTHING, *_: calculate(number_argument(number, 1, name))
 
 
-def _slow(runtime: Runtime, name: bytes, calculate: Callable[[float], float]) -> Function:
-    shown = name.decode()
+def _slow(runtime: Runtime, name: str, calculate: Callable[[float], float]) -> Function:
 
     def function(number: Value = NOTHING, *_: Value) -> float:
-        argument = number_argument(number, 1, shown)
+        argument = number_argument(number, 1, name)
         runtime.spend(elementary.STEPS)
         return calculate(argument)
 
     return function
 
 
-def _slow_of_two(runtime: Runtime, name: bytes, calculate: Callable[[float, float], float]) -> Function:
-    shown = name.decode()
+def _slow_of_two(runtime: Runtime, name: str, calculate: Callable[[float, float], float]) -> Function:
 
     def function(left: Value = NOTHING, right: Value = NOTHING, *_: Value) -> float:
-        below, above = number_argument(right, 2, shown), number_argument(left, 1, shown)
+        below, above = number_argument(right, 2, name), number_argument(left, 1, name)
         runtime.spend(elementary.STEPS)
         return calculate(above, below)
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import count, islice
 from math import copysign, inf, isinf, nan
-from operator import length_hint
+from operator import add, length_hint, mul, sub
 from types import FunctionType
 from typing import Any, Final
 
@@ -279,9 +279,9 @@ def power(runtime: Runtime, base: float, exponent: float) -> float:
 _POWER_STEPS: Final = 5
 
 _ARITHMETIC: Final[dict[str, Callable[[float, float], float]]] = {
-    "+": lambda left, right: left + right,
-    "-": lambda left, right: left - right,
-    "*": lambda left, right: left * right,
+    "+": add,
+    "-": sub,
+    "*": mul,
     "/": divide,
     "%": modulo,
 }
@@ -503,11 +503,7 @@ def adjust(values: list[Value], size: int) -> list[Value]:
     return values[:size] if len(values) >= size else values + [None] * (size - len(values))
 
 
-class _Item:
-    """The type of ITEM."""
-
-
-ITEM: Final = _Item()
+ITEM: Final = object()
 """Stands for the missing key of a list item in a table constructor."""
 
 

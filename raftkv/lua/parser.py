@@ -16,33 +16,9 @@ import re
 from collections.abc import Callable
 from typing import Final, NoReturn
 
+from raftkv.lua import tree
 from raftkv.lua.numbers import to_number
-from raftkv.lua.tree import (
-    Assign,
-    Binary,
-    Break,
-    Call,
-    CallStatement,
-    Constant,
-    Do,
-    Expression,
-    FunctionBody,
-    GenericFor,
-    If,
-    Index,
-    Local,
-    LocalFunction,
-    Name,
-    NumericFor,
-    Parentheses,
-    Repeat,
-    Return,
-    Statement,
-    TableConstructor,
-    Unary,
-    Varargs,
-    While,
-)
+from raftkv.lua.tree import Expression, Statement
 from raftkv.lua.values import LuaError
 
 TOKENS_MAX: Final = 100_000
@@ -50,7 +26,7 @@ LEVELS_MAX: Final = 200
 LOCALS_MAX: Final = 200
 
 
-def parse(text: bytes, name: bytes) -> FunctionBody:
+def parse(text: bytes, name: bytes) -> tree.FunctionBody:
     """Return the program as the body of a function with `...`. Raises LuaError for a syntax error.
 
     name: the program's name in error texts, such as `user_script`.
@@ -271,12 +247,12 @@ class _Parser:
             "break": self._break,
         }
 
-    def program(self) -> FunctionBody:
+    def program(self) -> tree.FunctionBody:
         self._next()
         block = self._block()
         if self.kind != END_OF_TEXT:
             self._expected(END_OF_TEXT)
-        return FunctionBody(0, [], True, block, self.line, "main chunk")
+        return tree.FunctionBody(0, [], True, block, self.line)
 
     # ---- words and signs
 
@@ -387,7 +363,7 @@ class _Parser:
             branches.append((condition, self._scope()))
         otherwise = self._scope() if self._skip_if("else") else []
         self._close("end", "if", line)
-        return If(line, branches, otherwise)
+        return tree.If(line, branches, otherwise)
 
     def _while(self, line: int) -> Statement:
         self._next()
@@ -395,13 +371,13 @@ class _Parser:
         self._skip("do")
         block = self._loop()
         self._close("end", "while", line)
-        return While(line, condition, block)
+        return tree.While(line, condition, block)
 
     def _do(self, line: int) -> Statement:
         self._next()
         block = self._scope()
         self._close("end", "do", line)
-        return Do(line, block)
+        return tree.Do(line, block)
 
     def _for(self, line: int) -> Statement:
         self._next()
@@ -421,7 +397,7 @@ class _Parser:
         self._skip("do")
         block = self._loop(3 + len(names))
         self._close("end", "for", line)
-        return GenericFor(line_of_call, names, values, block)
+        return tree.GenericFor(line_of_call, names, values, block)
 
     def _numeric_for(self, name: bytes, line: int) -> Statement:
         self._add_local(4)
@@ -434,7 +410,7 @@ class _Parser:
         line_of_check = self.last_line
         block = self._loop(4)
         self._close("end", "for", line)
-        return NumericFor(line_of_check, name.decode(), start, stop, step, block)
+        return tree.NumericFor(line_of_check, name.decode(), start, stop, step, block)
 
     def _repeat(self, line: int) -> Statement:
         self._next()
@@ -445,26 +421,20 @@ class _Parser:
         condition = self._expression()
         self.loops -= 1
         self.locals = outer
-        return Repeat(line, block, condition)
+        return tree.Repeat(line, block, condition)
 
     def _function_statement(self, line: int) -> Statement:
         self._next()
-        name_line = self.line
-        name = self._name().decode()
-        target: Name | Index = Name(name_line, name)
+        target: tree.Name | tree.Index = tree.Name(self.line, self._name().decode())
         is_method = False
         while self.kind in (".", ":") and not is_method:
             is_method = self.kind == ":"
-            name += self.kind
             self._next()
             self.height += 1
             self._check_levels()
-            key_line = self.line
-            key = self._name()
-            name += key.decode()
-            target = Index(key_line, target, Constant(key_line, key))
+            target = tree.Index(self.line, target, tree.Constant(self.line, self._name()))
         target.line = line
-        return Assign(line, [target], [self._function(line, name, is_method)])
+        return tree.Assign(line, [target], [self._function(line, is_method)])
 
     def _local(self, line: int) -> Statement:
         self._next()
@@ -472,33 +442,33 @@ class _Parser:
             name = self._name().decode()
             self._add_local(1)
             self.locals += 1
-            return LocalFunction(line, name, self._function(self.line, name))
+            return tree.LocalFunction(line, name, self._function(self.line))
         names: list[str] = []
         while not names or self._skip_if(","):
             names.append(self._name().decode())
             self._add_local(len(names))
         values = self._expressions() if self._skip_if("=") else []
         self.locals += len(names)
-        return Local(self.last_line, names, values)
+        return tree.Local(self.last_line, names, values)
 
     def _return(self, line: int) -> Statement:
         self._next()
-        return Return(line, [] if self.kind in _BLOCK_ENDS or self.kind == ";" else self._expressions())
+        return tree.Return(line, [] if self.kind in _BLOCK_ENDS or self.kind == ";" else self._expressions())
 
     def _break(self, line: int) -> Statement:
         self._next()
         if not self.loops:
             self._fail("no loop to break")
-        return Break(line)
+        return tree.Break(line)
 
     def _expression_statement(self) -> Statement:
         """Read a call or an assignment."""
         target = self._primary()
-        if isinstance(target, Call):
-            return CallStatement(target.line, target)
-        targets: list[Name | Index] = []
+        if isinstance(target, tree.Call):
+            return tree.CallStatement(target.line, target)
+        targets: list[tree.Name | tree.Index] = []
         while True:
-            if not isinstance(target, (Name, Index)):
+            if not isinstance(target, (tree.Name, tree.Index)):
                 self._fail("syntax error")
             targets.append(target)
             if not self._skip_if(","):
@@ -510,13 +480,13 @@ class _Parser:
         values = self._expressions()
         for target in targets:
             target.line = self.last_line
-        return Assign(self.last_line, targets, values)
+        return tree.Assign(self.last_line, targets, values)
 
     # ---- expressions
 
     def _settle(self, expression: Expression) -> None:
         """Move a variable to the line of the last word or sign. Lua reads the variable only now."""
-        if expression.line != self.last_line and isinstance(expression, (Name, Index)):
+        if expression.line != self.last_line and isinstance(expression, (tree.Name, tree.Index)):
             expression.line = self.last_line
 
     def _expressions(self) -> list[Expression]:
@@ -538,24 +508,24 @@ class _Parser:
             expression = self._primary()
         elif kind is NUMBER or kind is STRING:
             assert not isinstance(self.value, LuaError)
-            expression = Constant(self.line, self.value)
+            expression = tree.Constant(self.line, self.value)
             self._next()
         elif kind in _UNARY:
             self._next()
             operand = self._expression(_UNARY_PRIORITY)
-            expression = Unary(self.last_line, kind, operand)
+            expression = tree.Unary(self.last_line, kind, operand)
         elif kind in _CONSTANTS:
-            expression = Constant(self.line, _CONSTANTS[kind])
+            expression = tree.Constant(self.line, _CONSTANTS[kind])
             self._next()
         elif kind == "{":
             expression = self._table()
         elif kind == "function":
             self._next()
-            expression = self._function(self.line, "")
+            expression = self._function(self.line)
         elif kind == "...":
             if not self.has_varargs:
                 self._fail("cannot use '...' outside a vararg function")
-            expression = Varargs(self.line)
+            expression = tree.Varargs(self.line)
             self._next()
         else:
             self._fail("unexpected symbol")
@@ -566,7 +536,7 @@ class _Parser:
             self._settle(expression)
             self.height += 1
             right = self._expression(binding[1])
-            expression = Binary(self.last_line, operator, expression, right)
+            expression = tree.Binary(self.last_line, operator, expression, right)
         self._check_levels()
         self.height += 1
         self.level -= 1
@@ -579,13 +549,13 @@ class _Parser:
         line = self.line
         expression: Expression
         if self.kind is NAME:
-            expression = Name(line, self._name().decode())
+            expression = tree.Name(line, self._name().decode())
         elif self.kind == "(":
             self._next()
             inner = self._expression()
             self._close(")", "(", line)
             self._settle(inner)
-            expression = Parentheses(self.last_line, inner)
+            expression = tree.Parentheses(self.last_line, inner)
         else:
             self._fail("unexpected symbol")
 
@@ -595,12 +565,12 @@ class _Parser:
             if kind == ".":
                 self._next()
                 line = self.line
-                expression = Index(line, expression, Constant(line, self._name()))
+                expression = tree.Index(line, expression, tree.Constant(line, self._name()))
             elif kind == "[":
                 self._next()
                 key = self._expression()
                 self._skip("]")
-                expression = Index(self.last_line, expression, key)
+                expression = tree.Index(self.last_line, expression, key)
             else:
                 method = None
                 if kind == ":":
@@ -625,11 +595,11 @@ class _Parser:
                     arguments = [self._table()]
                 elif self.kind is STRING:
                     assert isinstance(self.value, bytes)
-                    arguments = [Constant(line, self.value)]
+                    arguments = [tree.Constant(line, self.value)]
                     self._next()
                 else:
                     self._fail("function arguments expected")
-                expression = Call(line, expression, arguments, method)
+                expression = tree.Call(line, expression, arguments, method)
         return expression
 
     def _table(self) -> Expression:
@@ -644,7 +614,7 @@ class _Parser:
                 self._skip("]")
                 self._skip("=")
             elif self.kind is NAME and self.tokens[self.place + 1][0] == "=":
-                key = Constant(self.line, self._name())
+                key = tree.Constant(self.line, self._name())
                 self._next()
             value = self._expression()
             fields.append((key, value))
@@ -656,9 +626,9 @@ class _Parser:
         self._close("}", "{", line)
         if fields and fields[-1][0] is None:
             self._settle(fields[-1][1])
-        return TableConstructor(line, fields)
+        return tree.TableConstructor(line, fields)
 
-    def _function(self, line: int, name: str, is_method: bool = False) -> FunctionBody:
+    def _function(self, line: int, is_method: bool = False) -> tree.FunctionBody:
         """Read a function from its parameters to its `end`."""
         outer = self.locals, self.loops, self.has_varargs, self.function_line
         self.locals, self.loops, self.has_varargs, self.function_line = 0, 0, False, line
@@ -682,4 +652,4 @@ class _Parser:
         end_line = self.line
         self._close("end", "function", line)
         self.locals, self.loops, self.has_varargs, self.function_line = outer
-        return FunctionBody(line, parameters, has_varargs, block, end_line, name)
+        return tree.FunctionBody(line, parameters, has_varargs, block, end_line)

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
 from math import comb
-from typing import Any, Final, NamedTuple, NoReturn
+from typing import Any, Final, NamedTuple
 
 from raftkv.lua.values import BYTES_PER_STEP, LuaError, Runtime, Value
 
@@ -134,16 +134,12 @@ class _Reader:
             while self.text[self.place]:
                 self.items.append(self._item())
             if self.open and not closes:
-                self._fail(b"unfinished capture")
+                raise LuaError(b"unfinished capture")
             self.items += [Item(CLOSE, number) for number in reversed(self.open)]
             self.items.append(Item(DONE))
         except LuaError as error:
             self.items.append(Item(WRONG, error.value))
         return self.items
-
-    @staticmethod
-    def _fail(message: bytes) -> NoReturn:
-        raise LuaError(message)
 
     def _item(self) -> Item:
         text, place = self.text, self.place
@@ -154,7 +150,7 @@ class _Reader:
         if byte == ord(")"):
             self.place += 1
             if not self.open:
-                self._fail(b"invalid pattern capture")
+                raise LuaError(b"invalid pattern capture")
             return Item(CLOSE, self.open.pop())
         if byte == ord("$") and not following:
             self.place += 1
@@ -162,19 +158,19 @@ class _Reader:
         if byte == ord("%") and following == ord("b"):
             self.place += 4
             if not text[place + 2] or not text[place + 3]:
-                self._fail(b"unbalanced pattern")
+                raise LuaError(b"unbalanced pattern")
             signs = text[place + 2 : place + 4]
             return Item(BALANCED, (*signs, re.compile(b"[%b]" % re.escape(signs))))
         if byte == ord("%") and following == ord("f"):
             self.place += 2
             if text[self.place] != ord("["):
-                self._fail(b"missing '[' after '%f' in pattern")
+                raise LuaError(b"missing '[' after '%f' in pattern")
             return Item(BORDER, self._members())
         if byte == ord("%") and following in _DIGITS:
             self.place += 2
             number = following - ord("1")
             if not 0 <= number < self.captures or number in self.open:
-                self._fail(b"invalid capture index")
+                raise LuaError(b"invalid capture index")
             return Item(AGAIN, number)
         members = self._members()
         sign = text[self.place]
@@ -186,7 +182,7 @@ class _Reader:
     def _capture(self) -> Item:
         number = self.captures
         if number == CAPTURES_MAX:
-            self._fail(b"too many captures")
+            raise LuaError(b"too many captures")
         self.captures += 1
         if self.text[self.place] == ord(")"):
             self.place += 1
@@ -202,7 +198,7 @@ class _Reader:
             return _ANY
         if byte == ord("%"):
             if not following:
-                self._fail(b"malformed pattern (ends with '%')")
+                raise LuaError(b"malformed pattern (ends with '%')")
             self.place += 1
             return _ESCAPES[following]
         return self._set() if byte == ord("[") else frozenset((byte,))
@@ -214,7 +210,7 @@ class _Reader:
         place = begin = self.place + inverted
         while text[place] != ord("]") or place == begin:
             if not text[place]:
-                self._fail(b"malformed pattern (missing ']')")
+                raise LuaError(b"malformed pattern (missing ']')")
             place += 2 if text[place] == ord("%") and text[place + 1] else 1
         end = place
         self.place = end + 1
@@ -422,9 +418,8 @@ _compile_once = lru_cache(maxsize=500)(compile_pattern)
 def _prepare(items: list[Item]) -> list[Item]:
     """Compile the repeated classes."""
     return [
-        Item(kind, value._replace(find_run=_run_finder(value.members, value.sign))) if kind in _REPEATED else item
-        for item in items
-        for kind, value in (item,)
+        Item(kind, value._replace(find_run=_run_finder(value.members, value.sign)) if kind in _REPEATED else value)
+        for kind, value in items
     ]
 
 

@@ -90,9 +90,9 @@ class Scopes:
         self._visit_function(program)
         self._find_kinds()
 
-    def refusal(self, line: int, message: bytes) -> LuaError:
+    def _refusal(self, message: bytes) -> LuaError:
         """Return the error for a program that cannot be compiled."""
-        return LuaError(b"%b:%d: %b" % (self._name, max(1, line), message), 0)
+        return LuaError(b"%b:%d: %b" % (self._name, max(1, self._function.line), message), 0)
 
     # ---- kinds
 
@@ -211,13 +211,13 @@ class Scopes:
     def _enter(self, levels: int = 1) -> None:
         self._level += levels
         if self._level > LEVELS_MAX:
-            raise self.refusal(self._function.line, b"chunk has too many syntax levels")
+            raise self._refusal(b"chunk has too many syntax levels")
         self._count(1)
 
     def _count(self, size: int) -> None:
         self.size += size
         if self.size > SIZE_MAX:
-            raise self.refusal(self._function.line, b"script is too large")
+            raise self._refusal(b"script is too large")
 
     def _visit_statement(self, statement: tree.Statement) -> None:
         match statement:

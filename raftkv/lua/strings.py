@@ -31,27 +31,11 @@ RESULTS_MAX: Final = 7997
 def library(runtime: Runtime) -> dict[bytes, Function]:
     """Return the functions of `string`."""
     functions = _Strings(runtime)
-    return {
-        b"byte": functions.byte,
-        b"char": functions.char,
-        b"dump": functions.dump,
-        b"find": functions.find,
-        b"format": functions.format,
-        b"gfind": functions.gmatch,
-        b"gmatch": functions.gmatch,
-        b"gsub": functions.gsub,
-        b"len": functions.len,
-        b"lower": functions.lower,
-        b"match": functions.match,
-        b"rep": functions.rep,
-        b"reverse": functions.reverse,
-        b"sub": functions.sub,
-        b"upper": functions.upper,
-    }
+    return {name.encode(): getattr(functions, name) for name in sorted(vars(_Strings)) if not name.startswith("_")}
 
 
 class _Strings:
-    """The functions that scripts call. Their names are those of the manual."""
+    """Each public method is a function that scripts call. Their names are those of the manual."""
 
     def __init__(self, runtime: Runtime) -> None:
         self.runtime = runtime
@@ -178,6 +162,8 @@ class _Strings:
             return _captures(text, match)
 
         return next_match
+
+    gfind = gmatch  # its name in Lua 5.0
 
     def gsub(
         self,

@@ -71,13 +71,12 @@ class TableConstructor(Node):
 
 
 class FunctionBody(Node):
-    """name: for error messages. parameters: without `...`. end_line: of the word `end`."""
+    """parameters: without `...`. end_line: of the word `end`."""
 
     parameters: list[str]
     has_varargs: bool
     block: list[Statement]
     end_line: int
-    name: str = ""
 
 
 Expression = Constant | Varargs | Name | Index | Call | Parentheses | Unary | Binary | TableConstructor | FunctionBody

@@ -107,11 +107,7 @@ class OutOfSteps(Exception):
     """The script has used up its steps. Nothing in the script can catch this."""
 
 
-class Null:
-    """The type of NULL."""
-
-
-NULL: Final = Null()
+NULL: Final = object()
 """The value of `cjson.null`: `type` says userdata, and it is true in conditions."""
 
 

@@ -11,7 +11,7 @@ and are allowed there:
 - the clock and source files, while `logging` writes a line;
 - `hash` inside of a `__hash__` method;
 - `hash` and `id` in the standard library (copy.deepcopy needs `id`);
-- `id` in the Redis machine, which uses it only to tell whether two variables are the same object.
+- `id` in the Redis machine, its Lua and the meter, which only ask whether two variables are the same object.
 
 The guard does not notice the order of a set, calls from C code to C code, a `repr` with a memory address, and
 snapshots. The conformance suite (`raftkv.testing.conformance`) finds such bugs.
@@ -125,7 +125,7 @@ def _is_harmless(frame: FrameType, instead: str) -> bool:
         return True  # the collector may run at any moment, and tools time it
     module = str(frame.f_globals.get("__name__", ""))
     caller = module.partition(".")[0]
-    if instead == _IDENTITY and module.startswith("raftkv.redis."):
+    if instead == _IDENTITY and module.startswith(("raftkv.redis.", "raftkv.lua.", "raftkv.machine.meter")):
         return True
     if instead in (_HASH, _IDENTITY):
         return frame.f_code.co_name == "__hash__" or caller in sys.stdlib_module_names

@@ -38,7 +38,6 @@ from raftkv.commands.replies import (
     SetReply,
     Simple,
     SpelledDouble,
-    StreamEntry,
     Verbatim,
     stream_id_text,
 )
@@ -283,10 +282,6 @@ def _pieces_of_one(reply: Any, resp3: bool) -> Iterator[bytes]:
             yield part[start : start + _VALUE_BYTES_AT_ONCE]
 
 
-def _write_null(out: ReplyBuffer, _reply: None, resp3: bool) -> None:
-    out.append(_NULL[resp3])
-
-
 def _write_bytes(out: ReplyBuffer, reply: bytes, _resp3: bool) -> None:
     size = len(reply)
     out.weigh(size // WEIGHT_BYTES)
@@ -300,28 +295,8 @@ def _write_excerpt(out: ReplyBuffer, reply: Excerpt, resp3: bool) -> None:
     _write_bytes(out, reply[:], resp3)
 
 
-def _write_entry(out: ReplyBuffer, reply: StreamEntry, resp3: bool) -> None:
-    _append_entries(out, (reply,), resp3)
-
-
-def _write_str(out: ReplyBuffer, reply: str, resp3: bool) -> None:
-    _write_bytes(out, reply.encode("utf-8", "surrogateescape"), resp3)
-
-
 def _write_int(out: ReplyBuffer, reply: int, _resp3: bool) -> None:
     out.append(_SMALL_INTEGERS[reply] if 0 <= reply <= _SMALL_MAX else b":%d\r\n" % reply)
-
-
-def _write_bool(out: ReplyBuffer, reply: bool, resp3: bool) -> None:
-    out.append((_TRUE if reply else _FALSE)[resp3])
-
-
-def _write_float(out: ReplyBuffer, reply: float, resp3: bool) -> None:
-    _write_double(out, double_text(reply), resp3)
-
-
-def _write_spelled_double(out: ReplyBuffer, reply: SpelledDouble, resp3: bool) -> None:
-    _write_double(out, reply.text, resp3)
 
 
 def _write_double(out: ReplyBuffer, text: bytes, resp3: bool) -> None:
@@ -345,18 +320,10 @@ def double_text(number: float) -> bytes:
     return b"%.17g" % number
 
 
-def _write_simple(out: ReplyBuffer, reply: Simple, _resp3: bool) -> None:
-    out.append(_status(reply.text))
-
-
 @lru_cache(maxsize=64)
 def _status(text: str) -> bytes:
     """A status reply. There are few different ones: OK, QUEUED, PONG, and those of the state machine."""
     return b"+%b\r\n" % _line(text)
-
-
-def _write_error(out: ReplyBuffer, reply: Error, _resp3: bool) -> None:
-    out.append(b"-%b\r\n" % _line(reply.text))
 
 
 def _line(text: str) -> bytes:
@@ -372,10 +339,6 @@ def _line(text: str) -> bytes:
         return text.encode("utf-8", "replace")
 
 
-def _write_null_array(out: ReplyBuffer, _reply: NullArray, resp3: bool) -> None:
-    out.append(_NULL_ARRAY[resp3])
-
-
 _Parts = tuple[bytes, int, Iterable[Any]]
 """(header, smallest possible weight of the items, items) of a container."""
 
@@ -384,14 +347,9 @@ def _list_parts(reply: list[Reply] | LazyItems, _resp3: bool) -> _Parts:
     return b"*%d\r\n" % len(reply), len(reply), reply
 
 
-def _set_parts(reply: SetReply, resp3: bool) -> _Parts:
-    count = len(reply.items)
-    return (b"~%d\r\n" if resp3 else b"*%d\r\n") % count, count, reply.items
-
-
-def _push_parts(reply: Push, resp3: bool) -> _Parts:
-    count = len(reply.items)
-    return (b">%d\r\n" if resp3 else b"*%d\r\n") % count, count, reply.items
+def _marked_parts(header: bytes, items: Any, resp3: bool) -> _Parts:
+    """The parts of a container that has its own `header` in RESP3, and is an array in RESP2."""
+    return (header if resp3 else b"*%d\r\n") % len(items), len(items), items
 
 
 def _pairs_parts(reply: Pairs, resp3: bool) -> _Parts:
@@ -408,10 +366,6 @@ def _keyed_parts(reply: KeyedReplies, resp3: bool) -> _Parts:
     return b"*%d\r\n" % count, 2 * count, map(list, reply.items)
 
 
-def _dict_parts(reply: dict[bytes, Reply], resp3: bool) -> _Parts:
-    return _map_parts(len(reply), reply.items(), resp3)
-
-
 def _map_parts(count: int, pairs: Iterable[tuple[Any, Any]], resp3: bool) -> _Parts:
     header = b"%%%d\r\n" % count if resp3 else b"*%d\r\n" % (2 * count)
     return header, 2 * count, chain.from_iterable(pairs)
@@ -420,12 +374,12 @@ def _map_parts(count: int, pairs: Iterable[tuple[Any, Any]], resp3: bool) -> _Pa
 _CONTAINERS: Final[dict[type, Callable[[Any, bool], _Parts]]] = {
     list: _list_parts,
     LazyItems: _list_parts,
-    dict: _dict_parts,
+    dict: lambda reply, resp3: _map_parts(len(reply), reply.items(), resp3),
     MapReply: lambda reply, resp3: _map_parts(len(reply.items), reply.items, resp3),
-    SetReply: _set_parts,
+    SetReply: lambda reply, resp3: _marked_parts(b"~%d\r\n", reply.items, resp3),
     Pairs: _pairs_parts,
     KeyedReplies: _keyed_parts,
-    Push: _push_parts,
+    Push: lambda reply, resp3: _marked_parts(b">%d\r\n", reply.items, resp3),
 }
 
 
@@ -471,20 +425,20 @@ def _write_verbatim(out: ReplyBuffer, reply: Verbatim, resp3: bool) -> None:
 
 
 _WRITERS: Final[dict[type, _Writer]] = {
-    type(None): _write_null,
+    type(None): lambda out, _reply, resp3: out.append(_NULL[resp3]),
     bytes: _write_bytes,
     Excerpt: _write_excerpt,
-    str: _write_str,
-    bool: _write_bool,
+    str: lambda out, reply, resp3: _write_bytes(out, reply.encode("utf-8", "surrogateescape"), resp3),
+    bool: lambda out, reply, resp3: out.append((_TRUE if reply else _FALSE)[resp3]),
     int: _write_int,
-    float: _write_float,
-    Simple: _write_simple,
-    Error: _write_error,
-    NullArray: _write_null_array,
+    float: lambda out, reply, resp3: _write_double(out, double_text(reply), resp3),
+    Simple: lambda out, reply, _resp3: out.append(_status(reply.text)),
+    Error: lambda out, reply, _resp3: out.append(b"-%b\r\n" % _line(reply.text)),
+    NullArray: lambda out, _reply, resp3: out.append(_NULL_ARRAY[resp3]),
     Encoded: _write_encoded,
     Verbatim: _write_verbatim,
-    tuple: _write_entry,
-    SpelledDouble: _write_spelled_double,
+    tuple: lambda out, reply, resp3: _append_entries(out, (reply,), resp3),
+    SpelledDouble: lambda out, reply, resp3: _write_double(out, reply.text, resp3),
     BigNumber: _write_big_number,
     **{kind: _container_writer(parts_of) for kind, parts_of in _CONTAINERS.items()},
     Pairs: _write_pairs,

@@ -179,6 +179,11 @@ def test_what_the_collector_is_watched_with_is_not_the_machines_doing() -> None:
     assert timed
 
 
+def test_the_redis_machine_may_translate_a_script() -> None:
+    context = Context(index=1, term=1, time_ms=1, seed=1)
+    assert watch(RedisMachine()).handle_write(context, [[b"EVAL", b"local a = 7 return a", b"0"]]) == [7]
+
+
 def test_the_setting_decides() -> None:
     plain = make_machine(Settings())
     assert isinstance(plain, RedisMachine)

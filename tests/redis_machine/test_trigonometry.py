@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.redis.math.trigonometry import arc_sine, cosine, sine
+from raftkv.lua.elementary import arc_sine, cosine, sine
 
 ANGLES = st.floats(-2 * math.pi, 2 * math.pi)
 NUMBERS = st.one_of(st.floats(0, 1), st.integers(0, 2**40).map(lambda n: 1 - n / 2**53))

@@ -19,7 +19,7 @@ from math import inf, pi, sqrt
 from typing import Final, NamedTuple
 
 from raftkv.compiled import has_compiled
-from raftkv.redis.math import trigonometry
+from raftkv.lua import elementary
 
 STEPS: Final = 26
 LONGITUDE_MAX: Final = 180.0
@@ -141,7 +141,7 @@ def _great_circle(
 
 
 distance: Final = _great_circle(math.sin, math.cos, math.asin)
-same_distance: Final = _great_circle(trigonometry.sine, trigonometry.cosine, trigonometry.arc_sine)
+same_distance: Final = _great_circle(elementary.sine, elementary.cosine, elementary.arc_sine)
 """Like `distance`, but with the same result on every machine. It takes much longer. Use it for distances that are
 stored."""
 
@@ -317,7 +317,7 @@ def _bounds(shape: Shape) -> _Area:
     half_width, half_height = shape.halves
     up = half_height / _EARTH_RADIUS_M / _RADIANS_PER_DEGREE
     edge = shape.latitude - up if shape.latitude < 0 else shape.latitude + up
-    narrowing = trigonometry.cosine(edge * _RADIANS_PER_DEGREE)
+    narrowing = elementary.cosine(edge * _RADIANS_PER_DEGREE)
     aside = half_width / _EARTH_RADIUS_M / narrowing / _RADIANS_PER_DEGREE
     return _Area(shape.longitude - aside, shape.latitude - up, shape.longitude + aside, shape.latitude + up)
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from raftkv.commands.numbers import INT64_MIN
 from raftkv.commands.replies import (
     BigNumber,
     Error,
@@ -27,7 +26,8 @@ from raftkv.commands.replies import (
     Verbatim,
     stream_id_text,
 )
-from raftkv.lua.values import FALSE_KEY, TRUE_KEY, Runtime, Table, Value
+from raftkv.lua.arguments import to_integer
+from raftkv.lua.values import Runtime, Table, Value, shown_key
 from raftkv.redis.types.rope import ROPE_BYTES_MIN
 
 REPLY_DEPTH_MAX: Final = 100
@@ -164,7 +164,7 @@ def reply_of(value: Value, resp3: bool, runtime: Runtime, depth: int = 0) -> Rep
         text: bytes = value
         return text
     if kind is float:
-        return truncated(value)
+        return to_integer(value)
     if kind is bool:
         return value if resp3 else (1 if value else None)
     if not isinstance(value, Table):
@@ -183,12 +183,6 @@ def reply_of(value: Value, resp3: bool, runtime: Runtime, depth: int = 0) -> Rep
         runtime.spend(1)
         items.append(reply_of(item, resp3, runtime, depth + 1))
     return items
-
-
-def truncated(number: float) -> int:
-    """Convert a number as the processors of the x86 family do it: towards zero, and to the smallest integer if the
-    number is too large or not a number."""
-    return int(number) if -(2.0**63) <= number < 2.0**63 else INT64_MIN
 
 
 def _line(text: bytes) -> str:
@@ -212,9 +206,7 @@ def _set_of(table: Table, resp3: bool, runtime: Runtime, depth: int) -> Reply:
 
 def _key(key: Any, resp3: bool, runtime: Runtime, depth: int) -> Any:
     """Return the key of a field as a reply. Tables cannot be keys of replies here, and become null."""
-    if key is TRUE_KEY or key is FALSE_KEY:
-        key = key is TRUE_KEY
-    return None if isinstance(key, Table) else reply_of(key, resp3, runtime, depth)
+    return None if isinstance(key, Table) else reply_of(shown_key(key), resp3, runtime, depth)
 
 
 def _verbatim_of(table: Table, _resp3: bool, runtime: Runtime, _depth: int) -> Reply:

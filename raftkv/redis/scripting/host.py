@@ -12,10 +12,11 @@ from functools import cached_property
 from typing import Final
 
 from raftkv.lua.engine import Engine
+from raftkv.lua.values import ReadonlyTable
 from raftkv.redis.scripting.calls import ScriptCommand
 from raftkv.redis.scripting.libraries import Libraries
 from raftkv.redis.scripting.library import script_fields
-from raftkv.redis.scripting.runner import Runner, Script, library_table, translated
+from raftkv.redis.scripting.runner import Runner, Script, translated
 from raftkv.redis.scripting.shebang import NO_WRITES, script_shebang
 
 SCRIPTS_MAX: Final = 1000
@@ -40,7 +41,7 @@ class ScriptHost:
     @cached_property
     def _engine(self) -> Engine:
         caller = self.runner.caller
-        libraries = {b"redis": library_table(script_fields(caller))}
+        libraries = {b"redis": ReadonlyTable(script_fields(caller))}
         return Engine(libraries, self.runner.runtime, with_list={"redis.call": caller.carry_out})
 
     def has(self, sha: bytes) -> bool:

@@ -16,13 +16,13 @@ from typing import Any, Final, NamedTuple
 
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
-from raftkv.lua.engine import Engine, Program
-from raftkv.lua.values import LOADING_RULES, LuaError, OutOfSteps, Table, Value, array, type_name
+from raftkv.lua.engine import Engine, Program, unknown_field
+from raftkv.lua.values import LOADING_RULES, LuaError, OutOfSteps, ReadonlyTable, Table, Value, array, type_name
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.script_store import STEPS_MAX, ScriptStore
 from raftkv.redis.scripting.library import failure, loading_fields, redis_fields
-from raftkv.redis.scripting.runner import Runner, Script, error_text, library_table, translated
-from raftkv.redis.scripting.shebang import FLAGS, NO_WRITES, bad_name, is_name, library_shebang
+from raftkv.redis.scripting.runner import Runner, Script, error_text, translated
+from raftkv.redis.scripting.shebang import BAD_NAME, FLAGS, NO_WRITES, is_name, library_shebang
 
 _REGISTER: Final = "redis.register_function"
 _CANNOT_COMPILE: Final = "ERR Error compiling function: "
@@ -61,12 +61,12 @@ class Libraries:
 
     def __init__(self, runner: Runner) -> None:
         register = {b"register_function": self._register}
-        only_redis = library_table(loading_fields() | register)
-        only_redis.meta = Table({b"__index": _missing_field})
+        only_redis = ReadonlyTable(loading_fields() | register)
+        only_redis.meta = Table({b"__index": unknown_field})
         self._runner = runner
         self._loading = Engine({b"redis": only_redis}, runner.runtime, with_standard=False)
         self._calling = Engine(
-            {b"redis": library_table(redis_fields(runner.caller) | register)},
+            {b"redis": ReadonlyTable(redis_fields(runner.caller) | register)},
             runner.runtime,
             with_list={"redis.call": runner.caller.carry_out},
         )
@@ -152,17 +152,12 @@ class Libraries:
         self._runner.runtime.spend_newly(_REGISTRATION_STEPS)
         function = _named(arguments[0]) if len(arguments) == 1 else _by_place(arguments)
         if not is_name(function.name):
-            raise failure(bad_name())
+            raise failure(BAD_NAME)
         key = function.name.lower()
         if key in self._registered and self._registered[key].name == function.name:
             raise failure("Function already exists in the library")
         self._registered[key] = function
         return []
-
-
-def _missing_field(_table: Value = None, name: Value = None, *_: Value) -> Value:
-    shown = name if isinstance(name, bytes) else b"?"
-    raise LuaError(b"Script attempted to access nonexistent global variable '" + shown + b"'")
 
 
 def _by_place(arguments: tuple[Value, ...]) -> LibraryFunction:

@@ -24,7 +24,6 @@ from raftkv.lua.values import (
     RULES_OF_VERSION_10,
     LuaError,
     OutOfSteps,
-    ReadonlyTable,
     Runtime,
     Table,
     Value,
@@ -151,11 +150,6 @@ def translation_steps(text: bytes) -> int:
     return min(len(text) * _TRANSLATION_STEPS, _TRANSLATION_STEPS_MAX)
 
 
-def library_table(fields: Mapping[bytes, Value]) -> ReadonlyTable:
-    """Return a table that scripts cannot change."""
-    return ReadonlyTable(dict(fields))
-
-
 def translated(engine: Engine, code: bytes, source: bytes, message: str) -> Program:
     """Translate a script. Raises Refused with `message` if it has a syntax error."""
     if len(code) > SCRIPT_BYTES_MAX:
@@ -169,8 +163,7 @@ def translated(engine: Engine, code: bytes, source: bytes, message: str) -> Prog
 def failure(error: LuaError, script: Script) -> Error:
     """Return the reply for an error that nobody has caught, with the place where it happened."""
     text = error_text(error.value)
-    line: Any = getattr(error, "line", 0)
-    return Error(f"{text} script: {script.name.decode()}, on @{script.source}:{line}." if line else text)
+    return Error(f"{text} script: {script.name.decode()}, on @{script.source}:{error.line}." if error.line else text)
 
 
 def error_text(value: Value) -> str:

@@ -18,8 +18,8 @@ FLAGS: Final = (NO_WRITES, ALLOW_OOM, "allow-stale", "no-cluster", "allow-cross-
 slots."""
 
 _MARK: Final = b"#!"
-_BAD_NAME: Final = (
-    "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least one character long"
+BAD_NAME: Final = (
+    "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long"
 )
 
 
@@ -64,7 +64,7 @@ def library_shebang(text: bytes) -> tuple[bytes, bytes]:
     if name is None:
         raise _refused("Library name was not given")
     if not is_name(name):
-        raise Refused(Error(_BAD_NAME))
+        raise _refused(BAD_NAME)
     if words[0][2:].lower() != b"lua":
         raise Refused(Error(f"ERR Engine '{printable(words[0][2:])}' not found"))
     return name, code
@@ -73,11 +73,6 @@ def library_shebang(text: bytes) -> tuple[bytes, bytes]:
 def is_name(name: bytes) -> bool:
     """Whether a library or a function may have this name."""
     return name.replace(b"_", b"a").isalnum()
-
-
-def bad_name() -> str:
-    """Return the error text for another name, without its code."""
-    return _BAD_NAME[4:]
 
 
 def _split(text: bytes, message: str) -> tuple[list[bytes], bytes]:
