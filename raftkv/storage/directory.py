@@ -15,12 +15,13 @@ In the second case the next start removes the segments.
 
 from __future__ import annotations
 
+import os
 from zlib import crc32
 
 import msgspec
 
-from raftkv.errors import StorageCorrupt, Unavailable
-from raftkv.storage.files import HOW_TO_REBUILD, NO_SPACE, NOT_SUPPORTED, Files, storage_corrupt
+from raftkv.errors import Unavailable
+from raftkv.storage.files import NO_SPACE, NOT_SUPPORTED, Files, storage_corrupt
 
 LOCK = "LOCK"
 IDENTITY = "IDENTITY"
@@ -78,7 +79,7 @@ class DirectoryLock:
         write = self._files.pwritev_dsync if dsync else self._files.pwritev
         try:
             self._files.truncate(self._fd, 0)
-            write(self._fd, [f"{self._files.process_id()}\n".encode()], 0)
+            write(self._fd, [f"{os.getpid()}\n".encode()], 0)
         except OSError as error:
             if dsync and error.errno in NOT_SUPPORTED:  # an old kernel
                 return False
@@ -136,10 +137,3 @@ def check_owner(path: str, found: Owner, expected: Owner) -> None:
 
 def owner_of(identity: DirectoryIdentity) -> Owner:
     return Owner(identity.cluster_id, identity.member_id, identity.machine)
-
-
-def missing_segment(path: str, why: str) -> StorageCorrupt:
-    """The error for a segment that should be there."""
-    return storage_corrupt(
-        path, 0, f"this segment is missing: {why}", f"put the file back. If it is lost, {HOW_TO_REBUILD}"
-    )

@@ -8,7 +8,7 @@ integers are combined or counted. This is done block by block, because a few str
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import lru_cache, reduce
 from operator import and_, itemgetter, or_, xor
 from typing import Final, NamedTuple
@@ -24,7 +24,6 @@ from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer, remembering
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import edit_steps
-from raftkv.redis.engine.versions import EXACT_ARGUMENTS_SINCE
 from raftkv.redis.types.rope import CHUNK_BYTES, ROPE_BYTES_MIN, Rope, String, overwritten
 from raftkv.redis.types.string import STRING_BYTES_MAX, string_at, string_for_write
 
@@ -306,7 +305,7 @@ _WORDS_NEEDED: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3}
 
 
 @remembering
-def _read_request(words: Sequence[bytes]) -> _Request:
+def _read_request(words: list[bytes]) -> _Request:
     """Read the operations of BITFIELD. OVERFLOW counts for the operations after it. Raises Refused."""
     found: list[_Operation] = []
     overflow, at = b"WRAP", 0
@@ -372,7 +371,7 @@ def _fit(value: int, each: _Operation) -> int | None:
 def _request(db: Database, argv: list[bytes]) -> tuple[list[_Operation], int]:
     """Return `operations` and `end` of a `_Request`. Raises Refused."""
     operations, end, reads_beyond = _read_request(argv[2:])
-    if reads_beyond and db.keyspace.is_before(EXACT_ARGUMENTS_SINCE):
+    if reads_beyond and db.keyspace.is_first_version:
         raise Refused(_BAD_OFFSET)
     return operations, end
 

@@ -18,7 +18,7 @@ from raftkv.redis.commands.arguments import at_least, signed_count
 from raftkv.redis.commands.scan import scan_members
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import DRAWN_PLACES_SINCE, LISTED_DRAWS_SINCE
+from raftkv.redis.engine.versions import DRAWN_PLACES_SINCE
 from raftkv.redis.types.set import Set
 
 command: Final = Rows("set", acl="set")
@@ -103,7 +103,7 @@ def spop(db: Database, argv: list[bytes]) -> Reply:
         db.remove(argv[1])
         return everything
     if db.keyspace.is_before(DRAWN_PLACES_SINCE):
-        draw_many = target.sample if db.keyspace.is_before(LISTED_DRAWS_SINCE) else target.choose
+        draw_many = target.sample if db.keyspace.is_first_version else target.choose
         taken = draw_many(db.keyspace.entry_random, count)
         target.discard_many(taken)
     else:

@@ -168,7 +168,6 @@ _first_of: Final[Callable[[Node], int]] = attrgetter("first")
 _last_of: Final[Callable[[Node], int]] = attrgetter("last")
 
 
-@has_compiled
 def _packed_entries(first: int, names: list[bytes], entries: list[Entry]) -> bytes:
     """Return the entries of a node as a `_Packed`. Hot: XADD."""
     first_ms = first >> SEQUENCE_BITS
@@ -671,11 +670,6 @@ class Stream(Collection):
         else:
             self._read = ((node.packed, entries), *self._read[:1])
         return entries
-
-    def has_wide_node(self) -> bool:
-        """Whether the times in one node are so far apart that Redis stores the difference as a negative number."""
-        self._settle()
-        return any(relative_id(node.first, node.last)[0] < 0 for node in self._nodes)
 
     @property
     def node_count(self) -> int:
