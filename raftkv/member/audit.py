@@ -15,7 +15,7 @@ import contextlib
 import hashlib
 import json
 import threading
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from typing import Any, Final
 
 from raftkv.errors import ConfigError
@@ -95,14 +95,13 @@ class AuditTrail:
     # ---- in the thread
 
     def _run(self) -> None:
-        while (line := self._queue.get()) is not None:
-            lines = [line]
-            has_ended = False
-            with contextlib.suppress(Empty):
-                while len(lines) < LINES_AT_ONCE and not has_ended:
-                    more = self._queue.get_nowait()
-                    has_ended = more is None
-                    lines += [more] if more is not None else []
+        has_ended = False
+        while not has_ended:
+            taken = [self._queue.get()]
+            taken += [self._queue.get() for _ in range(min(self._queue.qsize(), LINES_AT_ONCE - 1))]
+            lines, has_ended = [line for line in taken if line is not None], None in taken
+            if not lines:
+                return
             try:
                 self._append(lines)
             except OSError as error:
@@ -110,8 +109,6 @@ class AuditTrail:
                 self._previous = None  # a part of them may be in the file
                 if self._failures.count(clock.now_ms()):
                     self._log.warning("audit_lost", file=self._path, lines=self._lost, reason=error.strerror)
-            if has_ended:
-                return
 
     @property
     def _lost(self) -> int:
@@ -120,8 +117,7 @@ class AuditTrail:
     def _append(self, lines: list[dict[str, Any]]) -> None:
         """Open the file each time, so that other programs may move it away."""
         files = Files()
-        fd = _open(files, self._path)
-        try:
+        with files.closing(_open(files, self._path)) as fd:
             end = files.size(fd)
             if self._previous is None:
                 self._previous = _last_hash(files.pread(fd, TAIL_BYTES, max(0, end - TAIL_BYTES)))
@@ -135,8 +131,6 @@ class AuditTrail:
             files.pwritev(fd, [b"".join(texts)], end)
             self._previous = previous
             self._told += lost
-        finally:
-            files.close(fd)
 
 
 def check_writable(path: str, data_dir: str) -> None:
@@ -145,11 +139,8 @@ def check_writable(path: str, data_dir: str) -> None:
     try:
         with contextlib.suppress(OSError):  # opening the log tells what is wrong
             files.make_directory(data_dir)  # the file may be in it, or beside it
-        fd = _open(files, path)
-        try:
+        with files.closing(_open(files, path)) as fd:
             files.pread(fd, 1, 0)  # pipes and terminals can be opened, but have no positions
-        finally:
-            files.close(fd)
     except OSError as error:
         if error.errno not in NO_SPACE:
             to_do = "name an ordinary file in a directory where the user of this member may write"

@@ -10,11 +10,10 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from typing import IO, Final, Protocol
+from typing import IO, Final
 
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE
-from raftkv.redis.engine.values import Value
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.crc64 import crc64
@@ -49,11 +48,7 @@ IN_MEMORY_BYTES_MAX: Final = 8 << 20
 """A large value needs a temporary file from this size on."""
 
 
-class _Output(Protocol):
-    def write(self, data: bytes, /) -> object: ...
-
-
-def export(backup: str, output: _Output, on_bytes: Callable[[int], object], *, only_functions: bool = False) -> int:
+def export(backup: str, output: IO[bytes], on_bytes: Callable[[int], object], *, only_functions: bool = False) -> int:
     """Write the backup with this path as an RDB file. Return how many keys the file has.
 
     `on_bytes` is called with the number of bytes of the backup that were read since the last call. Raises YourFault if
@@ -77,7 +72,7 @@ def export(backup: str, output: _Output, on_bytes: Callable[[int], object], *, o
 class _RdbWriter:
     """Writes the records of a snapshot as records of an RDB file."""
 
-    def __init__(self, output: _Output, meta: SnapshotMeta) -> None:
+    def __init__(self, output: IO[bytes], meta: SnapshotMeta) -> None:
         self._output = output
         self._date_ahead_ms = meta.taken_ms - meta.time_ms
         self._parts: list[bytes] = [HEADER]
@@ -130,7 +125,9 @@ class _RdbWriter:
             if record.more:
                 self._streams[place] = pieces
             else:
-                self._put_value(record, value_from(record.type_name, pieces))
+                writer = FieldWriter(self._date_ahead_ms)
+                type_number = write_value(writer, value_from(record.type_name, pieces))
+                self._put_key(*place, record.deadline_ms, type_number, *writer.parts)
             return
         if place not in self._large:
             self._large[place] = _LargeValue(record.type_name)
@@ -142,11 +139,6 @@ class _RdbWriter:
             while data := large.body.read(WRITTEN_BYTES):
                 self._put(data)
             self._large.pop(place).body.close()
-
-    def _put_value(self, record: ValuePieces, value: Value) -> None:
-        writer = FieldWriter(self._date_ahead_ms)
-        type_number = write_value(writer, value)
-        self._put_key(record.database, record.name, record.deadline_ms, type_number, *writer.parts)
 
     def _put_key(self, database: int, name: bytes, deadline_ms: int | None, type_number: int, *value: bytes) -> None:
         if database != self._database:
