@@ -21,7 +21,8 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_IN_STEP
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.math.double import parse_limit
-from raftkv.redis.types.sorted_set import NameRange, Pair, ScoreRange, SortedSet
+from raftkv.redis.types.order import Pair
+from raftkv.redis.types.sorted_set import NameRange, ScoreRange, SortedSet
 
 command: Final = Rows("sorted-set", acl="sortedset")
 

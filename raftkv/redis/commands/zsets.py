@@ -17,7 +17,8 @@ from raftkv.redis.commands.arguments import at_least, double, multi_pop_options,
 from raftkv.redis.commands.scan import scan_members
 from raftkv.redis.commands.zset_ranges import range_reply, remove_places
 from raftkv.redis.engine.database import Database
-from raftkv.redis.types.sorted_set import Pair, SortedSet
+from raftkv.redis.types.order import Pair
+from raftkv.redis.types.sorted_set import SortedSet
 
 command: Final = Rows("sorted-set", acl="sortedset")
 

@@ -16,8 +16,7 @@ from raftkv.commands.replies import LazyItems
 from raftkv.redis.engine.sizes import block_bytes
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.types.dict_collection import DictCollection
-from raftkv.redis.types.order import PAIR_BYTES, Order, in_slices
-from raftkv.redis.types.order import Pair as Pair
+from raftkv.redis.types.order import PAIR_BYTES, Order, Pair, in_slices
 
 _DOUBLE: Final = Struct(">d")
 _COMPACT: Final = b"listpack"
