@@ -98,9 +98,6 @@ class _RangeOptions(NamedTuple):
     count_max: int
 
 
-_PLAIN: Final = _RangeOptions(b"RANK", reverse=False, with_scores=False, offset=0, count_max=-1)
-
-
 def _read_options(words: list[bytes], by: bytes | None, reverse: bool | None, *, stores: bool) -> _RangeOptions:
     """Read the options of ZRANGE or of one of the old commands. `by` and `reverse`: what the old command has fixed;
     None if an option may set it. Raises Refused."""
@@ -153,8 +150,22 @@ def _limit(first: int, end: int, options: _RangeOptions) -> tuple[int, int]:
 
 
 @command("zrange", -4, "readonly", keys="RO access")
+def zrange(db: Database, argv: list[bytes]) -> Reply:
+    if len(argv) > 4:
+        return _list(db, argv)
+    start, stop = integer(argv[2]), integer(argv[3])
+    found = db.peek_as(argv[1], SortedSet)
+    if found is None:
+        return []
+    first, end = index_range(start, stop, len(found))
+    if end - first > LISTED_MAX:
+        db.keyspace.spend_on_reply(len(found) // REFERRED_IN_STEP)
+        return range_reply(found, first, end, reverse=False, with_scores=False)
+    return as_replies(found.names(first, end))
+
+
 def _list(db: Database, argv: list[bytes], by: bytes | None = None, reverse: bool | None = None) -> Reply:
-    options = _PLAIN if len(argv) == 4 and by is None else _read_options(argv[4:], by, reverse, stores=False)
+    options = _read_options(argv[4:], by, reverse, stores=False)
     find = _finder(db, options, argv[2], argv[3])
     found = db.peek_as(argv[1], SortedSet)
     if found is None:
