@@ -30,7 +30,9 @@ MEMORY_PATTERN = r"^([0-9]{1,18}|([0-9]{1,2}|100)%)$"
 BUFFER_LIMIT_PATTERN = r"^[0-9]{1,19} [0-9]{1,19} [0-9]{1,10}$"
 CLASS_PATTERN = r"^(redis|register|[A-Za-z_][\w.]*:[A-Za-z_]\w*)$"
 EVENTS_PATTERN = r"^[Ag$lshzxeKEtmdn]*$"
+DURATION_PATTERN = r"^[1-9][0-9]{0,8} ?(ms|s|m|min|h|d)$"
 PATTERN_MEANINGS = {
+    DURATION_PATTERN: "a time with its unit, such as 500ms, 30s, 15m, 6h or 1d",
     ".": "some text",
     BUFFER_LIMIT_PATTERN: "three numbers",
     NAME_PATTERN: "1 to 64 of the characters a-z A-Z 0-9 _ . -",
@@ -595,6 +597,42 @@ class SnapshotSection:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class BackupSettings:
+    """Backups that members make by themselves, with all writes between them. So you can go back to any moment."""
+
+    directory: str = _setting(
+        "",
+        "Directory for the archive, best on a disk or a bucket that all members have mounted. One member writes it,"
+        " and another one takes over if it fails. Empty: this member never writes an archive.",
+        "path",
+    )
+    every: str = _setting(
+        "1d",
+        "Time between two backups. A shorter time makes `raftkv restore` faster, and needs more space.",
+        pattern=DURATION_PATTERN,
+    )
+    keep: int = _setting(
+        8,
+        "How many backups stay, with the writes since the oldest one. With 8 daily backups, you can go back by a week.",
+        "backups",
+        ge=1,
+        le=100_000,
+    )
+    log_every: str = _setting(
+        "10s",
+        "How long a write waits at most until it goes into the archive. Each time makes one file.",
+        pattern=DURATION_PATTERN,
+    )
+
+
+def milliseconds(duration: str) -> int:
+    """The length of a time that matches DURATION_PATTERN."""
+    number = duration.rstrip("dhimns ")
+    units = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
+    return int(number) * units[duration[len(number) :].strip()]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class LogSettings:
     """Messages about events, on the error output. (The log of commands is in [storage].)"""
 
@@ -875,6 +913,7 @@ class Settings:
     raft: RaftSection = RaftSection()
     storage: StorageSettings = StorageSettings()
     snapshot: SnapshotSection = SnapshotSection()
+    backup: BackupSettings = BackupSettings()
     log: LogSettings = LogSettings()
     audit: AuditSettings = AuditSettings()
     http: HttpSettings = HttpSettings()

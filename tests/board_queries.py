@@ -24,8 +24,8 @@ from tests.support.waiting import wait_until
 DEPLOY: Final = Path(__file__).parents[1] / "deploy"
 BASE_PORT: Final = 7861
 MEASURED_S: Final = 40
-MAY_BE_EMPTY: Final = frozenset({"limit"})
-"""Legends of queries without an answer on a cluster without a memory limit."""
+MAY_BE_EMPTY: Final = frozenset({"limit", "age"})
+"""Legends of queries without an answer on a cluster without a memory limit and without backups."""
 
 
 def main() -> None:

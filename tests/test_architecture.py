@@ -41,6 +41,7 @@ FLOORS = {
     "client": 4,
     "member": 5,
     "migration": 5,
+    "replay": 5,
     "testing": 5,
     "clients": 6,
     "web": 7,

@@ -82,6 +82,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write snapshots, so its log grows"
 
+      - alert: RaftkvBackupTooOld
+        expr: min by (job) (raftkv_backup_safe_age_seconds) > 600
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The writes of the last {{ $value | humanizeDuration }} are in no backup"
+          description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."
+
       - alert: RaftkvCertificateEnds
         expr: raftkv_tls_certificate_days_left < 14
         labels: {severity: warning}

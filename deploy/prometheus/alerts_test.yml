@@ -150,3 +150,18 @@ tests:
           - exp_labels: {severity: warning, job: raftkv, instance: b}
             exp_annotations: {summary: "b had unexpected exceptions: please report them, with the log"}
       - {eval_time: 35m, alertname: RaftkvInternalErrors}
+
+  - name: the archive is gone from the fifth minute on
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_backup_safe_age_seconds{job="raftkv", instance="a"}', values: "0x5 60+60x30"}
+      - {series: 'raftkv_backup_safe_age_seconds{job="raftkv", instance="b"}', values: "0x5 60+60x30"}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: RaftkvBackupTooOld}
+      - eval_time: 20m
+        alertname: RaftkvBackupTooOld
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv}
+            exp_annotations:
+              summary: "The writes of the last 15m 0s are in no backup"
+              description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."

@@ -8,6 +8,7 @@ the first to the last byte, and only then renamed. So a file with the name of th
 from __future__ import annotations
 
 import contextlib
+import sys
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -15,7 +16,15 @@ from pathlib import Path
 
 import typer
 from rich.console import Console
-from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
+from rich.progress import (
+    BarColumn,
+    DownloadColumn,
+    Progress,
+    TaskProgressColumn,
+    TextColumn,
+    TimeRemainingColumn,
+    TransferSpeedColumn,
+)
 
 from raftkv.cli.member_asking import leaders_view
 from raftkv.cli.options import full_address
@@ -176,14 +185,16 @@ def _replaced(index: int) -> NotDone:
 
 
 @contextlib.contextmanager
-def progress_bar(what: str, size_bytes: int) -> Iterator[OnBytes]:
+def progress_bar(what: str, total: int, *, in_bytes: bool = True) -> Iterator[OnBytes]:
     """Show a progress bar on the error output, if that is a terminal."""
     console = Console(stderr=True)
-    columns = (TextColumn("{task.description}"), BarColumn(), DownloadColumn(), TransferSpeedColumn())
-    with Progress(*columns, TimeRemainingColumn(), console=console, disable=not console.is_terminal) as progress:
-        task = progress.add_task(what, total=size_bytes)
+    amounts = (DownloadColumn(), TransferSpeedColumn()) if in_bytes else (TaskProgressColumn(),)
+    columns = (TextColumn("{task.description}"), BarColumn(), *amounts, TimeRemainingColumn())
+    is_shown, shares_terminal = console.is_terminal, sys.stdout.isatty()
+    with Progress(*columns, console=console, disable=not is_shown, redirect_stdout=shares_terminal) as progress:
+        task = progress.add_task(what, total=total)
         yield lambda count: progress.advance(task, count)
-        progress.update(task, completed=size_bytes)
+        progress.update(task, completed=total)
 
 
 def _date(unix_s: float) -> str:

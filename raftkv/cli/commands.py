@@ -16,7 +16,17 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from raftkv.cli.options import At, DataDirectory, Json, MemberId, Password, StoppedDirectory
+from raftkv.cli.options import (
+    At,
+    DataDirectory,
+    Json,
+    MachineClass,
+    MemberId,
+    Password,
+    SettingsFile,
+    StoppedDirectory,
+    Until,
+)
 
 HERE = ":7001"
 NOT_GIVEN = {"help": False, "version": False, "install_completion": False, "show_completion": False}
@@ -370,10 +380,22 @@ def backup(
 
 @app.command()
 def restore(
-    file: Annotated[
-        Path, typer.Argument(metavar="FILE", exists=True, dir_okay=False, help="A file that raftkv backup has made.")
+    source: Annotated[
+        Path,
+        typer.Argument(metavar="SOURCE", exists=True, help="The backup.directory, or a file of raftkv backup."),
     ],
-    data: Annotated[Path, typer.Option(metavar="DIR", help="New data directory. It must be empty or not exist.")],
+    until: Until = "",
+    before: Annotated[
+        str,
+        typer.Option(
+            metavar="COMMAND",
+            help="Go back to just before the last such command, such as FLUSHALL or 'DEL orders:*', or before the entry"
+            " with this number.",
+        ),
+    ] = "",
+    data: Annotated[
+        Path, typer.Option(metavar="DIR", help="New data directory. It must be empty or not exist.")
+    ] = Path("restored"),
     member_id: Annotated[int, typer.Option("--id", min=1, metavar="ID", help="Number of the member.")] = 1,
     members: Annotated[
         str, typer.Option(metavar="1=HOST:PORT,...", help="Peer addresses of all members of the new cluster.")
@@ -384,25 +406,85 @@ def restore(
     ] = 8001,
     cluster_id: Annotated[
         str,
-        typer.Option(metavar="ID", help="Id of the new cluster. By default it is computed from FILE and the members."),
+        typer.Option(metavar="ID", help="Id of the new cluster. By default it is computed from data and members."),
     ] = "",
+    keys: Annotated[str, typer.Option(metavar="PATTERN", help="With --into: the keys to take back, as for KEYS.")] = "",
+    into: Annotated[
+        str, typer.Option(metavar="HOST:PORT", help="Write the keys into this running cluster, and make no new one.")
+    ] = "",
+    replace: Annotated[
+        bool, typer.Option("--replace", help="With --into: replace keys that exist. Without it, they stay.")
+    ] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="With --into: only show what would happen.")] = False,
+    password: Password = "",
+    machine: MachineClass = "",
+    config: SettingsFile = None,
 ) -> None:
-    """Make a new cluster from a backup.
+    """Go back to a backup, or to any moment of an archive.
 
-    The command makes the data directory of one member, and prints the command that starts this member. For a cluster of
-    several members, run it once for each member, with the same FILE and the same --members. Without --members the new
-    cluster has one member, and others can join it.
+    The command makes the data directory for one member of a new cluster, and prints the command that starts it. For a
+    cluster of several members, run it once for each member, with the same moment and the same --members. Without
+    --members the new cluster has one member, and others can join it. The old cluster does not change, and the two
+    clusters never talk to each other.
 
-    The old cluster does not change, and the two clusters never talk to each other.
+    With --keys and --into, the command writes some keys into a running cluster instead. Try --dry-run first.
 
     \b
     Examples:
       raftkv restore monday.raftkv --data data/new1
       raftkv restore monday.raftkv --data data/new2 --id 2 --members 1=10.1.0.1:8001,2=10.1.0.2:8001
-    """
-    from raftkv.cli.restore import restore_member
 
-    restore_member(file, data, member_id, members, peer_port, cluster_id)
+    \b
+    Examples for members with --backup-directory backups:
+      raftkv restore backups --until 14:05 --data data/new3
+      raftkv restore backups --before FLUSHALL --keys 'orders:*' --into :7001 --dry-run
+    """
+    from raftkv.cli.archive import machine_maker, pattern_of, state_at
+    from raftkv.cli.options import full_address
+    from raftkv.cli.restore import new_member, restore_file, restore_replayed
+    from raftkv.cli.take_back import take_back
+
+    if keys or into or replace or dry_run:
+        if not (keys and into):
+            raise typer.BadParameter("to write into a running cluster, give both --keys PATTERN and --into HOST:PORT")
+        pattern, address = pattern_of(keys), full_address(into)
+        replay = state_at(source, until, before, machine_maker(machine, config))
+        raise typer.Exit(0 if take_back(replay, pattern, address, password, replace=replace, dry_run=dry_run) else 1)
+    member = new_member(data, member_id, members, peer_port, cluster_id)
+    if source.is_dir() or until or before:
+        restore_replayed(state_at(source, until, before, machine_maker(machine, config)), member, machine)
+    else:
+        restore_file(source, member)
+
+
+@app.command()
+def history(
+    directory: Annotated[
+        Path, typer.Argument(metavar="DIRECTORY", exists=True, file_okay=False, help="The backup.directory.")
+    ],
+    keys: Annotated[
+        str, typer.Option("--keys", "--key", metavar="PATTERN", help="List each change of these keys, as for KEYS.")
+    ] = "",
+    since: Annotated[str, typer.Option(metavar="MOMENT", help="Begin here. Saves time in a large archive.")] = "",
+    until: Until = "",
+    machine: MachineClass = "",
+    config: SettingsFile = None,
+) -> None:
+    """List what has removed many keys, or what has changed a key.
+
+    Each line has a date and the number of a log entry, for `raftkv restore`.
+
+    Exit code 1: a part of the archive is missing or damaged.
+
+    \b
+    Examples for members with --backup-directory backups:
+      raftkv history backups
+      raftkv history backups --keys 'orders:*' --since '1h ago'
+    """
+    from raftkv.cli.archive import machine_maker
+    from raftkv.cli.history import show_history
+
+    raise typer.Exit(0 if show_history(directory, keys, since, until, machine_maker(machine, config)) else 1)
 
 
 @app.command("import")

@@ -31,6 +31,17 @@ DataDirectory = Annotated[
 StoppedDirectory = Annotated[
     Path, typer.Argument(metavar="DIR", exists=True, file_okay=False, help="Data directory of a stopped member.")
 ]
+Until = Annotated[
+    str,
+    typer.Option(
+        metavar="MOMENT",
+        help="The last moment: 14:05, 'yesterday 14:05:30', '2030-01-31 14:05Z', '10m ago', or the number of an entry.",
+    ),
+]
+MachineClass = Annotated[str, typer.Option(metavar="MODULE:CLASS", help="Your own state machine, if you have one.")]
+SettingsFile = Annotated[
+    Path | None, typer.Option(metavar="FILE", help="Settings of a member, if your state machine has options.")
+]
 
 
 def explained(error: Exception) -> str:

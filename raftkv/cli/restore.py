@@ -1,43 +1,81 @@
-"""``raftkv restore``: make the data directory of a member of a new cluster from a backup (`cluster/backup.py`)."""
+"""``raftkv restore``: make the data directory of a member of a new cluster (`cluster/backup.py`)."""
 
 from __future__ import annotations
 
 import re
 import shlex
+from itertools import chain
 from pathlib import Path
+from typing import NamedTuple
 
 import typer
 
 from raftkv.cli.backup import examined, progress_bar
-from raftkv.cluster.backup import new_cluster_id, restore_backup
-from raftkv.cluster.origin import ClusterOrigin
+from raftkv.cli.moments import shown_date
+from raftkv.cli.tables import spinner
+from raftkv.cluster.backup import check_empty, new_cluster_id, restore_backup, restore_state
+from raftkv.cluster.origin import ClusterOrigin, cluster_id
+from raftkv.replay.replay import Replay
 from raftkv.settings import NAME_PATTERN, split_address
 from raftkv.storage.files import Files
+from raftkv.storage.interface import SnapshotMeta
 
 
-def restore_member(file: Path, data: Path, member_id: int, members: str, peer_port: int, cluster_id: str) -> None:
-    """Make the data directory `data` from the backup `file`, and print how to start the member."""
-    if cluster_id and not re.fullmatch(NAME_PATTERN, cluster_id):
+class NewMember(NamedTuple):
+    """The member that is made. members: id -> peer address. cluster_id: empty if it is to be computed."""
+
+    data: Path
+    id: int
+    members: dict[int, str]
+    cluster_id: str
+
+
+def new_member(data: Path, member_id: int, members: str, peer_port: int, given_id: str) -> NewMember:
+    """Check the options before any long work. Raises BadParameter and YourFault."""
+    if given_id and not re.fullmatch(NAME_PATTERN, given_id):
         raise typer.BadParameter("--cluster-id must be 1 to 64 of the characters a-z A-Z 0-9 _ . -")
     table = members_table(members) if members else {member_id: f"127.0.0.1:{peer_port}"}
+    check_empty(Files(), str(data))
+    return NewMember(data, member_id, table, given_id)
+
+
+def restore_file(file: Path, member: NewMember) -> None:
+    """Make the member's data directory from the backup `file`, and print how to start the member."""
     backup = examined(str(file))
-    cluster = ClusterOrigin(cluster_id or new_cluster_id(backup, table), table)
+    cluster = ClusterOrigin(member.cluster_id or new_cluster_id(backup, member.members), member.members)
     with progress_bar("restoring", backup.size_bytes) as on_bytes:
-        restore_backup(backup, str(data), member_id, cluster, on_bytes)
-    Files().give_to_owner(str(data))
-    meta = backup.meta
+        restore_backup(backup, str(member.data), member.id, cluster, on_bytes)
+    _finish(member, cluster, backup.meta, "")
+
+
+def restore_replayed(replay: Replay, member: NewMember, machine_class: str) -> None:
+    """The same from a state that was replayed. `machine_class`: empty unless the user has named one."""
+    meta, state = replay.meta, replay.state
+    with spinner("writing the data directory"):
+        # Members that were restored to different states get different ids, so they refuse each other.
+        digest = sum(chain(state.system_machine.digests(), state.machine.digests())) % 2**256
+        made_id = cluster_id(f"restored from {meta.cluster_id} {meta.index} {digest}", member.members)
+        cluster = ClusterOrigin(member.cluster_id or made_id, member.members)
+        restore_state(meta, replay.slices(), str(member.data), member.id, cluster, Files())
+    _finish(member, cluster, meta, f"--machine-class {machine_class}" if machine_class else "")
+
+
+def _finish(member: NewMember, cluster: ClusterOrigin, meta: SnapshotMeta, flags: str) -> None:
+    Files().give_to_owner(str(member.data))
     typer.echo(
-        f"{data}: member {member_id} of the new cluster {cluster.cluster_id}, with the data as of entry {meta.index}"
+        f"{member.data}: member {member.id} of the new cluster {cluster.cluster_id}, with the data as of entry"
+        f" {meta.index}, {shown_date(meta.taken_ms)}"
     )
-    typer.echo(f"start it: {_start_line(member_id, data, table)}")
+    typer.echo(f"start it: {_start_line(member.id, member.data, member.members, flags)}")
 
 
-def _start_line(member_id: int, data: Path, table: dict[int, str]) -> str:
+def _start_line(member_id: int, data: Path, table: dict[int, str], flags: str) -> str:
     host, _, peer_port = table[member_id].rpartition(":")
     # As with `raftkv dev`. The old cluster may still have the default port.
     client_port = [] if int(peer_port) <= 1000 else ["--port", str(int(peer_port) - 1000)]
     words = ["raftkv", "serve", "--id", str(member_id), "--data", str(data), *client_port, "--peer-port", peer_port]
     line = shlex.join([*words, "--members", ",".join(f"{each}={address}" for each, address in sorted(table.items()))])
+    line = f"{line} {flags}".rstrip()
     if host == "127.0.0.1":
         return line
     return f"{line}\nadd the other settings of this machine, such as --client-host, --peer-host and --peer-secret-file"

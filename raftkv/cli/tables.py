@@ -53,6 +53,10 @@ def print_line(text: str, style: str = "") -> None:
     _console().print(Text(visible(text), style))
 
 
+def warn(text: str) -> None:
+    Console(stderr=True, soft_wrap=True, highlight=False).print(Text(visible(text), "yellow"))
+
+
 @contextmanager
 def spinner(text: str) -> Iterator[Callable[[str], None]]:
     """Show a spinner on the error output, if that is a terminal. Yields the function that changes its text."""

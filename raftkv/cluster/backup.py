@@ -12,7 +12,7 @@ interrupted.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
 from typing import Final
 
@@ -81,7 +81,26 @@ def restore_backup(
     Raises StorageCorrupt when the backup was damaged after `examine`; then remove the directory.
     """
     files = files or Files()
-    if cluster.cluster_id == backup.meta.cluster_id:
+
+    def slices() -> Iterator[tuple[int, bytes]]:
+        with closing(SnapshotFile(files, backup.path, TAKE_ANOTHER)) as file:
+            for kind, data in file.slices():
+                yield kind, data
+                on_bytes(len(data))
+
+    restore_state(backup.meta, slices(), data_dir, member_id, cluster, files)
+
+
+def restore_state(
+    meta: SnapshotMeta,
+    slices: Iterable[tuple[int, bytes]],
+    data_dir: str,
+    member_id: int,
+    cluster: origin.ClusterOrigin,
+    files: Files,
+) -> None:
+    """Like `restore_backup`, for a snapshot that is in no file."""
+    if cluster.cluster_id == meta.cluster_id:
         raise YourFault(
             f"the backup comes from cluster {cluster.cluster_id!r}. The restored cluster needs another id, so that"
             " members of the old cluster cannot connect to it. Leave out --cluster-id, and raftkv makes a new id"
@@ -89,11 +108,11 @@ def restore_backup(
     if cluster.members.get(member_id) is None:
         raise YourFault(f"member {member_id} is not among the members {sorted(cluster.members)} of the new cluster")
     try:
-        _check_empty(files, data_dir)
+        check_empty(files, data_dir)
         files.make_directory(data_dir)
         mark_state_wrong(files, data_dir, UNFINISHED)
-        _write_snapshot(files, backup, data_dir, cluster, on_bytes)
-        _write_log(files, backup.meta, data_dir, member_id, cluster)
+        _write_snapshot(files, meta, slices, data_dir, cluster)
+        _write_log(files, meta, data_dir, member_id, cluster)
         origin.store(files, data_dir, cluster)
         files.unlink(f"{data_dir}/{QUARANTINE}")
         files.fsync_directory(data_dir)
@@ -106,7 +125,8 @@ def restore_backup(
         ) from error
 
 
-def _check_empty(files: Files, data_dir: str) -> None:
+def check_empty(files: Files, data_dir: str) -> None:
+    """Raises YourFault unless a member can be restored into `data_dir`."""
     try:
         found = content(files, data_dir)
     except NotADirectoryError as error:
@@ -119,17 +139,15 @@ def _check_empty(files: Files, data_dir: str) -> None:
 
 
 def _write_snapshot(
-    files: Files, backup: Backup, data_dir: str, cluster: origin.ClusterOrigin, on_bytes: OnBytes
+    files: Files, meta: SnapshotMeta, slices: Iterable[tuple[int, bytes]], data_dir: str, cluster: origin.ClusterOrigin
 ) -> None:
     membership = Membership.founding(cluster.members).encode()
-    meta = msgspec.structs.replace(backup.meta, cluster_id=cluster.cluster_id, membership=membership)
+    meta = msgspec.structs.replace(meta, cluster_id=cluster.cluster_id, membership=membership)
     store = SnapshotFiles(data_dir, cluster_id=cluster.cluster_id, machine=meta.machine, files=files)
     writer = store.create(meta)
     try:
-        with closing(SnapshotFile(files, backup.path, TAKE_ANOTHER)) as file:
-            for kind, data in file.slices():
-                writer.write(kind, data)
-                on_bytes(len(data))
+        for kind, data in slices:
+            writer.write(kind, data)
         writer.finish()
     except BaseException:
         writer.abandon()

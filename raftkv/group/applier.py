@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-import msgspec
-
 from raftkv.group.events import KeysChanged, Published
 from raftkv.group.forwarding import Forwarder
 from raftkv.group.part import Applied, Group, Part
@@ -14,10 +12,10 @@ from raftkv.group.parts.timeouts import DEAF_MS_MIN
 from raftkv.group.proposer import Proposals
 from raftkv.group.put_off import Submit, continued
 from raftkv.group.request import Request, answer
-from raftkv.group.state import Share
-from raftkv.machine.interface import PUT_OFF, Batch
+from raftkv.group.state import Share, commands_of
+from raftkv.machine.interface import PUT_OFF
 from raftkv.machine.meter import COMMIT
-from raftkv.raft.messages import Entry, EntryKind
+from raftkv.raft.messages import Entry
 from raftkv.storage.applying import Applying
 
 APPLY_NS_MAX: Final = 50_000_000
@@ -31,19 +29,6 @@ of short but slow commands could grow for days before a snapshot is due, and a r
 REST: Final = 3
 """After slow entries, a member that knows no leader applies nothing for REST times as long as they took. Otherwise
 members that start together could not finish a handshake before all entries are applied, and nobody would lead."""
-
-_decode_batch: Final = msgspec.msgpack.Decoder(Batch).decode
-
-
-def _commands_of(entry: Entry) -> Batch | None:
-    """The commands of an entry, or None if it has none. An entry that cannot be decoded comes from a faulty leader. All
-    members have it, so it must not stop them at each start."""
-    if entry.kind != EntryKind.COMMANDS:
-        return None
-    try:
-        return _decode_batch(entry.data)
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        return None
 
 
 class Applier:
@@ -101,13 +86,11 @@ class Applier:
             group.ask_turn()
         self.applying.begin(entry.index, entry.term)
         is_skipped = bool(self._skipped) and self._skipped.get(entry.index) == entry.term
-        batch = _commands_of(entry) if proposal is None else proposal.batch
+        batch = commands_of(entry, is_skipped=is_skipped) if proposal is None or is_skipped else proposal.batch
         if batch is None:
             context = group.state.apply_without_commands(entry, tells_machine=not is_skipped)
             self._tell_parts(Applied(context, [], [], is_system=False, is_own=True))
             return 1
-        if is_skipped:  # its time still passes
-            batch = msgspec.structs.replace(batch, commands=[], databases={}, system=False, waiters=[], origins=[])
         requests: list[Request] = []
         shares: Sequence[Share] = ()
         if proposal is not None:

@@ -45,6 +45,7 @@ from raftkv.group.applier import Applier
 from raftkv.group.events import Event, MembersChanged, PeerConnected, RoleChanged
 from raftkv.group.forwarding import Router
 from raftkv.group.part import Group, Tick
+from raftkv.group.parts.backups import Backups
 from raftkv.group.parts.callbacks import Callbacks, initialise
 from raftkv.group.parts.comparison import Comparison, is_verify
 from raftkv.group.parts.contained_exceptions import ContainedExceptions
@@ -180,6 +181,7 @@ class Replica:
         self.snapshots = Snapshots(group, snapshots, cluster_id)
         self.health = HealthExchange(group)
         self.disk_room = DiskRoom(group, self.health, self.snapshots, self._router)
+        self.backups = Backups(group, self.snapshots)
         self.effects = Effects(group)
         self.comparison = Comparison(group, proposer, self.snapshots)
         self.members = Members(group, self.snapshots.sender.offset_of)
@@ -188,10 +190,11 @@ class Replica:
             self.users,  # a leader must know a member's users before this member's first command
             self.health,  # a new leader sets the time before anything is proposed
             self.disk_room,
+            self.backups,  # before `snapshots`, which cuts the log
             self.snapshots,
             self.eviction,
             self.effects,
-            Housekeeping(group, proposer, self.effects),  # after `effects`, which fills the outbox
+            Housekeeping(group, proposer, self.effects),
             ContainedExceptions(group),
             self.comparison,
             self.members,
@@ -275,6 +278,7 @@ class Replica:
             uncounted_bytes=self.eviction.uncounted_bytes,
             follower_reads=self.follower_reads.answered,
             has_disk_room=self.disk_room.is_enough,
+            backups=self.backups.status,
         )
 
     def take_events(self) -> list[Event]:

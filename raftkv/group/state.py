@@ -32,13 +32,16 @@ is useless. The new log begins after the snapshot.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from random import Random
 from typing import Final
+
+import msgspec
 
 from raftkv.commands.replies import Reply
 from raftkv.errors import Fatal, StorageCorrupt
 from raftkv.group.clocks import ClockSamples
-from raftkv.group.snapshots.slices import restore
+from raftkv.group.snapshots.slices import Slices, restore
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import PUT_OFF, Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
@@ -57,6 +60,26 @@ Extent = tuple[int, int]
 
 Report = Callable[[str, Exception], None]
 """Takes an exception that does not stop the member, and the name of the work that has raised it."""
+
+_decode_batch: Final = msgspec.msgpack.Decoder(Batch).decode
+
+
+def commands_of(entry: Entry, *, is_skipped: bool = False) -> Batch | None:
+    """The commands of an entry, or None if it has none. An entry that cannot be decoded comes from a faulty leader. All
+    members have it, so it must not stop them at each start. Of a skipped entry, only the time is left."""
+    if entry.kind != EntryKind.COMMANDS:
+        return None
+    try:
+        batch = _decode_batch(entry.data)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
+    return Batch(batch.time_ms, batch.seed, [], date_ms=batch.date_ms) if is_skipped else batch
+
+
+def date_of(entry: Entry) -> int:
+    """The date of an entry. 0 if it has no commands."""
+    batch = commands_of(entry)
+    return 0 if batch is None else batch.date_ms or batch.time_ms
 
 
 class ReplicatedState:
@@ -118,6 +141,8 @@ class ReplicatedState:
             replies = carry_out(context, batch.commands)
         if context.removed:
             self.time.on_keys_removed()
+        if context.effects:
+            self.system_machine.outbox.put_durable(context)
         return replies, context
 
     def apply_without_commands(self, entry: Entry, *, tells_machine: bool = True) -> Context:
@@ -144,10 +169,15 @@ class ReplicatedState:
 
     def restore(self, store: SnapshotStore, info: SnapshotInfo) -> None:
         """Replace the whole state by a snapshot. Raises StorageCorrupt; the state is then unusable."""
-        restore(store, info, self.system_machine, self.machine)
-        self.applied = info.meta.index
-        self.membership = decode_membership(info.meta.membership)
-        self.time.on_applied(info.meta.time_ms, info.meta.taken_ms)
+        with closing(store.open(info)) as reader:
+            self.restore_slices(info.meta, reader.slices())
+
+    def restore_slices(self, meta: SnapshotMeta, slices: Slices) -> None:
+        """Like `restore`, for a snapshot that is in no store."""
+        restore(meta.index, slices, self.system_machine, self.machine)
+        self.applied = meta.index
+        self.membership = decode_membership(meta.membership)
+        self.time.on_applied(meta.time_ms, meta.taken_ms)
 
     def meta(self, term: int, cluster_id: str) -> SnapshotMeta:
         """Describe a snapshot of the present state. `term`: the term of the last applied entry."""

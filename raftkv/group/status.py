@@ -12,6 +12,7 @@ import msgspec
 
 from raftkv.group.parts.comparison import ConsistencyVerdict
 from raftkv.raft.membership import Membership
+from raftkv.wire.peer import BackupPlan
 
 
 class PeerStatus(msgspec.Struct, frozen=True, gc=False):
@@ -50,6 +51,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     forwards_waiting: messages with commands that this member has sent to the leader, and that are not answered yet.
     uncounted_bytes: memory that does not count when keys are deleted because memory is full.
     follower_reads: how many linearizable reads this member has answered without being the leader.
+    backups: who writes the archive, and how far it is. None: no member has a `backup.directory`.
     """
 
     member_id: int
@@ -78,3 +80,4 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     uncounted_bytes: int
     follower_reads: int
     has_disk_room: bool
+    backups: BackupPlan | None = None

@@ -34,6 +34,7 @@ from raftkv.group.settings import group_settings
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.meter import DISK_SYNC, ELECTION, Meter
 from raftkv.member import clock as clock
+from raftkv.member.backups import BackupWriter
 from raftkv.member.certificates import Certificates
 from raftkv.member.cluster_setup import SetupRequest, UnassignedMember
 from raftkv.member.disk_thread import DiskThread
@@ -226,6 +227,9 @@ class MemberLife:
             self.replica, plan.settings.effects, self.server.effects, plan.random, self.calls.wake, plan.log
         )
         self._driver.effects = self._effects
+        self._backups: BackupWriter | None = None
+        if plan.settings.backup.directory and not plan.waits:
+            self._backups = BackupWriter(self.server, self.server.disk_watch, self._skipped.terms)
         self._peers: Peers | None = None
         self._leaderless_ns: int | None = clock.now_ns()
         """Since when this member knows no leader. None: it knows one."""
@@ -304,6 +308,8 @@ class MemberLife:
                 nursery.start_soon(
                     self.server.scrub.run, plan.settings.storage, plan.settings.node.data_dir, self._store, plan.log
                 )
+            if self._backups is not None:
+                nursery.start_soon(self._backups.run)
             if self._wants_to_be_added():
                 nursery.start_soon(self._ask_to_be_added)
             elif plan.settings.cluster.join and self.replica.node.members == {plan.identity.member_id}:
@@ -347,6 +353,8 @@ class MemberLife:
         with trio.move_on_after(STOP_GRACE_MS / 1000):
             while self._is_busy:  # noqa: ASYNC110 (bounded)
                 await trio.sleep(TICK_INTERVAL_MS / 1000)
+        if self._backups is not None:
+            await self._backups.finish()
 
     async def _hand_over(self) -> None:
         """Let another voter take over, so that nobody has to wait for an election timeout. Gives up after a while."""

@@ -16,6 +16,8 @@ To understand the folder, begin with `interface.py`, then `wal.py`, then `snapsh
       snapshot_format.py  their bytes
       unfinished_file.py  a large file under a temporary name, until it is complete
 
+    archive.py            backups, and the log entries between them, in a directory of their own
+
     files.py              the only module that calls the file system; error texts that say what to do
     scrub.py              reads old files again, to find damage in time
     disk_space.py         how much space is left

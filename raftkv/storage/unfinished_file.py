@@ -58,6 +58,11 @@ class UnfinishedFile:
         if self._fsync:
             self._files.fdatasync(self._fd)
 
+    def sync(self) -> None:
+        """Make everything durable, also without `fsync`. Call this inside `removed_on_error`."""
+        self.write_out()
+        self._files.fdatasync(self._fd)
+
     def rename(self, path: str) -> None:
         """Finish the file, and give it its real name. Sync the directory to make the name durable. Raises OSError."""
         with self.removed_on_error():

@@ -58,6 +58,9 @@ _GAUGES: Final = """
     disk_reserve_bytes disk_reserve_bytes  When only this room is left, writes are refused
     disk_is_full disk_is_full  1 if writes are refused because a disk is full
     rdb_last_save_time snapshot_time_seconds  Unix time of the newest snapshot
+    backup_safe_time backup_safe_time_seconds  The archive has all writes up to this Unix time
+    backup_safe_age_seconds backup_safe_age_seconds  How long ago that was; without an archive, since the start
+    backup_is_failing backup_is_failing  1 if the archive cannot be written. INFO persistence says why
     tls_certificate_days_left tls_certificate_days_left  Days until the certificate ends, if TLS is on
     raft_term term  The term of this member
     raft_last log_last_index  The last entry of the log

@@ -8,6 +8,7 @@ const HISTORY_S = SHOWN_S.at(-1);
 const GAP_S = 10; // a member without figures for so long was not there
 const WRONG_CLOCK_MS = 1000;
 const FAR_BEHIND = 1000;
+const OLD_ARCHIVE_S = 300;
 const OWN_COMMANDS = /^(raft\.|info$|slowlog|latency|hello$|ping$|client|command|config|cluster)/i; // of tools, not of applications
 const byId = (id) => document.getElementById(id);
 const known = new Map(); // id -> member, as it has answered last: a dead member had a past, too
@@ -168,6 +169,8 @@ function judge(members, alive, leader) {
   else if (full.length) setHealth("bad", `disk full: member ${full.map((member) => member.id).join(", ")}`);
   else if (dead.length) setHealth("warn", `member ${dead.map((member) => member.id).join(", ")} does not answer`);
   else if (wrong.length) setHealth("warn", `wrong clock: member ${wrong.map((member) => member.id).join(", ")}`);
+  else if (leader.info.backup_problem) setHealth("warn", `backups fail: ${leader.info.backup_problem}`);
+  else if (Number(leader.info.backup_safe_age_seconds) > OLD_ARCHIVE_S) setHealth("warn", "backups are behind");
   else setHealth("good", members.length === 1 ? "healthy" : `all ${members.length} members are healthy`);
 }
 
@@ -188,6 +191,11 @@ function showTiles(alive, leader) {
     ["Memory", bytes(Number(source.info.used_memory)), limit ? `of ${bytes(limit)}` : "no limit"],
     ["Keys found", lookups ? `${((100 * hits) / lookups).toFixed(hits === lookups ? 0 : 1)} %` : "–", `of ${short(lookups)} reads`],
   ];
+  if (source.info.backup_enabled === "1") {
+    const safeS = Number(source.info.backup_safe_time);
+    const about = `${age(Number(source.info.backup_safe_age_seconds))} ago, by member ${source.info.backup_member}`;
+    tiles.push(["Backed up until", ...(safeS ? [new Date(1000 * safeS).toLocaleTimeString("en-GB"), about] : ["–", "no backup yet"])]);
+  }
   byId("tiles").replaceChildren(...tiles.map(([name, value, about]) =>
     element("div", { className: "tile" }, element("span", {}, name), element("strong", {}, value), element("small", {}, about)),
   ));

@@ -32,14 +32,17 @@ from typing import Annotated, Final
 import msgspec
 
 from raftkv.errors import ProtocolError
-from raftkv.raft.messages import RaftMessage
+from raftkv.raft.messages import Number, RaftMessage
 from raftkv.wire.limits import FRAME_BYTES_MAX
 
-PROTOCOL_VERSION: Final = 7
+PROTOCOL_VERSION: Final = 8
 PROTOCOL_VERSION_OLDEST: Final = 7
 """The protocol versions that this member speaks. Two members use the newest version that both speak, so members can be
 upgraded one after the other. The oldest version is that of the previous release. A message that it does not have may
 only be sent to members with a newer version (`Outbound.protocols`)."""
+
+BACKUPS_PROTOCOL: Final = 8
+"""The version that has `BackupOffer` and `BackupPlan`."""
 
 _HEADER: Final = struct.Struct("<III")
 HEADER_BYTES: Final = _HEADER.size
@@ -331,6 +334,40 @@ class UsersKnown(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=39)
     index: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
+PROBLEM_LENGTH_MAX: Final = 500
+_Problem = Annotated[str, msgspec.Meta(max_length=PROBLEM_LENGTH_MAX)]
+
+
+class BackupOffer(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=40):
+    """The sender has a `backup.directory` (`group/parts/backups.py`).
+
+    index, date_ms: the last entry of the archive, and its date. 0 unless the sender is writing it.
+    problem: why its last attempt has failed.
+    is_able: False for some seconds after a failure.
+    """
+
+    index: Number = 0
+    date_ms: _Milliseconds = 0
+    problem: _Problem = ""
+    is_able: bool = True
+
+
+class BackupPlan(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=41):
+    """The leader says which `member` writes the archive. 0: none can.
+
+    index: the last entry of the archive.
+    safe_ms: the archive has all writes up to this date. 0: it has none, or nobody knows.
+    problem: as in the offer of this member.
+    commit: the leader's commit index.
+    """
+
+    member: Number = 0
+    index: Number = 0
+    safe_ms: _Milliseconds = 0
+    problem: _Problem = ""
+    commit: Number = 0
+
+
 PeerMessage = (
     RaftMessage
     | Pulse
@@ -354,6 +391,8 @@ PeerMessage = (
     | MemoryExcess
     | KeysRead
     | UsersKnown
+    | BackupOffer
+    | BackupPlan
 )
 
 FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publications, PublicationsDelivered})
@@ -361,7 +400,7 @@ FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publicati
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final[msgspec.msgpack.Decoder[PeerMessage]] = msgspec.msgpack.Decoder(PeerMessage)
-_TAGS: Final = frozenset({*range(1, 11), *range(16, 30), *range(31, 34), 37, 38, 39})
+_TAGS: Final = frozenset({*range(1, 11), *range(16, 30), *range(31, 34), *range(37, 42)})
 
 
 def payload_bytes_of(header: bytes) -> int:

@@ -53,7 +53,7 @@ def end_of_main(monkeypatch: pytest.MonkeyPatch, *arguments: str) -> object:
 
 
 GROUPS = {"wal": ["dump", "verify"], "member": ["add", "remove", "promote", "demote", "list"]}
-COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "backup", "restore", "recover"]
+COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "backup", "restore", "history", "recover"]
 
 
 @pytest.mark.parametrize(

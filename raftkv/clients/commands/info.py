@@ -200,9 +200,25 @@ def _persistence(server: ServingMember) -> Fields:
         "log_fsync": server.settings.storage.fsync,
         "log_entries_unsynced": status.last - status.synced,
         **_disk(server),
+        **_backups(server, status),
         "scrub_last_time": (server.scrub.ended_ms or 0) // 1000,
         "scrub_last_bytes": server.scrub.read_bytes,
         "scrub_last_status": "err" if server.scrub.damage else "ok",
+    }
+
+
+def _backups(server: ServingMember, status: GroupStatus) -> Fields:
+    plan = status.backups
+    if plan is None:
+        return {"backup_enabled": 0}
+    return {
+        "backup_enabled": 1,
+        "backup_member": plan.member,
+        "backup_safe_index": plan.index,
+        "backup_safe_time": plan.safe_ms // 1000,
+        "backup_safe_age_seconds": max(0, server.date_us() // 1000 - (plan.safe_ms or server.started_date_ms)) // 1000,
+        "backup_is_failing": int(bool(plan.problem)),
+        "backup_problem": " ".join(plan.problem.split()),
     }
 
 

@@ -28,6 +28,7 @@ import msgspec
 from raftkv.commands.replies import Reply
 from raftkv.group.part import Applied, Group, Part, Tick
 from raftkv.group.request import Request, answer, apart
+from raftkv.group.system.outbox import id_of_effect
 from raftkv.machine.interface import Effect
 from raftkv.raft.state import Role
 
@@ -109,9 +110,7 @@ class Effects(Part):
         Returns position of a command -> the effects for which its reply has to wait."""
         awaited: dict[int, list[str]] = {}
         for number, (position, effect) in enumerate(effects):
-            effect_id = f"{index}.{number}"
-            if effect.durable:
-                self._outbox.put(effect_id, effect)
+            effect_id = id_of_effect(index, number)
             if self.leading if effect.durable else is_own:
                 self._hand_out(effect_id, effect)
                 if effect.before_reply:

@@ -45,6 +45,9 @@ class Snapshots(Part):
         self.is_due = False
         """Whether the log is so long that a snapshot should be taken. Each tick looks at this."""
 
+        self.kept_from: int | None = None
+        """The entries from here on stay in the log, because the archive needs them (`parts/backups.py`)."""
+
         self.store = store
         self.settings = settings
         self.taker = SnapshotTaker(store, settings.keep, self._on_taken, self._on_failed)
@@ -269,12 +272,11 @@ class Snapshots(Part):
 
     def _cut_log(self) -> None:
         """Forget the entries that the newest snapshot contains, except those that are still in memory, and those that
-        another member is about to need."""
+        another member or the archive is about to need."""
         node = self.group.node
         self.sender.follow(node.progress, node.log.memory_first, node.now_ms)
         if self.newest is not None:
-            needed = self.sender.log_needed_from
-            index = min(self.newest.meta.index, node.log.memory_first - 1)
-            index = index if needed is None else min(index, needed - 1)
+            needed = (node.log.memory_first, self.sender.log_needed_from, self.kept_from)
+            index = min(self.newest.meta.index, *(first - 1 for first in needed if first is not None))
             if index > node.log.snapshot_index:
                 node.compact(index)

@@ -9,7 +9,6 @@ from typing import Final
 from raftkv.errors import StorageCorrupt
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import StateMachine
-from raftkv.storage.interface import SnapshotInfo, SnapshotStore
 
 SYSTEM_MACHINE: Final = 1
 MACHINE: Final = 2
@@ -37,23 +36,20 @@ def all_slices(system_machine: Iterator[bytes], machine: Iterator[bytes]) -> Sli
     return rest()
 
 
-def restore(store: SnapshotStore, info: SnapshotInfo, system_machine: SystemMachine, machine: StateMachine) -> None:
-    """Replace the state of both machines by the snapshot's. Raises StorageCorrupt; the states are then unusable."""
-    reader = store.open(info)
-    try:
-        parts = itertools.groupby(reader.slices(), key=lambda part: part[0])
-        for kind, expected, target in (
-            (SYSTEM_MACHINE, "the system machine", system_machine.restore),
-            (MACHINE, "the machine", machine.restore),
-        ):
-            found, slices = next(parts, (0, iter(())))
-            if found != kind:
-                raise StorageCorrupt(f"the snapshot at entry {info.meta.index} holds no state of {expected}")
-            target(_data(slices))
-        if next(parts, None) is not None:
-            raise StorageCorrupt(f"the snapshot at entry {info.meta.index} holds more than this version knows")
-    finally:
-        reader.close()
+def restore(index: int, slices: Slices, system_machine: SystemMachine, machine: StateMachine) -> None:
+    """Replace the state of both machines by that of the snapshot at entry `index`. Raises StorageCorrupt; the states
+    are then unusable."""
+    parts = itertools.groupby(slices, key=lambda part: part[0])
+    for kind, expected, target in (
+        (SYSTEM_MACHINE, "the system machine", system_machine.restore),
+        (MACHINE, "the machine", machine.restore),
+    ):
+        found, own = next(parts, (0, iter(())))
+        if found != kind:
+            raise StorageCorrupt(f"the snapshot at entry {index} holds no state of {expected}")
+        target(_data(own))
+    if next(parts, None) is not None:
+        raise StorageCorrupt(f"the snapshot at entry {index} holds more than this version knows")
 
 
 def _data(parts: Iterable[tuple[int, bytes]]) -> Iterator[bytes]:

@@ -7,9 +7,14 @@ from collections.abc import Iterable
 
 import msgspec
 
-from raftkv.machine.interface import Effect
+from raftkv.machine.interface import Context, Effect
 
 _encode = msgspec.msgpack.Encoder().encode
+
+
+def id_of_effect(index: int, number: int) -> str:
+    """The id of an effect: the entry that has asked for it, and its place among the effects of this entry."""
+    return f"{index}.{number}"
 
 
 class Outbox:
@@ -22,6 +27,12 @@ class Outbox:
 
     def __len__(self) -> int:
         return len(self.waiting)
+
+    def put_durable(self, context: Context) -> None:
+        """Add the durable effects that an entry has asked for."""
+        for number, (_, effect) in enumerate(context.effects):
+            if effect.durable:
+                self.put(id_of_effect(context.index, number), effect)
 
     def put(self, effect_id: str, effect: Effect) -> None:
         # The effect is encoded and decoded. Otherwise this member would have a tuple where a restored member has a

@@ -1,0 +1,201 @@
+"""What ``raftkv restore`` and ``raftkv history`` share: find an archive, and go to a moment in it (raftkv/replay/)."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+import typer
+
+from raftkv import config
+from raftkv.cli.backup import progress_bar
+from raftkv.cli.moments import moment_of, shown_date
+from raftkv.cli.tables import warn
+from raftkv.cluster.backup import TAKE_ANOTHER
+from raftkv.commands.glob import PATTERN_BYTES_MAX
+from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.group.snapshots.slices import MACHINE
+from raftkv.machine.interface import StateMachine
+from raftkv.redis.machine import RedisMachine
+from raftkv.redis.snapshot import SnapshotHead, records_in
+from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, steps_to
+from raftkv.replay.search import Sent, last_command
+from raftkv.server.machine_loading import SHIPPED, make_machine
+from raftkv.storage.archive import Archive, ArchivedFile, archives_in
+from raftkv.storage.files import Files
+from raftkv.storage.snapshot_format import SnapshotFile
+
+WORD_BYTES_MAX: Final = 40
+WORDS_MAX: Final = 6
+
+
+def machine_maker(machine_class: str, settings_file: Path | None) -> MachineFor:
+    """Return what makes the machine for a backup. A backup never decides which code is imported: the user names it."""
+    flags = {"machine.class": machine_class} if machine_class else {}
+
+    def machine_for(path: str) -> StateMachine:
+        settings = config.load(settings_file, os.environ, flags)
+        with closing(SnapshotFile(Files(), path, TAKE_ANOTHER)) as file:
+            name, texts = file.meta.machine, {}
+            if settings.machine.class_ in SHIPPED and name in SHIPPED:
+                texts = {"machine.class": name}
+            if texts and name == RedisMachine.name:
+                head = records_in(next(data for kind, data in file.slices() if kind == MACHINE))[0]
+                assert isinstance(head, SnapshotHead)
+                texts["redis.databases"] = str(head.databases)
+        machine = make_machine(config.overridden(settings, texts))
+        if machine.name != name:
+            raise YourFault(
+                f"{path} has the data of the state machine {name!r}, not of {machine.name!r}. Name its class with"
+                " --machine MODULE:CLASS, or the settings of a member with --config FILE"
+            )
+        return machine
+
+    return machine_for
+
+
+def find_archive(directory: Path, moment: Moment) -> Archive:
+    """Return the one archive in `directory`, or the one that has the date of `moment`. Raises YourFault."""
+    archives = archives_in(Files(), str(directory))
+    if not archives:
+        raise YourFault(
+            f"{directory} has no archive. Name the directory that members have in backup.directory. INFO persistence"
+            " tells whether they have written there"
+        )
+    having = [each for each in archives if each.backups[0].date_ms <= moment.date_ms <= _newest(each).date_ms]
+    for found in (archives, having):
+        if len(found) == 1:
+            return found[0]
+    lines = "".join(f"\n  {each.directory}: {extent_of(each)}" for each in archives)
+    raise YourFault(f"{directory} has the archives of several clusters. Name one of them:{lines}")
+
+
+def _newest(archive: Archive) -> ArchivedFile:
+    return max([archive.backups[-1], *archive.logs], key=lambda file: file.last)
+
+
+def extent_of(archive: Archive) -> str:
+    first, last = archive.backups[0], _newest(archive)
+    return f"from {place(first.last, first.date_ms)} to {place(last.last, last.date_ms)}"
+
+
+def place(index: int, date_ms: int) -> str:
+    return f"{shown_date(date_ms)} (entry {index})"
+
+
+def words_of(text: str) -> list[bytes]:
+    """Split what a user has written into words, as a shell does. Raises BadParameter."""
+    try:
+        words = [pattern_of(word) for word in shlex.split(text)]
+    except ValueError as error:
+        raise typer.BadParameter(f"{text!r}: {error}") from None
+    if not words:
+        raise typer.BadParameter("name a command, such as FLUSHALL")
+    return words
+
+
+def pattern_of(text: str) -> bytes:
+    """Raises BadParameter."""
+    if len(pattern := os.fsencode(text)) > PATTERN_BYTES_MAX:
+        raise typer.BadParameter(f"a pattern has at most {PATTERN_BYTES_MAX} bytes")
+    return pattern
+
+
+def shown_command(argv: Sequence[bytes]) -> str:
+    """A command on one short line."""
+    words = [
+        word[:WORD_BYTES_MAX].decode(errors="backslashreplace") + "..." * (len(word) > WORD_BYTES_MAX)
+        for word in argv[:WORDS_MAX]
+    ]
+    more = f" and {len(argv) - WORDS_MAX} more words" if len(argv) > WORDS_MAX else ""
+    return " ".join(word if word and word.split() == [word] else repr(word) for word in words) + more
+
+
+def state_at(source: Path, until: str, before: str, machine_for: MachineFor) -> Replay:
+    """Return the state of an archive or of a single backup, as the options --until and --before describe it. Raises
+    YourFault and StorageCorrupt."""
+    if not source.is_dir():
+        if until or before:
+            raise typer.BadParameter(f"{source} is one backup. --until and --before need the backup.directory")
+        return _loaded(str(source), machine_for)
+    moment = moment_of(until) if until else Moment()
+    archive = find_archive(source, moment)
+    if before.strip().isdecimal():
+        moment = Moment(moment_of(before).index - 1, moment.date_ms)
+    elif before:
+        sent = _search(archive, before, moment, machine_for)
+        typer.echo(f"found: {place(sent.index, sent.date_ms)}: {shown_command(sent.argv)}")
+        moment = Moment(sent.index, commands=sent.position)
+    if _newest(archive).last < moment.index < NEVER:
+        raise YourFault(f"the archive has no entry {moment.index}. It reaches {extent_of(archive)}")
+    replay = begun_before(archive, moment, machine_for)
+    applied = replay.state.applied
+    try:
+        with progress_bar("replaying", files_to(archive, applied, moment), in_bytes=False) as advance:
+            for step in steps_to(archive, applied, moment, lambda: advance(1)):
+                replay.apply(step)
+    except Gap as gap:
+        raise StorageCorrupt(
+            f"{gap}. Nothing was restored. Everything up to {reached(replay)} is sound: use --until"
+            f" {replay.state.applied}{_after_gap(archive, replay.state.applied)}"
+        ) from None
+    if _newest(archive).date_ms < moment.date_ms < NEVER:
+        warn("The archive ends before this moment. If clients have written since, these writes are missing")
+    return replay
+
+
+def reached(replay: Replay) -> str:
+    return place(replay.state.applied, replay.meta.taken_ms)
+
+
+def _after_gap(archive: Archive, index: int) -> str:
+    later = next((each for each in archive.backups if each.last > index), None)
+    return "" if later is None else f", or a moment from {place(later.last, later.date_ms)} on"
+
+
+def files_to(archive: Archive, after: int, moment: Moment) -> int:
+    """About how many log files lie between an entry and a moment."""
+    return sum(file.last > after and moment.includes(file) for file in archive.logs) + 1
+
+
+def _search(archive: Archive, command: str, until: Moment, machine_for: MachineFor) -> Sent:
+    words, machine = words_of(command), None
+    for backup in reversed(archive.backups):
+        try:
+            machine = machine_for(backup.path)
+            break
+        except StorageCorrupt:
+            if backup is archive.backups[0]:
+                raise
+    assert machine is not None
+    with progress_bar("searching", len(archive.logs), in_bytes=False) as advance:
+        for sent in last_command(archive, words, until, machine, warn):
+            if sent is not None:
+                return sent
+            advance(1)
+    raise YourFault(
+        f"no client has sent {command!r} {extent_of(archive)}. If it was a moment ago, try again: members add"
+        " writes every few seconds. If a script has called it, `raftkv history` finds the moment"
+    )
+
+
+def begun_before(archive: Archive, moment: Moment, machine_for: MachineFor) -> Replay:
+    """Load the newest sound backup that is not later than `moment`. Raises YourFault and StorageCorrupt."""
+    backups = [each for each in archive.backups if moment.includes(each)]
+    if not backups:
+        raise YourFault(f"this moment is older than the archive, which reaches {extent_of(archive)}")
+    while len(backups) > 1:
+        try:
+            return _loaded(backups.pop().path, machine_for)
+        except StorageCorrupt as error:
+            warn(f"{str(error).partition('. What to do')[0]}. The backup before it is used instead")
+    return _loaded(backups[0].path, machine_for)
+
+
+def _loaded(path: str, machine_for: MachineFor) -> Replay:
+    with progress_bar("loading", os.path.getsize(path)) as on_bytes:
+        return Replay(path, machine_for, on_bytes)

@@ -1,0 +1,97 @@
+"""``raftkv restore --keys PATTERN --into HOST:PORT``: write keys of an earlier moment into a running cluster.
+
+The keys take the way of all data from elsewhere: an RDB file, and `raftkv import`. So large values travel in parts, and
+a failover on the way does no harm.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import trio
+
+from raftkv.cli.archive import reached, shown_command
+from raftkv.cli.migration import import_file
+from raftkv.cli.tables import print_line, print_table
+from raftkv.client.connection import background_tasks
+from raftkv.commands.glob import glob_matcher
+from raftkv.errors import YourFault
+from raftkv.migration.carrier import Carrier
+from raftkv.migration.exporting import export
+from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.script_store import ScriptStore
+from raftkv.redis.engine.values import type_name
+from raftkv.redis.machine import RedisMachine
+from raftkv.replay.replay import Replay
+from raftkv.storage.archive import snapshot_bytes
+
+ASKED_KEYS: Final = 1000
+LISTED_KEYS_MAX: Final = 20
+"""A dry run names so many keys for each outcome."""
+
+
+def take_back(replay: Replay, pattern: bytes, address: str, password: str, *, replace: bool, dry_run: bool) -> bool:
+    """Return whether nothing had to be left out. Raises YourFault and NotDone."""
+    if not isinstance(replay.machine, RedisMachine):
+        raise YourFault(
+            f"the state machine {replay.machine.name!r} has no keys of Redis. Restore a new cluster with --data, and"
+            " read there what you need"
+        )
+    keyspace = replay.machine.keyspace
+    count = _keep_only(keyspace, pattern)
+    if not count:
+        raise YourFault(f"no key matches at {reached(replay)}. Nothing was changed. `raftkv history` finds the moment")
+    print_line(f"{count:,} keys match at {reached(replay)}")
+    if dry_run:
+        trio.run(_show_plan, keyspace, address, password, replace)
+        return True
+    with TemporaryDirectory(prefix="raftkv-restore-") as directory:
+        backup, rdb = Path(directory, "keys.backup"), Path(directory, "keys.rdb")
+        with backup.open("wb") as output:
+            output.writelines(snapshot_bytes(replay.meta, replay.slices()))
+        with rdb.open("wb") as output:
+            export(str(backup), output, lambda _count: None)
+        return import_file(rdb, address, password, replace)
+
+
+def _keep_only(keyspace: Keyspace, pattern: bytes) -> int:
+    """Remove all other keys, and the scripts and functions. Return how many keys are left."""
+    fits = glob_matcher(pattern)
+    keyspace.scripts = ScriptStore()
+    for db in keyspace.databases:
+        for key in [key for key in db.values if not fits(key) or db.is_due(key)]:
+            db.remove(key)
+    return sum(len(db.values) for db in keyspace.databases)
+
+
+async def _show_plan(keyspace: Keyspace, address: str, password: str, replace: bool) -> None:
+    outcomes: Counter[str] = Counter()
+    rows = []
+    async with background_tasks() as nursery:
+        carrier = Carrier([address], password, nursery)
+        for db in keyspace.databases:
+            keys = sorted(db.values)
+            for start in range(0, len(keys), ASKED_KEYS):
+                asked = keys[start : start + ASKED_KEYS]
+                replies = await carrier.ask(("SELECT", db.number), *(("EXISTS", key) for key in asked), ("SELECT", 0))
+                for key, exists in zip(asked, replies[1:], strict=False):
+                    outcome = _outcome(db, key, exists=bool(exists), replace=replace)
+                    outcomes[outcome] += 1
+                    if outcomes[outcome] <= LISTED_KEYS_MAX:
+                        rows.append([str(db.number), shown_command([key]), type_name(db.values[key]), outcome])
+    print_table(["database", "key", "type", "outcome"], rows)
+    for outcome, count in outcomes.most_common():
+        print_line(f"{count:,} {outcome}")
+    print_line("Nothing was changed. Leave out --dry-run to write the keys", "bold")
+
+
+def _outcome(db: Database, key: bytes, *, exists: bool, replace: bool) -> str:
+    if key in db.expires and db.expires[key] + db.keyspace.date_ahead_ms <= time.time() * 1000:
+        return "would be left out: expired since"
+    if exists:
+        return "would replace the present key" if replace else "would be left out: exists (see --replace)"
+    return "would be written"

@@ -1,0 +1,140 @@
+"""Which member writes the archive (`member/backups.py` does the writing), and how far the archive is.
+
+Once a second, each member that has a `backup.directory` sends a `BackupOffer` to all others. The leader chooses one of
+them, and tells all members its `BackupPlan`. A member writes while the last plan names it. Nothing of this is in the
+log, because it does no harm if two members write for a moment.
+
+All members keep the entries that the archive does not have yet, so each of them can take over without a gap. They do
+not keep them without limit: the cluster goes on if the archive is gone.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+import msgspec
+
+from raftkv.group.part import Group, Handlers, Part, Tick
+from raftkv.group.snapshots.manager import ENTRY_BYTES, Snapshots
+from raftkv.wire.peer import BACKUPS_PROTOCOL, BackupOffer, BackupPlan
+
+INTERVAL_MS: Final = 1000
+SILENT_MS: Final = 3500
+"""An offer counts for so long."""
+
+BEHIND_INTERVALS: Final = 10
+"""A member is behind if it lacks entries that were committed so many intervals ago."""
+
+KEPT_BYTES_MIN: Final = 64 << 20
+"""A member keeps twice `snapshot.log_bytes_max` for the archive, and at least this much."""
+
+MARK_BYTES: Final = 1 << 20
+NOBODY: Final = "no member with a backup.directory answers"
+
+
+class Backups(Part):
+    def __init__(self, group: Group, snapshots: Snapshots) -> None:
+        super().__init__(group)
+        self.plan = BackupPlan()
+        self.has_room = True
+        """Whether this member's disk has room for entries that only the archive needs."""
+
+        self._snapshots = snapshots
+        self._offers: dict[int, tuple[BackupOffer, int]] = {}
+        """Member -> its last offer, and when it came."""
+
+        self._commits: deque[int] = deque(maxlen=BEHIND_INTERVALS)
+        self._marks: deque[tuple[int, int]] = deque()
+        """(index, size of the log up to there) for kept entries, about one for each MARK_BYTES."""
+
+        self._given_up = 0
+        """Entries up to here are not kept, whether the archive has them or not."""
+
+        self._due_ms = 0
+
+    @property
+    def status(self) -> BackupPlan | None:
+        """None: no member has a `backup.directory`."""
+        return self.plan if self._offers else None
+
+    def offer(self, offer: BackupOffer) -> None:
+        """This member can write the archive, or tells why not."""
+        self._on_offer(self.group.node.id, offer)
+        self._keep_entries()
+
+    def messages(self) -> Handlers:
+        return {BackupOffer: self._on_offer, BackupPlan: self._on_plan}
+
+    def _on_offer(self, sender: int, offer: BackupOffer) -> None:
+        self._offers[sender] = offer, self.group.node.now_ms
+
+    def _on_plan(self, sender: int, plan: BackupPlan) -> None:
+        if sender == self.group.node.leader_id:
+            self.plan = plan
+
+    def on_link(self, peer: int, *, is_up: bool) -> None:
+        if is_up:
+            self._offers.pop(peer, None)  # it may have other settings after a restart
+            if own := self._offers.get(self.group.node.id):
+                self._send(peer, own[0])
+
+    def on_tick(self, tick: Tick) -> None:
+        node = self.group.node
+        if tick.now_ms < self._due_ms:
+            return
+        self._due_ms = tick.now_ms + INTERVAL_MS
+        for removed in self._offers.keys() - {node.id, *node.members}:
+            del self._offers[removed]
+        self._keep_entries()
+        if not self._offers:
+            return
+        self._commits.append(node.log.commit)
+        told: list[BackupOffer | BackupPlan] = [self._offers[node.id][0]] if node.id in self._offers else []
+        if self.group.may_propose:
+            self.plan = self._new_plan()
+            told.append(self.plan)
+        for peer in sorted(self.group.links.connected):
+            for message in told:
+                self._send(peer, message)
+
+    def _send(self, peer: int, message: BackupOffer | BackupPlan) -> None:
+        if self.group.links.protocols[peer] >= BACKUPS_PROTOCOL:
+            self.group.links.send(peer, message)
+
+    def _new_plan(self) -> BackupPlan:
+        node, plan, now_ms = self.group.node, self.plan, self.group.state.time.date_ms
+        offers = {
+            member: offer
+            for member, (offer, heard_ms) in self._offers.items()
+            if member == node.id or (member in self.group.links.connected and heard_ms > node.now_ms - SILENT_MS)
+        }
+        if not offers:
+            return msgspec.structs.replace(plan, member=0, problem=NOBODY)
+        member = min(offers, key=lambda each: self._drawbacks(each, offers[each]))
+        offer = offers[member]
+        has_all = offer.index >= node.log.commit and not offer.problem
+        safe_ms = now_ms if has_all else min(now_ms, max(plan.safe_ms, offer.date_ms))
+        return BackupPlan(member, max(plan.index, offer.index), safe_ms, offer.problem, node.log.commit)
+
+    def _drawbacks(self, member: int, offer: BackupOffer) -> tuple[int, ...]:
+        """What speaks against a member, the worst first. So the leader writes only if nobody else can."""
+        node = self.group.node
+        progress = node.progress.get(member)
+        is_behind = progress is not None and progress.match < self._commits[0]
+        return not offer.is_able, is_behind, member == node.id, member != self.plan.member, member
+
+    def _keep_entries(self) -> None:
+        """Tell `Snapshots` which entries have to stay in the log."""
+        if self.group.node.id not in self._offers or not self.has_room:
+            self._snapshots.kept_from = None
+            return
+        marks, (applied, applied_bytes) = self._marks, self.group.state.extent
+        size_bytes = applied_bytes + applied * ENTRY_BYTES
+        if not marks or size_bytes - marks[-1][1] >= MARK_BYTES:
+            marks.append((applied, size_bytes))
+        kept_bytes_max = max(KEPT_BYTES_MIN, 2 * self.group.settings.snapshots.log_bytes_max)
+        while size_bytes - marks[0][1] > kept_bytes_max:
+            marks.popleft()
+            self._given_up = marks[0][0]
+        self._snapshots.kept_from = max(self.plan.index, self._given_up) + 1

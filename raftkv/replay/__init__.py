@@ -1,0 +1,6 @@
+"""Goes back in time: carries out the entries of an archive (`storage/archive.py`) again. No part of a member.
+
+replay    the state at a moment: a backup, and the entries behind it
+search    the commands in entries, as their clients have sent them
+history   what has changed a key, or removed many keys
+"""

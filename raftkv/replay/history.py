@@ -1,0 +1,142 @@
+"""Tells what has changed a key, or removed many keys. The entries are carried out, so scripts and deadlines count too.
+
+The machine tells which keys an entry has changed, but not by which command. So the commands of this entry that name the
+key are shown. A machine that does not tell its changes gets all commands that name the key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+import msgspec
+
+from raftkv.machine.interface import Context, changes_of
+from raftkv.redis.machine import RedisMachine
+from raftkv.replay.replay import Replay, Step
+from raftkv.replay.search import Sent, writes_in
+
+MANY_KEYS: Final = 100
+"""Removals are listed from this many keys on, or from a fifth of all keys."""
+
+PAUSE_MS: Final = 1000
+"""Removals without such a pause between them are one event."""
+
+_WHOLE_DATABASES: Final = (b"flushall", b"flushdb", b"swapdb")
+_SCRIPTS: Final = (b"eval", b"evalsha", b"fcall")
+_REMOVING: Final = (_WHOLE_DATABASES, (b"del", b"unlink"), _SCRIPTS)
+"""The commands that have probably removed keys, the most probable first."""
+
+
+class Change(msgspec.Struct, frozen=True):
+    """argv: the command that has probably caused it. Empty: none."""
+
+    index: int
+    date_ms: int
+    what: str
+    argv: list[bytes]
+
+
+class _Keys:
+    """The keys that match, as a container."""
+
+    def __init__(self, fits: Callable[[bytes], bool]) -> None:
+        self._fits = fits
+
+    def __contains__(self, key: object) -> bool:
+        return isinstance(key, bytes) and self._fits(key)
+
+
+def changes_of_keys(replay: Replay, steps: Iterable[Step], fits: Callable[[bytes], bool]) -> Iterator[Change]:
+    """Yield the changes of the keys that `fits` accepts."""
+    changes = changes_of(replay.machine)
+    if changes.reports_changes:
+        changes.report_changes(_Keys(fits))
+    for step in steps:
+        context = replay.apply(step)
+        if not changes.reports_changes:
+            named = (sent for sent in writes_in(step, replay.machine) if any(map(fits, sent.argv[1:] or [b" "])))
+            yield from (Change(sent.index, sent.date_ms, "", sent.argv) for sent in named)
+        elif context.changed:
+            yield from _explained(step, context, list(writes_in(step, replay.machine)))
+
+
+def _explained(step: Step, context: Context, writes: list[Sent]) -> Iterator[Change]:
+    """Yield the changes of one entry, in the order of its commands."""
+    keys = dict.fromkeys(key for key, _ in context.changed)
+    unnamed = dict(keys)
+    for key in context.removed:
+        if key in keys:
+            unnamed.pop(key, None)
+            yield Change(context.index, step.date_ms, f"{_text(key)} expired or was evicted", [])
+    for sent in writes:
+        named = [word for word in dict.fromkeys(sent.argv[1:]) if word in keys]
+        if None in keys and sent.argv[0].lower() in _WHOLE_DATABASES:
+            yield Change(sent.index, sent.date_ms, "all keys", sent.argv)
+        elif named:
+            yield Change(sent.index, sent.date_ms, " ".join(map(_text, named)), sent.argv)
+        for key in named:
+            unnamed.pop(key, None)
+    script = _first_of(writes, [_SCRIPTS])
+    yield from (Change(context.index, step.date_ms, _text(key), script) for key in unnamed if key is not None)
+
+
+def removals(replay: Replay, steps: Iterable[Step], machine: RedisMachine) -> Iterator[Change]:
+    """Yield each FLUSHALL and its relatives, and the beginning of each time in which many keys went. Keys that expire
+    do not count."""
+    databases, meter = machine.keyspace.databases, machine.keyspace.meter
+    machine.changes_part.report_changes(())  # it still tells when whole databases change
+    event: _Removal | None = None
+    keys, expired = sum(len(db.values) for db in databases), meter.expired_keys
+    for step in steps:
+        context, before, expired_before = replay.apply(step), keys, expired
+        keys, expired = sum(len(db.values) for db in databases), meter.expired_keys
+        removed = before - keys - (expired - expired_before)
+        is_large = bool(context.changed) or _are_many(removed, before)
+        if event is not None and (context.changed or step.date_ms > event.last_ms + PAUSE_MS):
+            yield from event.ended()
+            event = None
+        if is_large and event is not None and not event.is_large:
+            event = None  # an ordinary DEL just before is not the beginning
+        if event is None and (removed > 0 or is_large):
+            argv = _first_of(list(writes_in(step, machine)), _REMOVING)
+            event = _Removal(Change(context.index, step.date_ms, "", argv), before, is_large=is_large)
+        if event is not None:
+            event.note(removed, step.date_ms)
+    if event is not None:
+        yield from event.ended()
+
+
+class _Removal:
+    """A time in which the number of keys falls."""
+
+    def __init__(self, first: Change, keys: int, *, is_large: bool) -> None:
+        self.last_ms, self.is_large = first.date_ms, is_large
+        self._first, self._keys = first, keys
+        self._removed = self._most = 0
+
+    def note(self, removed: int, date_ms: int) -> None:
+        """`removed` is negative if an entry has added keys."""
+        self._removed += removed
+        if self._removed > self._most:
+            self._most, self.last_ms = self._removed, date_ms
+            self.is_large = self.is_large or _are_many(self._most, self._keys)
+
+    def ended(self) -> Iterator[Change]:
+        if self.is_large:
+            seconds = (self.last_ms - self._first.date_ms) // 1000
+            what = f"removed {self._most:,} of {self._keys:,} keys" + (f" in {seconds} s" if seconds else "")
+            yield msgspec.structs.replace(self._first, what=what if self._most else "all keys")
+
+
+def _are_many(removed: int, keys: int) -> bool:
+    return removed >= max(2, min(MANY_KEYS, keys // 5))
+
+
+def _first_of(writes: list[Sent], kinds: Iterable[tuple[bytes, ...]]) -> list[bytes]:
+    """Return the first command of the first kind that is there, or an empty list."""
+    return next((sent.argv for names in kinds for sent in writes if sent.argv[0].lower() in names), [])
+
+
+def _text(key: bytes) -> str:
+    return key.decode(errors="backslashreplace")

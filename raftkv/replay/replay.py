@@ -1,0 +1,138 @@
+"""Makes the state of a moment: loads the last backup before it, and applies the entries up to there as a member does.
+
+Nothing leaves this process: no reply, no message, no effect. Durable effects only enter the outbox.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from typing import Final, NamedTuple
+
+import msgspec
+
+from raftkv.cluster.backup import TAKE_ANOTHER, OnBytes
+from raftkv.errors import StorageCorrupt
+from raftkv.group.parts.callbacks import initialise
+from raftkv.group.snapshots.slices import Slices, all_slices
+from raftkv.group.state import LogTime, ReplicatedState, commands_of
+from raftkv.group.system.machine import SystemMachine
+from raftkv.machine.interface import Batch, Context, StateMachine
+from raftkv.machine.meter import Meter
+from raftkv.raft.membership import Membership
+from raftkv.raft.messages import Entry
+from raftkv.storage.archive import Archive, ArchivedFile
+from raftkv.storage.files import Files
+from raftkv.storage.interface import SnapshotMeta
+from raftkv.storage.snapshot_format import SnapshotFile
+
+NEVER: Final = 2**63
+
+MachineFor = Callable[[str], StateMachine]
+"""Takes the path of a backup, and makes a new machine that can load it."""
+
+
+class Moment(msgspec.Struct, frozen=True):
+    """The end of a replay: the first of these limits that is reached. The default is the end of the archive.
+
+    index: the last entry.
+    date_ms: the replay ends before the first entry with a later date.
+    commands: how many commands of the entry `index` are carried out.
+    """
+
+    index: int = NEVER
+    date_ms: int = NEVER
+    commands: int = NEVER
+
+    def includes(self, file: ArchivedFile) -> bool:
+        """Whether the last entry of a file is wholly a part of this moment."""
+        return file.date_ms <= self.date_ms and (file.last, NEVER) <= (self.index, self.commands)
+
+
+class Step(NamedTuple):
+    """An entry of the archive. batch: its commands, or None. is_skipped: see `cluster/skipped_entries.py`."""
+
+    entry: Entry
+    batch: Batch | None
+    is_skipped: bool
+
+    @property
+    def date_ms(self) -> int:
+        """0 for an entry without commands."""
+        return 0 if self.batch is None else self.batch.date_ms or self.batch.time_ms
+
+
+class Gap(StorageCorrupt):
+    """The archive lacks the next entry, or its file is damaged. All entries before it are sound."""
+
+
+def steps_in(archive: Archive, file: ArchivedFile, after: int = 0) -> Iterator[Step]:
+    """Yield the entries of a log file that come after this index. Raises StorageCorrupt before the first one."""
+    part = archive.read_log(file)
+    for entry in part.entries[max(0, after + 1 - file.first) :]:
+        is_skipped = entry.index in part.skipped
+        yield Step(entry, commands_of(entry, is_skipped=is_skipped), is_skipped)
+
+
+def steps_to(archive: Archive, after: int, moment: Moment, on_file: Callable[[], object]) -> Iterator[Step]:
+    """Yield the entries after this index, up to `moment` or to the end of the archive. Raises Gap."""
+    damage = ""
+    for file in archive.logs:
+        if after >= moment.index or file.first > after + 1:
+            break
+        if file.last <= after:
+            continue
+        try:
+            for step in steps_in(archive, file, after):
+                if step.entry.index > moment.index or step.date_ms > moment.date_ms:
+                    return
+                if step.entry.index == moment.index and step.batch is not None:
+                    del step.batch.commands[moment.commands :]
+                yield step
+        except StorageCorrupt as error:
+            damage = str(error)  # another member may have written the same entries
+        else:
+            after, damage = file.last, ""
+            on_file()
+    later = [file for file in (*archive.logs, *archive.backups) if file.last > after]
+    if later and after < moment.index:
+        missing_until = min(file.first - 1 if file.first else file.last for file in later)
+        raise Gap(damage or f"{archive.directory} lacks the entries {after + 1} to {missing_until}")
+
+
+class Replay:
+    """A replicated state outside of any member. It begins with the backup at `path`."""
+
+    def __init__(self, path: str, machine_for: MachineFor, on_bytes: OnBytes) -> None:
+        """Raises StorageCorrupt if the backup is damaged or cannot be read."""
+        try:
+            with closing(SnapshotFile(Files(), path, TAKE_ANOTHER)) as file:
+                self.machine = machine = machine_for(path)
+                initialise(machine)
+                time = LogTime(machine, lambda _what, _error: None, 0)
+                self.state = ReplicatedState(machine, SystemMachine(machine), Membership.founding({}), time, Meter())
+                self.state.restore_slices(file.meta, _counted(file.slices(), on_bytes))
+        except OSError as error:
+            raise StorageCorrupt(f"{path} cannot be read ({error.strerror})") from error
+        self._term, self._cluster_id = file.meta.term, file.meta.cluster_id
+
+    def apply(self, step: Step) -> Context:
+        self._term = step.entry.term
+        if step.batch is None:
+            return self.state.apply_without_commands(step.entry, tells_machine=not step.is_skipped)
+        return self.state.apply(step.entry, step.batch, ())[1]
+
+    @property
+    def meta(self) -> SnapshotMeta:
+        """Describes the present state."""
+        return self.state.meta(self._term, self._cluster_id)
+
+    def slices(self) -> Slices:
+        """The present state as a snapshot."""
+        return all_slices(self.state.system_machine.snapshot(), self.machine.snapshot())
+
+
+def _counted(slices: Slices, on_bytes: OnBytes) -> Slices:
+    for kind, data in slices:
+        on_bytes(len(data))
+        yield kind, data

@@ -1,0 +1,60 @@
+"""The commands in archived entries, as their clients have sent them. Nothing is carried out here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+import msgspec
+
+from raftkv.commands.command import Kind
+from raftkv.commands.glob import glob_matcher
+from raftkv.errors import StorageCorrupt
+from raftkv.group.system.commands import inner_of
+from raftkv.machine.interface import StateMachine
+from raftkv.replay.replay import Moment, Step, steps_in
+from raftkv.storage.archive import Archive
+
+
+class Sent(msgspec.Struct, frozen=True):
+    """A command of a client. position: where it stands in its entry, or the transaction that has it."""
+
+    index: int
+    date_ms: int
+    position: int
+    database: int
+    argv: list[bytes]
+
+
+def writes_in(step: Step, machine: StateMachine) -> Iterator[Sent]:
+    """Yield the commands of an entry that may change data. raftkv's own commands are left out: they have passwords."""
+    if step.batch is None:
+        return
+    for position, whole in enumerate(step.batch.commands):
+        inner = inner_of(whole) if whole and whole[0].lower() == b"raft.once" else whole
+        for argv in machine.commands_in(inner) if inner else ():
+            row = machine.commands.get(argv[0].lower()) if argv else None
+            if row is not None and row.kind is Kind.WRITE:
+                yield Sent(step.entry.index, step.date_ms, position, step.batch.databases.get(position, 0), argv)
+
+
+def last_command(
+    archive: Archive, words: Sequence[bytes], until: Moment, machine: StateMachine, warn: Callable[[str], None]
+) -> Iterator[Sent | None]:
+    """Search backwards for a command with the name `words[0]`. The other words are patterns, and each must match one
+    of its arguments. Yields None after each file without such a command."""
+    name, patterns = words[0].lower(), [glob_matcher(word) for word in words[1:]]
+    for file in reversed(archive.logs):
+        if file.first > until.index:
+            continue
+        try:
+            found = [
+                sent
+                for step in steps_in(archive, file)
+                if step.entry.index <= until.index and step.date_ms <= until.date_ms
+                for sent in writes_in(step, machine)
+                if sent.argv[0].lower() == name and all(any(map(fits, sent.argv[1:])) for fits in patterns)
+            ]
+        except StorageCorrupt as error:
+            warn(f"{error}, and was not searched")
+        else:
+            yield found[-1] if found else None

@@ -1,0 +1,194 @@
+"""Real members write an archive, and `raftkv restore` and `raftkv history` go back in it."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from tests.integration.cluster import Cluster, wait_until
+from tests.integration.past import persistence, restored, wait_archived
+from tests.support.forked import run_raftkv
+
+pytestmark = pytest.mark.processes
+
+
+def flags(archive: Path, *more: str) -> list[str]:
+    return ["--backup-directory", str(archive), "--backup-log-every", "50ms", *more]
+
+
+def raftkv(*words: object, code: int = 0) -> str:
+    found, output = run_raftkv(*words)
+    assert found == code, output
+    return output
+
+
+@pytest.fixture(scope="module")
+def accident(tmp_path_factory):
+    """A cluster of one member, whose data was deleted twice."""
+    directory = tmp_path_factory.mktemp("accident")
+    archive = directory / "archive"
+    with Cluster(directory, 1, *flags(archive, "--redis-databases", "4")) as cluster:
+        member = cluster.wait_leader()
+        wait_archived(member)
+        with member.client() as client:
+            client("MSET", *(word for number in range(300) for word in (f"users:{number}", number)))
+            client("HSET", "orders:1", "item", "book")
+            client("RPUSH", "orders:long", *range(50_000))
+            client("SET", "orders:2", "lamp", "EX", 100_000)
+            client("SET", "orders:short", "gone", "PX", 1)
+            client("FUNCTION", "LOAD", "#!lua name=old\nredis.register_function('f', function() return 1 end)")
+            wait_archived(member)
+            first = member.status()["commit"]
+            client("EVAL", "for i = 0, 199 do redis.call('DEL', 'users:' .. i) end", 0)
+            client("EVAL", "redis.call('HSET', 'orders:1', 'item', 'wrong')", 0)
+            client("FUNCTION", "FLUSH")
+            wait_archived(member)
+            pipeline = [("SELECT", 3), ("SET", "orders:\x1b[2J", "last"), ("FLUSHALL",), ("SELECT", 0)]
+            client.send_all([*pipeline, ("SET", "orders:2", "new")])
+            assert [client.receive() for _ in range(5)] == [b"OK"] * 5
+        wait_archived(member)
+        yield SimpleNamespace(archive=archive, member=member, first=first, at=f":{member.port}")
+
+
+def test_before_a_command_means_just_before_it(accident, tmp_path):
+    with restored(tmp_path / "new", accident.archive, "--before", "flushall", serve=("--redis-databases", "4")) as new:
+        assert new("DBSIZE") == 103
+        assert new("TTL", "orders:2") > 99_000
+        new("SELECT", 3)
+        assert new("GET", "orders:\x1b[2J") == b"last"  # in the same pipeline as FLUSHALL
+
+
+def test_history_leads_to_the_moment(accident, tmp_path):
+    lines = raftkv("history", accident.archive).splitlines()
+    assert len(lines) == 4
+    assert 'removed 200 of 303 keys: EVAL "for' in lines[1]
+    assert re.search(r"removed 10\d of 10\d keys: FLUSHALL$", lines[2])
+    entry = re.search(r"entry (\d+)", lines[1])[1]
+    with restored(tmp_path / "new", accident.archive, "--before", entry, serve=("--redis-databases", "4")) as new:
+        assert (new("DBSIZE"), new("HGET", "orders:1", "item"), new("FCALL", "f", 0)) == (303, b"book", 1)
+
+
+def test_history_of_keys_has_scripts_and_deadlines_and_no_terminal_codes(accident):
+    output = raftkv("history", accident.archive, "--keys", "orders:[1s\x1b]*")
+    assert [re.sub(r".* entry \d+  ", "", line)[:38] for line in output.splitlines()[1:-1]] == [
+        "orders:1: HSET orders:1 item book",
+        "orders:short: SET orders:short gone PX",
+        "orders:short expired or was evicted",
+        "orders:1: EVAL \"redis.call('HSET', 'or",
+        "orders:\\x1b[2J: SET orders:\\x1b[2J las",
+        "all keys: FLUSHALL",
+    ]
+    later = raftkv("history", accident.archive, "--keys", "orders:1", "--since", accident.first + 1)
+    assert "book" not in later
+    assert "EVAL" in later
+
+
+def test_some_keys_go_back_into_the_running_cluster(accident):
+    words = ["restore", accident.archive, "--until", accident.first, "--keys", "orders:*", "--into", accident.at]
+    with accident.member.client() as client:
+        planned = raftkv(*words, "--dry-run")
+        assert "2 would be written\n1 would be left out: exists" in planned
+        assert client("KEYS", "*") == [b"orders:2"]
+        raftkv(*words)
+        assert sorted(client("KEYS", "*")) == [b"orders:1", b"orders:2", b"orders:long"]
+        assert (client("GET", "orders:2"), client("LLEN", "orders:long")) == (b"new", 50_000)
+        assert client("FUNCTION", "LIST") == []
+        raftkv(*words, "--replace")
+        assert client("GET", "orders:2") == b"lamp"
+        assert client("TTL", "orders:2") > 99_000
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        (["--until", "1999-01-01"], "older than the archive, which reaches from"),
+        (["--until", "99999"], "has no entry 99999"),
+        (["--before", "DEL users:*"], "no client has sent 'DEL users:*'"),
+        (["--keys", "a"], "give both"),
+        (["--keys", "nothing", "--into", ":1"], "no key matches"),
+    ],
+)
+def test_refusals_say_why_and_write_nothing(accident, tmp_path, words, said):
+    assert said in " ".join(raftkv("restore", accident.archive, *words, "--data", tmp_path / "new", code=2).split())
+    assert not (tmp_path / "new").exists()
+
+
+@pytest.mark.parametrize("is_missing", [False, True])
+def test_a_damaged_part_is_named_and_everything_before_it_can_be_used(accident, tmp_path, is_missing):
+    archive = shutil.copytree(accident.archive, tmp_path / "archive", ignore=shutil.ignore_patterns("*.tmp"))
+    damaged = next(path for path in sorted(archive.glob("*/*.log")) if int(path.name[:16]) > accident.first)
+    data = damaged.read_bytes()
+    damaged.write_bytes(data[:20] + bytes([data[20] ^ 1]) + data[21:])
+    if is_missing:
+        damaged.unlink()
+    output = raftkv("restore", archive, "--data", tmp_path / "new", code=3)
+    assert (f"lacks the entries {accident.first + 1} to" if is_missing else f"{damaged} is damaged") in output
+    assert f"use --until {accident.first}" in output
+    assert "not listed" in raftkv("history", archive, code=1)
+    with restored(tmp_path / "new", archive, "--until", accident.first, serve=("--redis-databases", "4")) as new:
+        assert new("DBSIZE") == 303
+
+
+def test_a_machine_of_your_own_and_old_backups_that_go(tmp_path):
+    archive, counter = tmp_path / "archive", "tests.machine.declared_examples:Counter"
+    more = ("--machine-class", counter, "--backup-every", "100ms", "--backup-keep", "3")
+    with Cluster(tmp_path, 1, *flags(archive, *more)) as cluster:
+        member, totals = cluster.wait_leader(), {}
+        with member.client() as client:
+
+            def has_pruned():
+                total = client("INCR", "a")
+                totals[member.status()["commit"]] = total
+                return member.log_text().count("backup_made") >= 6
+
+            wait_until("there were six backups", has_pruned)
+            client("INCR", "b")
+        assert member.terminate() == 0  # the last write goes into the archive, too
+    backups = sorted(archive.glob("*/*.backup"))
+    assert 3 <= len(backups) <= 4
+    assert int(min(archive.glob("*/*.log")).name[17:33]) > int(backups[0].name[:16])
+    assert "--machine MODULE:CLASS" in raftkv("restore", archive, "--data", tmp_path / "new", code=2)
+    assert "INCR b" in raftkv("history", archive, "--machine", counter, "--keys", "b")
+    backups[-1].write_bytes(backups[-1].read_bytes()[:-1])  # the backup before it is used
+    with restored(tmp_path / "new", archive, "--before", "INCR b", "--machine", counter, serve=more[:2]) as new:
+        assert (new("GET", "a"), new("GET", "b")) == (max(totals.values()), None)
+
+
+def test_the_cluster_goes_on_without_its_archive_and_says_so(tmp_path):
+    archive = tmp_path / "archive"
+    with Cluster(tmp_path, 1, *flags(archive)) as cluster:
+        member = cluster.wait_leader()
+        wait_archived(member)
+        archive.rename(tmp_path / "away")
+        wait_until("INFO tells", lambda: "No such file" in persistence(member)["backup_problem"])
+        with member.client() as client:
+            client("SET", "meanwhile", 1)
+            client("RAFT.SNAPSHOT", "NOW")
+        assert "archive_failed" in member.log_text()
+        assert not archive.exists()
+        (tmp_path / "away").rename(archive)
+        wait_archived(member)
+        assert persistence(member)["backup_is_failing"] == "0"
+    assert "SET meanwhile 1" in raftkv("history", archive, "--keys", "*")
+
+
+def test_a_cluster_that_has_begun_anew_leaves_the_old_archive_alone(tmp_path):
+    archive = tmp_path / "archive"
+    cluster = Cluster(tmp_path, 1, *flags(archive))
+    for writes in (20, 1):
+        with cluster, (member := cluster.wait_leader()).client() as client:
+            before = {path: path.read_bytes() for path in archive.glob("*/*")}
+            for _ in range(writes):
+                client("INCR", "n")
+            wait_archived(member)
+        shutil.rmtree(member.data)
+    assert before
+    assert all(path.read_bytes() == data for path, data in before.items())
+    old, new = sorted(archive.iterdir())
+    assert f"{new}: from" in raftkv("restore", archive, "--data", tmp_path / "new", code=2)
+    with restored(tmp_path / "new", old) as client:
+        assert client("GET", "n") == b"20"
