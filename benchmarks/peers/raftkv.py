@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 
 from benchmarks.loadgen import Workload
 from benchmarks.loads import CALL_SCRIPT, SCRIPT
@@ -27,6 +28,8 @@ class Raftkv(Peer):
     about = "3 members, fsync on, default settings; GET is linearizable (quorum confirmed)"
     with_redis_benchmark = True
     with_failover = True
+    flags: Sequence[str] = ()
+    """More flags for each member."""
 
     def start(self) -> None:
         self.ports = free_ports(2 * MEMBERS)
@@ -36,7 +39,7 @@ class Raftkv(Peer):
         for at, (port, peer_port) in enumerate(zip(self.ports, peer_ports, strict=True)):
             data = self.directory / f"member{at + 1}"
             argv = [sys.executable, "-m", "raftkv", "serve", "--id", str(at + 1), "--port", str(port)]
-            argv += ["--peer-port", str(peer_port), "--data", str(data), "--members", members]
+            argv += ["--peer-port", str(peer_port), "--data", str(data), "--members", members, *self.flags]
             self.add_process(f"member{at + 1}", argv)
         self.wait_whole()
         ask(self.ports[0], "SCRIPT", "LOAD", SCRIPT)

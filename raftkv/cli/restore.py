@@ -51,6 +51,7 @@ def restore_file(file: Path, member: NewMember) -> None:
 def restore_replayed(replay: Replay, member: NewMember, machine_class: str) -> None:
     """The same from a state that was replayed. `machine_class`: empty unless the user has named one."""
     meta, state = replay.meta, replay.state
+    typer.echo(f"the newest write of this moment: {shown_date(meta.taken_ms)}")
     with spinner("writing the data directory"):
         # Members that were restored to different states get different ids, so they refuse each other.
         digest = sum(chain(state.system_machine.digests(), state.machine.digests())) % 2**256
@@ -64,7 +65,7 @@ def _finish(member: NewMember, cluster: ClusterOrigin, meta: SnapshotMeta, flags
     Files().give_to_owner(str(member.data))
     typer.echo(
         f"{member.data}: member {member.id} of the new cluster {cluster.cluster_id}, with the data as of entry"
-        f" {meta.index}, {shown_date(meta.taken_ms)}"
+        f" {meta.index}"
     )
     typer.echo(f"start it: {_start_line(member.id, member.data, member.members, flags)}")
 

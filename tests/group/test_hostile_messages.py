@@ -108,6 +108,8 @@ MESSAGES: dict[type, st.SearchStrategy[Any]] = {
     peer.MemoryExcess: st.builds(peer.MemoryExcess, st.integers(0, 2**63 - 1), st.integers(0, 2**53)),
     peer.KeysRead: st.builds(peer.KeysRead, st.lists(st.integers(0, 2**32 - 1), max_size=3)),
     peer.UsersKnown: st.builds(peer.UsersKnown, st.integers(0, 2**63 - 1)),
+    peer.BackupOffer: st.builds(peer.BackupOffer, number, st.integers(0, 2**53), st.text(max_size=3), st.booleans()),
+    peer.BackupPlan: st.builds(peer.BackupPlan, number, number, st.integers(0, 2**53), st.text(max_size=3), number),
     peer.Greeting: st.builds(peer.Greeting, u63, u63, u63, st.booleans()),
     peer.WaitReport: st.builds(
         peer.WaitReport,

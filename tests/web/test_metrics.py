@@ -14,6 +14,7 @@ import pytest
 from raftkv.commands.replies import OK
 from raftkv.storage.disk_space import DiskSpace
 from raftkv.web.metrics import metrics_of
+from raftkv.wire.peer import BackupOffer
 from tests.support.certificates import Authority
 from tests.support.cluster import Cluster
 
@@ -48,6 +49,7 @@ def labels_in(series: str) -> tuple[str, frozenset[str]]:
 
 def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:
     cluster.replicas[1].comparison.check.alarms = {3: 2}
+    cluster.replicas[1].backups.offer(BackupOffer())
     names = {name for name, _ in map(labels_in, samples_of(cluster))}
     queries = re.findall(r"expr: (.+)", ALERTS.read_text())
     board = json.loads((DEPLOY / "grafana" / "raftkv.json").read_text())
@@ -59,6 +61,7 @@ def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:
 
 def test_the_tests_of_the_alerts_have_real_series(cluster: Cluster) -> None:
     cluster.replicas[1].comparison.check.alarms = {3: 2}
+    cluster.replicas[1].backups.offer(BackupOffer())
     real = {labels_in(series) for series in samples_of(cluster)}
     tested = {labels_in(series) for series in re.findall(r"series: '(raftkv_.+?)'", ALERTS_TEST.read_text())}
     assert tested

@@ -49,6 +49,8 @@ MESSAGES: list[PeerMessage] = [
     peer.MemoryExcess(100, 2**40),
     peer.KeysRead([0, 2**32 - 1]),
     peer.UsersKnown(7),
+    peer.BackupOffer(7, 1_700_000_000_000, "full", False),
+    peer.BackupPlan(2, 7, 1_700_000_000_000, "full", 9),
     peer.Greeting(5, 2, 100, True),
     peer.WaitReport(5, 2, [peer.NewWaiter(17, 2**63, 3, [b"BLPOP", b"q", b"0"], 7, 1)], [2**63 - 1]),
     peer.WaitsForgotten(5, 2, 101, [2**63 - 1]),
