@@ -31,7 +31,9 @@ BUFFER_LIMIT_PATTERN = r"^[0-9]{1,19} [0-9]{1,19} [0-9]{1,10}$"
 CLASS_PATTERN = r"^(redis|register|[A-Za-z_][\w.]*:[A-Za-z_]\w*)$"
 EVENTS_PATTERN = r"^[Ag$lshzxeKEtmdn]*$"
 DURATION_PATTERN = r"^[1-9][0-9]{0,8} ?(ms|s|m|min|h|d)$"
+PATH_PATTERN = r"^[^\x00]*$"
 PATTERN_MEANINGS = {
+    PATH_PATTERN: "a path",
     DURATION_PATTERN: "a time with its unit, such as 500ms, 30s, 15m, 6h or 1d",
     ".": "some text",
     BUFFER_LIMIT_PATTERN: "three numbers",
@@ -605,6 +607,7 @@ class BackupSettings:
         "Directory for the archive, best on a disk or a bucket that all members have mounted. One member writes it,"
         " and another one takes over if it fails. Empty: this member never writes an archive.",
         "path",
+        pattern=PATH_PATTERN,
     )
     every: str = _setting(
         "1d",

@@ -9,6 +9,7 @@ After a failure, the member says that it is not able, and the leader chooses ano
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -26,10 +27,12 @@ from raftkv.settings import milliseconds
 from raftkv.storage.archive import Archive, ArchivedFile, Steps, archive_of
 from raftkv.storage.files import Files
 from raftkv.wire.peer import PROBLEM_LENGTH_MAX, BackupOffer
+from raftkv.wire.visible import visible
 
 T = TypeVar("T")
 
 LOOK_S: Final = 0.5
+WAIT_S: Final = 0.02
 RETRY_S: Final = 5.0
 SLOW_S: Final = 10.0
 """If one step takes longer, another member takes over."""
@@ -61,6 +64,7 @@ class BackupWriter:
 
         self._is_stopping = False
         self._woken = trio.Event()
+        self._part.on_chosen = self._wake
         self._tell(self._offer)
 
     async def run(self) -> None:
@@ -71,7 +75,9 @@ class BackupWriter:
                 await self._in_thread(partial(Files().make_directory, self._settings.directory))
             while True:
                 self._tell(BackupOffer(problem=self._offer.problem))
-                await _wait_for(lambda: self._is_chosen and self._state.time.applied_date_ms > 0)
+                while not self._is_chosen:
+                    await self._pause(math.inf)
+                await _wait_for(lambda: self._state.time.applied_date_ms > 0)  # a backup is found by its date
                 opened = ExitStack()
                 try:
                     await self._write_while_chosen(opened)
@@ -84,10 +90,10 @@ class BackupWriter:
     async def finish(self) -> None:
         """This member stops. Write the last entries, because the whole cluster may be stopping."""
         self._is_stopping = True
-        self._woken.set()
+        self._wake()
         applied = self._state.applied
         with trio.move_on_after(LAST_ENTRIES_S):
-            await _wait_for(lambda: not 0 < self._offer.index < applied, LOOK_S / 50)
+            await _wait_for(lambda: not 0 < self._offer.index < applied)
 
     @property
     def _is_chosen(self) -> bool:
@@ -100,42 +106,30 @@ class BackupWriter:
             await trio.sleep(LOOK_S)
 
     async def _write_while_chosen(self, opened: ExitStack) -> None:
-        """Do one step after the other. The log comes before the copy of a backup: a member that takes over goes on
-        behind the newest backup, and would not notice entries that are missing before it."""
+        """Write the log and the next piece of a backup in turns. `opened` closes what the copy of a backup needs."""
         archive, end = await self._open()
         self._log.info("archiving", directory=archive.directory, after_entry=end.last if end else 0)
         every_ms, log_every_ms = milliseconds(self._settings.every), milliseconds(self._settings.log_every)
         copy: Steps | None = None
-        wanted = log_due_ms = log_due_bytes = 0
+        log_due_ms = log_due_bytes = 0
         while self._is_chosen:
-            if end is not None and end.last < self._node.log.snapshot_index:
-                hint = "the log has dropped entries that the archive lacks. The archive goes on with a new backup"
-                self._log.error("archive_has_gap", after_entry=end.last, hint=hint)
-                end = None
-            if end is not None:
-                self._tell(BackupOffer(end.last, end.date_ms, self._offer.problem))
-            applied, applied_bytes = self._state.extent
-            if end is not None and end.last < (applied if self._is_stopping else wanted):
-                end = await self._write_log(archive, end, applied)
-            elif end is not None and (clock.now_ms() >= log_due_ms or applied_bytes >= log_due_bytes):
-                wanted, log_due_ms, log_due_bytes = applied, clock.now_ms() + log_every_ms, applied_bytes + FILE_BYTES
-                if end.last >= applied:  # an idle cluster has to notice, too, that its archive is gone
-                    await self._in_thread(partial(archive.files.written_ms, archive.backups[-1].path))
-                    self._succeed()
-            elif copy is not None:
+            is_due = clock.now_ms() >= log_due_ms or self._state.applied_bytes >= log_due_bytes
+            if end is not None and (is_due or self._is_stopping):
+                log_due_ms, log_due_bytes = clock.now_ms() + log_every_ms, self._state.applied_bytes + FILE_BYTES
+                end = await self._write_log(archive, end)
+            if copy is not None:
                 if await self._in_thread(partial(next, copy, True)):
                     copy, end, self._has_fresh_snapshot = None, end or archive.backups[-1], False
                     self._log.info("backup_made", file=archive.backups[-1].path)
                     await self._in_thread(opened.close)
                     await self._in_thread(partial(archive.prune, self._settings.keep, every_ms))
-                    self._succeed()
+                    self._succeed(end)
             elif end is None or self._is_backup_due(archive.backups[-1], every_ms):
                 copy = await self._begin_backup(archive, opened)
-                wanted = self._state.applied
+                # The log comes first. A member that takes over would not notice a gap before the newest backup.
+                log_due_ms = 0
             else:
-                with trio.move_on_after(min(LOOK_S, log_every_ms / 1000)):
-                    await self._woken.wait()
-                    self._woken = trio.Event()
+                await self._pause(min(LOOK_S, log_every_ms / 1000))
 
     def _is_backup_due(self, newest: ArchivedFile, every_ms: int) -> bool:
         # `abs`, because a backup that was made with a wrong clock must not be the last one for years.
@@ -160,7 +154,7 @@ class BackupWriter:
         return await self._in_thread(partial(find, is_new=True)), None
 
     def _leader_lacks(self, index: int) -> bool:
-        return self._node.leader_id is not None and max(self._part.plan.commit, self._state.applied) < index
+        return 0 < self._part.plan.commit < index
 
     def _date_at(self, index: int) -> int | None:
         """The date of the last entry with commands up to `index`. None: the log does not reach back that far."""
@@ -168,7 +162,22 @@ class BackupWriter:
         dates = (date_of(log.slice(each, each, 1, 1)[0]) for each in range(index, log.snapshot_index, -1))
         return next(filter(None, dates), None)
 
-    async def _write_log(self, archive: Archive, end: ArchivedFile, last: int) -> ArchivedFile:
+    async def _write_log(self, archive: Archive, end: ArchivedFile) -> ArchivedFile | None:
+        """Write the entries behind `end` that are applied by now. Return the new end, or None if there is a gap."""
+        last = self._state.applied
+        if end.last >= last:  # an idle cluster has to notice, too, that its archive is gone
+            await self._in_thread(partial(archive.files.written_ms, archive.backups[-1].path))
+            self._succeed(end)
+        while end.last < last:
+            if end.last < self._node.log.snapshot_index:
+                hint = "the log has dropped entries that the archive lacks. The archive goes on with a new backup"
+                self._log.error("archive_has_gap", after_entry=end.last, hint=hint)
+                return None
+            end = await self._write_file(archive, end, last)
+            self._succeed(end)
+        return end
+
+    async def _write_file(self, archive: Archive, end: ArchivedFile, last: int) -> ArchivedFile:
         """Write one file with entries behind `end`, and return it."""
         log, size_bytes = self._node.log, 0
         entries: list[Entry] = []
@@ -181,7 +190,6 @@ class BackupWriter:
         skipped = [each.index for each in entries if self._skipped.get(each.index) == each.term]
         date_ms = next(filter(None, map(date_of, reversed(entries))), end.date_ms)
         await self._in_thread(partial(archive.add_log, entries, skipped, date_ms, self._date_ms(), self._node.id))
-        self._succeed()
         return archive.logs[-1]
 
     async def _begin_backup(self, archive: Archive, opened: ExitStack) -> Steps:
@@ -191,7 +199,7 @@ class BackupWriter:
         is_new = info is not None and all(each.last < info.meta.index for each in archive.backups)
         if not (self._has_fresh_snapshot and is_new):
             number = snapshots.request(self._state.applied)
-            await _wait_for(lambda: snapshots.outcome_of(number) is not None, LOOK_S / 10)
+            await _wait_for(lambda: snapshots.outcome_of(number) is not None)
             if isinstance(reason := snapshots.outcome_of(number), str):
                 raise NotDone(f"no snapshot could be taken: {reason}")
             info, self._has_fresh_snapshot = snapshots.newest, True
@@ -217,8 +225,17 @@ class BackupWriter:
                 nursery.cancel_scope.cancel()
         raise failure
 
+    async def _pause(self, seconds: float) -> None:
+        """Wait until this member is chosen or stops, but no longer than `seconds`."""
+        with trio.move_on_after(seconds):
+            await self._woken.wait()
+            self._woken = trio.Event()
+
+    def _wake(self) -> None:
+        self._woken.set()
+
     def _date_ms(self) -> int:
-        return self._member.date_us() // 1000
+        return max(0, self._member.date_us() // 1000)
 
     def _tell(self, offer: BackupOffer) -> None:
         self._offer = offer
@@ -227,18 +244,18 @@ class BackupWriter:
     def _fail(self, reason: Exception | str) -> None:
         if isinstance(reason, OSError):  # without the name of the file, which differs at each attempt
             reason = f"{self._settings.directory}: {reason.strerror}"
-        problem = str(reason)[:PROBLEM_LENGTH_MAX]
+        problem = visible(str(reason))[:PROBLEM_LENGTH_MAX]
         if problem != self._offer.problem:
             hint = "the cluster goes on, and members keep trying. INFO persistence shows the newest safe moment"
             self._log.error("archive_failed", reason=problem, hint=hint)
         self._tell(BackupOffer(problem=problem, is_able=False))
 
-    def _succeed(self) -> None:
+    def _succeed(self, end: ArchivedFile) -> None:
         if self._offer.problem:
             self._log.warning("archive_works_again", directory=self._settings.directory)
-            self._tell(BackupOffer())
+        self._tell(BackupOffer(end.last, end.date_ms))
 
 
-async def _wait_for(condition: Callable[[], bool], look_s: float = LOOK_S) -> None:
+async def _wait_for(condition: Callable[[], bool]) -> None:
     while not condition():  # noqa: ASYNC110 (the group has no events that trio could wait for)
-        await trio.sleep(look_s)
+        await trio.sleep(WAIT_S)

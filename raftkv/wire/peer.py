@@ -358,7 +358,7 @@ class BackupPlan(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=41)
     index: the last entry of the archive.
     safe_ms: the archive has all writes up to this date. 0: it has none, or nobody knows.
     problem: as in the offer of this member.
-    commit: the leader's commit index.
+    commit: the leader's commit index. 0: not known.
     """
 
     member: Number = 0

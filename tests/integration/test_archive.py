@@ -176,19 +176,33 @@ def test_the_cluster_goes_on_without_its_archive_and_says_so(tmp_path):
     assert "SET meanwhile 1" in raftkv("history", archive, "--keys", "*")
 
 
-def test_a_cluster_that_has_begun_anew_leaves_the_old_archive_alone(tmp_path):
+@pytest.mark.parametrize("writes", [1, 40])
+def test_a_cluster_that_has_lost_entries_leaves_its_old_archive_alone(tmp_path, writes):
     archive = tmp_path / "archive"
-    cluster = Cluster(tmp_path, 1, *flags(archive))
-    for writes in (20, 1):
-        with cluster, (member := cluster.wait_leader()).client() as client:
-            before = {path: path.read_bytes() for path in archive.glob("*/*")}
-            for _ in range(writes):
-                client("INCR", "n")
-            wait_archived(member)
-        shutil.rmtree(member.data)
-    assert before
-    assert all(path.read_bytes() == data for path, data in before.items())
+    [member] = cluster = Cluster(tmp_path, 1)
+
+    def live(count, *more):
+        member.start(*more)
+        try:
+            with cluster.wait_leader().client() as client:
+                for _ in range(count):
+                    client("INCR", "n")
+            if more:
+                wait_archived(member)
+        finally:
+            member.terminate()
+
+    live(0)
+    shutil.copytree(member.data, tmp_path / "copy")
+    live(20, *flags(archive))
+    before = {path: path.read_bytes() for path in archive.glob("*/*")}
+    shutil.rmtree(member.data)
+    (tmp_path / "copy").rename(member.data)
+    live(writes)
+    live(0, *flags(archive))
     old, new = sorted(archive.iterdir())
+    assert {path: path.read_bytes() for path in old.iterdir()} == before
     assert f"{new}: from" in raftkv("restore", archive, "--data", tmp_path / "new", code=2)
-    with restored(tmp_path / "new", old) as client:
-        assert client("GET", "n") == b"20"
+    for folder, count in ((old, 20), (new, writes)):
+        with restored(tmp_path / "new", folder) as client:
+            assert client("GET", "n") == b"%d" % count

@@ -11,12 +11,14 @@ not keep them without limit: the cluster goes on if the archive is gone.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import msgspec
 
 from raftkv.group.part import Group, Handlers, Part, Tick
 from raftkv.group.snapshots.manager import ENTRY_BYTES, Snapshots
+from raftkv.raft.state import Role
 from raftkv.wire.peer import BACKUPS_PROTOCOL, BackupOffer, BackupPlan
 
 INTERVAL_MS: Final = 1000
@@ -39,6 +41,9 @@ class Backups(Part):
         self.plan = BackupPlan()
         self.has_room = True
         """Whether this member's disk has room for entries that only the archive needs."""
+
+        self.on_chosen: Callable[[], None] = lambda: None
+        """Called when a plan names this member, and the one before did not."""
 
         self._snapshots = snapshots
         self._offers: dict[int, tuple[BackupOffer, int]] = {}
@@ -70,8 +75,14 @@ class Backups(Part):
         self._offers[sender] = offer, self.group.node.now_ms
 
     def _on_plan(self, sender: int, plan: BackupPlan) -> None:
-        if sender == self.group.node.leader_id:
-            self.plan = plan
+        node = self.group.node
+        if sender == node.leader_id:
+            before, self.plan = self.plan, plan
+            if before.member != node.id == plan.member:
+                self.on_chosen()
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        self.plan = msgspec.structs.replace(self.plan, commit=0)  # the next leader may be much further
 
     def on_link(self, peer: int, *, is_up: bool) -> None:
         if is_up:
@@ -79,11 +90,16 @@ class Backups(Part):
             if own := self._offers.get(self.group.node.id):
                 self._send(peer, own[0])
 
+    def on_lead(self) -> None:
+        self._look()
+
     def on_tick(self, tick: Tick) -> None:
+        if tick.now_ms >= self._due_ms:
+            self._look()
+
+    def _look(self) -> None:
         node = self.group.node
-        if tick.now_ms < self._due_ms:
-            return
-        self._due_ms = tick.now_ms + INTERVAL_MS
+        self._due_ms = node.now_ms + INTERVAL_MS
         for removed in self._offers.keys() - {node.id, *node.members}:
             del self._offers[removed]
         self._keep_entries()
@@ -92,7 +108,7 @@ class Backups(Part):
         self._commits.append(node.log.commit)
         told: list[BackupOffer | BackupPlan] = [self._offers[node.id][0]] if node.id in self._offers else []
         if self.group.may_propose:
-            self.plan = self._new_plan()
+            self._on_plan(node.id, self._new_plan())
             told.append(self.plan)
         for peer in sorted(self.group.links.connected):
             for message in told:
