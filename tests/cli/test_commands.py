@@ -53,7 +53,7 @@ def end_of_main(monkeypatch: pytest.MonkeyPatch, *arguments: str) -> object:
 
 
 GROUPS = {"wal": ["dump", "verify"], "member": ["add", "remove", "promote", "demote", "list"]}
-COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "backup", "restore", "recover"]
+COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "backup", "restore", "history", "recover"]
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_the_list_of_commands_is_complete_and_in_order() -> None:
     names = [line.split()[0] for line in output.partition("Commands:")[2].splitlines() if line.strip()]
     assert names == [
         *("serve", "dev", "status", "transfer", "member", "password"),
-        *("backup", "restore", "import", "export", "recover", "secret", "wal", "help", "settings"),
+        *("backup", "restore", "history", "import", "export", "recover", "secret", "wal", "help", "settings"),
     ]
     assert "..." not in output.partition("Commands:")[2]  # a description that is cut off
 
