@@ -15,9 +15,9 @@ from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
 from libc.string cimport memcmp, memcpy, memmove
 
-from raftkv.commands.replies import OK as _OK
+from raftkv.commands.replies import OK as _OK, Pairs as _Pairs, SetReply as _SetReply
 
-cdef object OK = _OK
+cdef object OK = _OK, Pairs = _Pairs, SetReply = _SetReply
 
 python = {}
 """Name -> the Python function. `has_compiled` fills this."""
@@ -59,12 +59,7 @@ cdef class Packed:
         return TYPE_NAMES[self.kind]
 
     def pieces(self):
-        cdef Py_ssize_t at = 0
-        cdef list pieces = [] if self.kind == LIST else [ENCODINGS[self.kind][self.is_compact]]
-        while at < self.size:
-            pieces.append(_word(self, at))
-            at = _behind(self, at)
-        return pieces
+        return _add_words(self, 0, self.words, [] if self.kind == LIST else [ENCODINGS[self.kind][self.is_compact]])
 
     def field(self, name):
         return _value_of(self, name) if self.kind == HASH else None
@@ -124,6 +119,16 @@ cdef inline Py_ssize_t _behind(Packed packed, Py_ssize_t at) noexcept:
 
 cdef inline object _word(Packed packed, Py_ssize_t at):
     return PyBytes_FromStringAndSize(<char *>packed.data + at + 1, packed.data[at])
+
+
+cdef list _add_words(Packed packed, Py_ssize_t first, Py_ssize_t end, list words):
+    """Append the words from number `first` up to `end`, which is not included. Return `words`."""
+    cdef Py_ssize_t number, at = 0
+    for number in range(end):
+        if number >= first:
+            words.append(_word(packed, at))
+        at = _behind(packed, at)
+    return words
 
 
 cdef Py_ssize_t _find(Packed packed, name) except -2:
@@ -215,6 +220,19 @@ cdef bint _integer(word, int64_t *number) except -1:
     if value > <uint64_t>INT64_MAX + is_negative:
         return False
     number[0] = -<int64_t>(value - 1) - 1 if is_negative else <int64_t>value
+    return True
+
+
+cdef bint _index_range(list argv, Py_ssize_t length, int64_t *first, int64_t *end) except -1:
+    """Like `index_range`, for the two words behind the key. Set `first` and `end`, and return whether the words are
+    integers."""
+    cdef int64_t start, stop
+    if not (_integer(argv[2], &start) and _integer(argv[3], &stop)):
+        return False
+    first[0] = max(0, start + length if start < 0 else start)
+    end[0] = min(length - 1, stop + length if stop < 0 else stop) + 1
+    if first[0] >= end[0]:
+        first[0] = end[0] = 0
     return True
 
 
@@ -394,6 +412,14 @@ def sismember(db, list argv not None):
     return _has(db, argv, SET, "sismember")
 
 
+def smembers(db, list argv not None):
+    cdef Packed packed = _peek(db, argv[1], SET)
+    if packed is None:
+        return python["smembers"](db, argv)
+    members = _add_words(packed, 0, packed.words, [])
+    return SetReply(sorted(members, key=int) if packed.is_compact else members)
+
+
 def scard(db, list argv not None):
     return _length(db, argv, SET, "scard")
 
@@ -424,15 +450,15 @@ cdef object _score_word(double score):
     return PyBytes_FromStringAndSize(<char *>word, SCORE_BYTES)
 
 
-def _add_one(db, key, score, name):
-    cdef Packed packed = _fetch(db, key, SORTED_SET, True)
+cdef int _set_score(db, key, Packed packed, name, double score) except -2:
+    """Like `SortedSet.set_score`. Return whether the member is new, or -1 if this is no usual case."""
     if packed is None or not packed.is_compact:
-        return python["_add_one"](db, key, score, name)
+        return -1
     cdef Py_ssize_t at = _find(packed, name)
     cdef bint is_new = packed.words == 0
-    if at >= 0 and _score_at(packed, at) == <double>score:
+    if at >= 0 and _score_at(packed, at) == score:
         return 0
-    word = _score_word(<double>score + 0.0)  # -0 becomes 0, as in `SortedSet.set_score`
+    word = _score_word(score + 0.0)  # -0 becomes 0
     if at < 0:
         thresholds = db.keyspace.thresholds
         if (
@@ -440,10 +466,53 @@ def _add_one(db, key, score, name):
             or _members(packed) >= <int64_t>thresholds.zset_max_listpack_entries
             or PyBytes_Size(name) > <int64_t>thresholds.zset_max_listpack_value
         ):
-            return python["_add_one"](db, key, score, name)
+            return -1
     _put(packed, name, word)
     _changed(db, key, packed, is_new)
-    return 1 if at < 0 else 0
+    return at < 0
+
+
+def _add_one(db, key, score, name):
+    cdef int added = _set_score(db, key, _fetch(db, key, SORTED_SET, True), name, score)
+    return python["_add_one"](db, key, score, name) if added < 0 else added
+
+
+def zincrby(db, list argv not None):
+    """Only for an increment that is an integer."""
+    cdef int64_t increment
+    cdef Py_ssize_t at
+    cdef double score
+    cdef Packed packed = _fetch(db, argv[1], SORTED_SET, True) if _integer(argv[2], &increment) else None
+    if packed is not None:
+        at = _find(packed, argv[3])
+        score = <double>increment + (0.0 if at < 0 else _score_at(packed, at))
+        if _set_score(db, argv[1], packed, argv[3], score) >= 0:
+            return score
+    return python["zincrby"](db, argv)
+
+
+def _list(db, list argv not None, by=None, reverse=None):
+    """Only for a range of ranks, with no other option than WITHSCORES."""
+    cdef int64_t first, end
+    cdef Py_ssize_t at = 0
+    cdef Packed packed = _peek(db, argv[1], SORTED_SET)
+    if (
+        packed is None
+        or by not in (None, b"RANK")
+        or not (len(argv) == 4 or (len(argv) == 5 and argv[4].upper() == b"WITHSCORES"))
+        or not _index_range(argv, _members(packed), &first, &end)
+    ):
+        return python["_list"](db, argv, by, reverse)
+    cdef list pairs = []
+    while at < packed.size:
+        pairs.append((_score_at(packed, at), _word(packed, at)))
+        at = _behind(packed, _behind(packed, at))
+    pairs.sort()
+    if reverse:
+        pairs.reverse()
+    if len(argv) == 4:
+        return [name for _, name in pairs[first:end]]
+    return Pairs([(name, score) for score, name in pairs[first:end]])
 
 
 def zrem(db, list argv not None):
@@ -503,6 +572,14 @@ cdef object _pop(db, list argv, bint left, name):
     _splice(packed, at, True, None)
     _changed(db, argv[1], packed, False)
     return element
+
+
+def lrange(db, list argv not None):
+    cdef int64_t first, end
+    cdef Packed packed = _peek(db, argv[1], LIST)
+    if packed is None or not _index_range(argv, packed.words, &first, &end):
+        return python["lrange"](db, argv)
+    return _add_words(packed, first, end, [])
 
 
 def llen(db, list argv not None):

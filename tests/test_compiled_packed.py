@@ -40,7 +40,7 @@ def unpacked_in(machine: RedisMachine) -> int:
     ("write", "read"),
     [
         ("hset k a 1", "hkeys k"),
-        ("sadd k a", "smembers k"),
+        ("sadd k a", "sscan k 0"),
         ("zadd k 1 a 2 b", "zrank k a"),
         ("rpush k a", "lindex k 0"),
     ],
@@ -73,7 +73,7 @@ def test_collections_that_one_command_has_used_together_are_packed_again(monkeyp
     client.call(b"sunion", *keys[:40])
     assert unpacked_in(client.machine) == 40
     for key in keys[40:]:
-        client.call(b"smembers", key)
+        client.call(b"srandmember", key)
     assert unpacked_in(client.machine) == 10
 
 

@@ -25,16 +25,17 @@ from raftkv.wire.resp_encode import encode_together
 from tests.redis_machine.casework import START_MS, context
 
 # H, S, Z, L: a key that is mostly a hash, a set, a sorted set or a list. K: any key. N: a name. V: a value. I: an
-# integer. F: a score. C: a count. The words behind "*" come several times.
+# integer. F: a score. C: a count. R: a rank. The words behind "*" come several times.
 DIRECT = """
 hset H * N V; hset H N V; hset H N V N; hmset H * N V; hincrby H N I; hdel H * N; hget H N; hmget H * N; hgetall H
 hexists H N; hlen H; sadd S * N; sadd S * I; sadd S I; srem S * N; srem S * I; sismember S N; scard S; zadd Z F N
-zadd Z F N; zrem Z * N; zscore Z N; zcard Z; lpush L * V; rpush L * V; rpush L V; lpop L; rpop L; llen L
+zadd Z F N; zrem Z * N; zscore Z N; zcard Z; lpush L * V; rpush L * V; rpush L V; lpop L; rpop L; llen L; smembers S
+zincrby Z I N; zrange Z R R; zrevrange Z R R withscores; zrange Z R R rev; zrangebyscore Z R R; lrange L R R
 """
 OTHERS = """
-hsetnx H N V; hincrbyfloat H N F; hkeys H; hscan H 0; hrandfield H C; smembers S; spop S; spop S C; smove S S N
+hsetnx H N V; hincrbyfloat H N F; hkeys H; hscan H 0; hrandfield H C; spop S; spop S C; smove S S N
 srandmember S C; sscan S 0; sunionstore S S S; sinter S S; zadd Z * F N; zincrby Z F N; zrange Z 0 -1 withscores
-zpopmin Z; zrandmember Z C; zscan Z 0; zunionstore Z 2 Z S; zrank Z N; lrange L 0 -1; lpop L C; lmove L L left right
+zpopmin Z; zrandmember Z C; zscan Z 0; zunionstore Z 2 Z S; zrank Z N; lpop L C; lmove L L left right
 ltrim L 1 C; lset L 0 V; sort L alpha by h*->1 get h*->2 get s*->1; sort S alpha store L; object encoding K; dump K
 type K; exists K K; mget K K; get K; set K V; del K; rename K K; copy K K replace; move K 1; pexpire K 50; pttl K
 scan 0 type hash; swapdb 0 1
@@ -58,8 +59,10 @@ def word(chance: Random, template: str) -> bytes:
         return chance.choice(ALL_KEYS if is_odd or template == "K" else KEYS[template])
     if template in ("N", "V") and is_odd:
         return chance.choice(ODD + INTEGERS)
-    if template == "I" and chance.random() < 0.3:
+    if template in ("I", "R") and chance.random() < 0.2:
         return chance.choice(INTEGERS)
+    if template == "R":
+        return b"%d" % chance.randint(-4, 4)
     if template in ("N", "V", "I", "C"):
         return b"%d" % chance.randrange(chance.choice((4, 4, 100)))
     return chance.choice(SCORES) if template == "F" else template.encode()

@@ -211,6 +211,7 @@ def lset(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("lrange", 4, "readonly", keys="RO access", script_walk=10_000)
+@has_compiled
 def lrange(db: Database, argv: list[bytes]) -> Reply:
     start, stop = integer(argv[2]), integer(argv[3])
     found = db.peek_as(argv[1], List)

@@ -136,6 +136,7 @@ def scard(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("smembers", 2, "readonly", keys="RO access")
+@has_compiled
 def smembers(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Set)
     return SetReply([] if found is None else _members_reply(db, found))

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, LazyItems, Pairs, Reply, as_replies
 from raftkv.commands.rows import Rows
+from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import index_range, integer
 from raftkv.redis.engine.database import Database
@@ -164,6 +165,7 @@ def zrange(db: Database, argv: list[bytes]) -> Reply:
     return as_replies(found.names(first, end))
 
 
+@has_compiled
 def _list(db: Database, argv: list[bytes], by: bytes | None = None, reverse: bool | None = None) -> Reply:
     options = _read_options(argv[4:], by, reverse, stores=False)
     find = _finder(db, options, argv[2], argv[3])

@@ -81,6 +81,7 @@ def _add_one(db: Database, key_name: bytes, score: float, name: bytes) -> int:
 
 
 @command("zincrby", 4, "write denyoom fast", keys="RW access update", event="zincr")
+@has_compiled
 def zincrby(db: Database, argv: list[bytes]) -> Reply:
     _, key_name, text, name = argv
     number = double(text)
