@@ -6,12 +6,13 @@ A `Packed` has the pieces of its collection (`Collection.pieces`) as words in on
 word has its length. A hash and a sorted set have two words for each member: the name, then the value or the score.
 
 A twin carries out its command if the key has a packed value, or gets one, and if the result fits. Otherwise it calls
-the Python function (`python[name]`), before it has changed anything.
+the Python function, before it has changed anything.
 """
 
 cimport cython
 from cpython.bytes cimport PyBytes_AsString, PyBytes_AsStringAndSize, PyBytes_FromStringAndSize, PyBytes_Size
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
+from cpython.object cimport PyObject, PyObject_CallFunctionObjArgs
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
 from libc.string cimport memcmp, memcpy, memmove
 
@@ -19,8 +20,14 @@ from raftkv.commands.replies import OK as _OK, Pairs as _Pairs, SetReply as _Set
 
 cdef object OK = _OK, Pairs = _Pairs, SetReply = _SetReply
 
-python = {}
+cdef dict _python = {}
+python = _python
 """Name -> the Python function. `has_compiled` fills this."""
+
+
+cdef inline object _in_python(name, db, argv):
+    """Call the Python function. Each command on a large collection comes here, so this makes no tuple of arguments."""
+    return PyObject_CallFunctionObjArgs(_python[name], <PyObject *>db, <PyObject *>argv, NULL)
 
 
 # ---- the packed form
@@ -271,19 +278,19 @@ cdef int _changed(db, key, Packed packed, bint is_new) except -1:
 
 cdef object _length(db, list argv, int kind, name):
     cdef Packed packed = _peek(db, argv[1], kind)
-    return python[name](db, argv) if packed is None else _members(packed)
+    return _in_python(name, db, argv) if packed is None else _members(packed)
 
 
 cdef object _has(db, list argv, int kind, name):
     cdef Packed packed = _peek(db, argv[1], kind)
-    return python[name](db, argv) if packed is None else (0 if _find(packed, argv[2]) < 0 else 1)
+    return _in_python(name, db, argv) if packed is None else (0 if _find(packed, argv[2]) < 0 else 1)
 
 
 cdef object _discard(db, list argv, int kind, name):
     cdef Py_ssize_t number, at, removed = 0
     cdef Packed packed = _fetch(db, argv[1], kind, False)
     if packed is None:
-        return python[name](db, argv)
+        return _in_python(name, db, argv)
     for number in range(2, len(argv)):
         at = _find(packed, argv[number])
         if at >= 0:
@@ -299,14 +306,14 @@ cdef object _discard(db, list argv, int kind, name):
 
 def hget(db, list argv not None):
     cdef Packed packed = _peek(db, argv[1], HASH)
-    return python["hget"](db, argv) if packed is None else _value_of(packed, argv[2])
+    return _in_python("hget", db, argv) if packed is None else _value_of(packed, argv[2])
 
 
 def hmget(db, list argv not None):
     cdef Py_ssize_t number
     cdef Packed packed = _peek(db, argv[1], HASH)
     if packed is None:
-        return python["hmget"](db, argv)
+        return _in_python("hmget", db, argv)
     return [_value_of(packed, argv[number]) for number in range(2, len(argv))]
 
 
@@ -314,13 +321,29 @@ def hgetall(db, list argv not None):
     cdef Py_ssize_t at = 0, value_at
     cdef Packed packed = _peek(db, argv[1], HASH)
     if packed is None:
-        return python["hgetall"](db, argv)
+        return _in_python("hgetall", db, argv)
     cdef dict fields = {}
     while at < packed.size:
         value_at = _behind(packed, at)
-        fields[_word(packed, at)] = _word(packed, value_at)
+        fields[_field_name(packed, at)] = _word(packed, value_at)
         at = _behind(packed, value_at)
     return fields
+
+
+cdef list _field_names = [b""] * 256
+# Many hashes have the same fields. To find a name here is quicker than to make it and to compute its hash for a dict.
+
+
+cdef object _field_name(Packed packed, Py_ssize_t at):
+    """Like `_word`."""
+    cdef unsigned char place = 0, length = packed.data[at]
+    cdef Py_ssize_t number
+    for number in range(at, at + 1 + length):
+        place = 31 * place + packed.data[number]
+    name = _field_names[place]
+    if PyBytes_Size(name) != length or memcmp(PyBytes_AsString(name), packed.data + at + 1, length):
+        name = _field_names[place] = _word(packed, at)
+    return name
 
 
 def hexists(db, list argv not None):
@@ -337,11 +360,11 @@ def hdel(db, list argv not None):
 
 def hset(db, list argv not None):
     cdef Py_ssize_t created = _set_fields(db, _fetch_hash(db, argv), argv)
-    return python["hset"](db, argv) if created < 0 else created
+    return _in_python("hset", db, argv) if created < 0 else created
 
 
 def hmset(db, list argv not None):
-    return python["hmset"](db, argv) if _set_fields(db, _fetch_hash(db, argv), argv) < 0 else OK
+    return _in_python("hmset", db, argv) if _set_fields(db, _fetch_hash(db, argv), argv) < 0 else OK
 
 
 cdef Packed _fetch_hash(db, list argv):
@@ -379,7 +402,7 @@ def hincrby(db, list argv not None):
             total = <object>(before + increment)
             if _set_fields(db, packed, [None, argv[1], argv[2], b"%d" % total]) >= 0:
                 return total
-    return python["hincrby"](db, argv)
+    return _in_python("hincrby", db, argv)
 
 
 # ---- sets (redis/commands/sets.py)
@@ -389,7 +412,7 @@ def sadd(db, list argv not None):
     cdef int64_t unused
     cdef Packed packed = _fetch(db, argv[1], SET, True)
     if packed is None or _room_for(packed, argv, 2) < 0:
-        return python["sadd"](db, argv)
+        return _in_python("sadd", db, argv)
     cdef bint is_new = packed.words == 0
     for number in range(2, len(argv)):
         if _put(packed, argv[number], None):
@@ -415,7 +438,7 @@ def sismember(db, list argv not None):
 def smembers(db, list argv not None):
     cdef Packed packed = _peek(db, argv[1], SET)
     if packed is None:
-        return python["smembers"](db, argv)
+        return _in_python("smembers", db, argv)
     members = _add_words(packed, 0, packed.words, [])
     return SetReply(sorted(members, key=int) if packed.is_compact else members)
 
@@ -474,7 +497,7 @@ cdef int _set_score(db, key, Packed packed, name, double score) except -2:
 
 def _add_one(db, key, score, name):
     cdef int added = _set_score(db, key, _fetch(db, key, SORTED_SET, True), name, score)
-    return python["_add_one"](db, key, score, name) if added < 0 else added
+    return _python["_add_one"](db, key, score, name) if added < 0 else added
 
 
 def zincrby(db, list argv not None):
@@ -488,7 +511,7 @@ def zincrby(db, list argv not None):
         score = <double>increment + (0.0 if at < 0 else _score_at(packed, at))
         if _set_score(db, argv[1], packed, argv[3], score) >= 0:
             return score
-    return python["zincrby"](db, argv)
+    return _in_python("zincrby", db, argv)
 
 
 def _list(db, list argv not None, by=None, reverse=None):
@@ -502,7 +525,7 @@ def _list(db, list argv not None, by=None, reverse=None):
         or not (len(argv) == 4 or (len(argv) == 5 and argv[4].upper() == b"WITHSCORES"))
         or not _index_range(argv, _members(packed), &first, &end)
     ):
-        return python["_list"](db, argv, by, reverse)
+        return _python["_list"](db, argv, by, reverse)
     cdef list pairs = []
     while at < packed.size:
         pairs.append((_score_at(packed, at), _word(packed, at)))
@@ -522,7 +545,7 @@ def zrem(db, list argv not None):
 def zscore(db, list argv not None):
     cdef Packed packed = _peek(db, argv[1], SORTED_SET)
     if packed is None:
-        return python["zscore"](db, argv)
+        return _in_python("zscore", db, argv)
     cdef Py_ssize_t at = _find(packed, argv[2])
     return None if at < 0 else <object>_score_at(packed, at)
 
@@ -545,7 +568,7 @@ cdef object _push(db, list argv, bint left, name):
     cdef Py_ssize_t number
     cdef Packed packed = _fetch(db, argv[1], LIST, True)
     if packed is None or _room_for(packed, argv, 2) < 0:
-        return python[name](db, argv)
+        return _in_python(name, db, argv)
     cdef bint is_new = packed.words == 0
     for number in range(2, len(argv)):
         _splice(packed, 0 if left else packed.size, False, argv[number])
@@ -565,7 +588,7 @@ cdef object _pop(db, list argv, bint left, name):
     cdef Py_ssize_t at = 0
     cdef Packed packed = _fetch(db, argv[1], LIST, False) if len(argv) == 2 else None
     if packed is None:
-        return python[name](db, argv)
+        return _in_python(name, db, argv)
     while not left and _behind(packed, at) < packed.size:
         at = _behind(packed, at)
     element = _word(packed, at)
@@ -578,7 +601,7 @@ def lrange(db, list argv not None):
     cdef int64_t first, end
     cdef Packed packed = _peek(db, argv[1], LIST)
     if packed is None or not _index_range(argv, packed.words, &first, &end):
-        return python["lrange"](db, argv)
+        return _in_python("lrange", db, argv)
     return _add_words(packed, first, end, [])
 
 

@@ -409,6 +409,8 @@ class Database:
 
     def peek_as(self, key: bytes, kind: type[C]) -> C | None:
         """Like `peek`, but raise Refused if the key holds another type."""
+        if not self.overdue and type(usual := self.values.get(key)) is kind:
+            return usual
         value = self.peek(key)
         if value is None or type(value) is kind:
             return value
@@ -416,6 +418,8 @@ class Database:
 
     def fetch_as(self, key: bytes, kind: type[C]) -> C | None:
         """Like `fetch`, but raise Refused if the key holds another type."""
+        if not self.has_observers and type(usual := self.values.get(key)) is kind:
+            return usual
         value = self.fetch(key)
         if value is None or type(value) is kind:
             return value
