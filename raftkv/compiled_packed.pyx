@@ -33,7 +33,7 @@ cdef inline object _in_python(name, db, argv):
 # ---- the packed form
 
 cdef enum:
-    WORDS_MAX = 64  # A search takes 3 ns for each word, and to unpack and pack again about 100.
+    WORDS_MAX = 64  # More would make it too slow to unpack a value, and to pack it again.
     WORD_BYTES_MAX = 255
     BYTES_MAX = 2048
     SCORE_BYTES = 8
@@ -514,18 +514,27 @@ def zincrby(db, list argv not None):
     return _in_python("zincrby", db, argv)
 
 
+def zrange(db, list argv not None):
+    reply = _range_of_ranks(db, argv, False)
+    return _in_python("zrange", db, argv) if reply is None else reply
+
+
 def _list(db, list argv not None, by=None, reverse=None):
-    """Only for a range of ranks, with no other option than WITHSCORES."""
+    reply = _range_of_ranks(db, argv, reverse) if by == b"RANK" else None
+    return _python["_list"](db, argv, by, reverse) if reply is None else reply
+
+
+cdef object _range_of_ranks(db, list argv, bint reverse):
+    """Carry out ZRANGE or ZREVRANGE with no other option than WITHSCORES. Return None if this is no usual case."""
     cdef int64_t first, end
     cdef Py_ssize_t at = 0
     cdef Packed packed = _peek(db, argv[1], SORTED_SET)
     if (
         packed is None
-        or by not in (None, b"RANK")
         or not (len(argv) == 4 or (len(argv) == 5 and argv[4].upper() == b"WITHSCORES"))
         or not _index_range(argv, _members(packed), &first, &end)
     ):
-        return _python["_list"](db, argv, by, reverse)
+        return None
     cdef list pairs = []
     while at < packed.size:
         pairs.append((_score_at(packed, at), _word(packed, at)))

@@ -151,6 +151,7 @@ def _limit(first: int, end: int, options: _RangeOptions) -> tuple[int, int]:
 
 
 @command("zrange", -4, "readonly", keys="RO access")
+@has_compiled
 def zrange(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 4:
         return _list(db, argv)

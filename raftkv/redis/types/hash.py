@@ -41,8 +41,7 @@ class Hash(DictCollection[bytes]):
             yield value
 
     def pieces(self) -> Iterator[bytes]:
-        yield self.encoding.encode()
-        yield from chain.from_iterable(self.members.items())
+        return chain([self.encoding.encode()], chain.from_iterable(self.members.items()))
 
     @classmethod
     def from_pieces(cls, pieces: list[bytes]) -> Self:

@@ -7,7 +7,8 @@ members) it is a sorted Python list of pairs, which is the fastest for so few. I
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
+from itertools import chain
 from math import inf, nextafter
 from struct import Struct
 from typing import Any, Final, NamedTuple, Self
@@ -228,7 +229,7 @@ class SortedSet(DictCollection[float]):
 
     @classmethod
     def from_pieces(cls, pieces: list[bytes]) -> Self:
-        scores: Iterable[float] = (_DOUBLE.unpack(piece)[0] for piece in pieces[2::2])
+        scores = chain.from_iterable(map(_DOUBLE.unpack, pieces[2::2]))
         return cls(dict(zip(pieces[1::2], scores, strict=True)), is_compact=pieces[0] == _COMPACT)
 
     def size_bytes(self, samples: int) -> int:
