@@ -190,6 +190,7 @@ class Meter:
     longest_ns: the longest time that commands have taken together, since somebody set this to 0.
     errors: first word of an error reply -> how often it was sent.
     expired_keys, evicted_keys: how many keys were removed because their time was over, or to make room.
+    expired_fields: how many fields of hashes were removed because their time was over.
     keys_found, keys_missing: how often a read has looked up a key that was there, or was not there. Reads of a single
         key are not in `keys_found`: see `redis/lookups.py`.
     """
@@ -223,7 +224,7 @@ class Meter:
         """The figures of commands without subcommands, by the name as clients have spelled it."""
 
         self.errors: Counter[str] = Counter()
-        self.expired_keys = self.evicted_keys = 0
+        self.expired_keys = self.evicted_keys = self.expired_fields = 0
         self.keys_found = self.keys_missing = 0
 
     def calls_of(self, names: Iterable[str]) -> int:

@@ -212,6 +212,7 @@ class RedisMachine(StateMachine):
             },
             "Keyspace": {f"db{number}": _sizes(database) for number, database in databases if database.values},
             "Stats": {
+                "expired_subkeys": str(self._meter.expired_fields),
                 "expired_keys": str(self._meter.expired_keys),
                 "evicted_keys": str(self._meter.evicted_keys),
                 **lookups.fields(self._meter),
@@ -496,7 +497,7 @@ def _value_parts(value: Stored) -> Iterator[bytes]:
 
 def _sizes(database: Database) -> str:
     """Return the sizes for INFO. `avg_ttl` is the average remaining time of the keys that expire, in milliseconds of
-    log time."""
+    log time. `subexpiry` is the number of hashes that have fields with deadlines."""
     expiring = len(database.expires)
     mean_ms = database.deadline_sum_ms // expiring - database.keyspace.log_time_ms if expiring else 0
-    return f"keys={len(database.values)},expires={expiring},avg_ttl={max(0, mean_ms)}"
+    return f"keys={len(database.values)},expires={expiring},avg_ttl={max(0, mean_ms)},subexpiry={database.hashes.count}"

@@ -10,8 +10,8 @@ not a part of the state. While nobody listens, nothing here runs, because the ma
 
 While somebody listens, each writing command has a handler from `notifying`. The databases note which keys the command
 changes (`engine/notifier.py`). Afterwards `EVENTS` tells what these changes are called: like the command, unless its
-row has an `event`. So the handlers know nothing of notifications. Only streams have events that do not follow from
-changes, and tell them with `Database.tell`.
+row has an `event`. So the handlers know nothing of notifications. Only streams and the commands on deadlines of
+fields have events that do not follow from changes, and tell them with `Database.tell`.
 
 Redis has a letter for each class of events. The setting is made of these letters.
 """
@@ -25,6 +25,7 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
 from raftkv.commands.rows import Row
+from raftkv.redis.commands import hash_expiry
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.notifier import CLASSES, IN_ALL, Notifier
 from raftkv.redis.registry import ROWS
@@ -92,7 +93,7 @@ def _publish(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None:
         for letter, event, change in EVENTS[argv[0].lower().decode()](argv, changes):
             notifier.publish(letter, event.encode(), change.number, change.key)
     for told in notifier.told:
-        notifier.publish("t", *told)
+        notifier.publish(*told)
 
 
 def _telling_misses(row: Command, handler: Handler) -> Handler:
@@ -226,14 +227,14 @@ def _move(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:  # noqa:
 
 
 def _only_new(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:  # noqa: ARG001
-    """XSETID and the commands on consumer groups. They do not count as changes, except for XGROUP CREATE with a new
-    key."""
+    """Commands that tell their events themselves, except that a key is new."""
     for change in changes:
         yield from _new(change)
 
 
 _SPECIAL: Final[dict[str, Events]] = {
     **dict.fromkeys(("xsetid", "xgroup", "xreadgroup", "xack", "xclaim", "xautoclaim"), _only_new),
+    **dict.fromkeys((row.name for row in hash_expiry.command.rows if row.kind is Kind.WRITE), _only_new),
     "copy": _replaces("g", "copy_to", always_new=True),
     "restore": _replaces("g", "restore", always_new=True),
     "set": _set,

@@ -58,6 +58,7 @@ from raftkv.redis.engine.script_store import STEPS_MAX, StoredScript
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
 from raftkv.redis.engine.watches import WatchEntry
+from raftkv.redis.types.expiring_hash import FIRST_PIECES, ExpiringHash
 from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.list import List
 from raftkv.redis.types.rope import ROPE_BYTES_MIN, Rope, String
@@ -408,10 +409,16 @@ def _string_from_pieces(pieces: list[bytes]) -> String:
     return pieces[0] if len(pieces) == 1 else Rope.from_pieces(pieces)
 
 
+def _has_deadlines(kind: str, pieces: list[bytes]) -> bool:
+    return kind == Hash.type_name and pieces[0] in FIRST_PIECES.values()
+
+
 def value_from(kind: str, pieces: list[bytes]) -> Value:
     """Return a value from the content of all its records. `kind`: its type name. Raises StorageCorrupt."""
     if kind == STRING_TYPE:
         return _string_from_pieces(pieces)
+    if _has_deadlines(kind, pieces):
+        return ExpiringHash.from_pieces(pieces)
     if kind in _TYPES:
         return _TYPES[kind].from_pieces(pieces)
     raise StorageCorrupt(f"the snapshot holds a {kind!r}, which this version of raftkv does not know")
@@ -450,6 +457,9 @@ class _Reader:
         self._space = keyspace
         self._values: list[dict[bytes, Stored]] = [{} for _ in keyspace.databases]
         self._expires: list[dict[bytes, int]] = [{} for _ in keyspace.databases]
+        self._hashes: list[list[bytes]] = [[] for _ in keyspace.databases]
+        """For each database: the keys whose fields have deadlines."""
+
         self._watched: list[WatchEntry] = []
         self._unfinished: dict[tuple[int, bytes], list[bytes]] = {}
         self._head: SnapshotHead | None = None
@@ -481,8 +491,8 @@ class _Reader:
             raise StorageCorrupt(f"the snapshot is incomplete: {keys} keys, {told}")
         # The watches come first, because `Database.load` sets `has_observers`.
         self._space.watches.load(self._head.watch_version, self._watched)
-        for database, values, expires in zip(self._space.databases, self._values, self._expires, strict=True):
-            database.load(values, expires)
+        for number, database in enumerate(self._space.databases):
+            database.load(self._values[number], self._expires[number], self._hashes[number])
 
     def _take_head(self, head: SnapshotHead) -> None:
         if not 1 <= head.format <= FORMAT:
@@ -506,7 +516,11 @@ class _Reader:
         if record.more:
             return
         del self._unfinished[record.database, record.name]
-        value = packed_from(record.type_name, pieces) or value_from(record.type_name, pieces)
+        if _has_deadlines(record.type_name, pieces):
+            self._hashes[record.database].append(record.name)
+            value: Stored = value_from(record.type_name, pieces)
+        else:
+            value = packed_from(record.type_name, pieces) or value_from(record.type_name, pieces)
         self._values[record.database][record.name] = value
         if record.deadline_ms is not None:
             self._expires[record.database][record.name] = record.deadline_ms

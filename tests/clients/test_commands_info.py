@@ -78,7 +78,7 @@ def test_info_counts(client: Client, cluster: Cluster) -> None:
     assert (shown["uptime_in_seconds"], shown["uptime_in_days"]) == ("90", "0")
     assert (shown["connected_clients"], shown["total_commands_processed"]) == ("1", "1")
     assert shown["process_id"] == str(os.getpid())
-    assert shown["db0"] == "keys=1,expires=0,avg_ttl=0"
+    assert shown["db0"] == "keys=1,expires=0,avg_ttl=0,subexpiry=0"
     assert int(shown["used_memory"]) > 1_000_000
     assert len(shown["run_id"]) == len(shown["master_replid"]) == 40
 

@@ -159,8 +159,8 @@ def test_info_shows_the_keyspace(client: MachineClient) -> None:
     client.database = 3
     client.call(b"SET", b"a", b"1")
     assert client.machine.info()["Keyspace"] == {
-        "db0": "keys=3,expires=2,avg_ttl=2000",
-        "db3": "keys=1,expires=0,avg_ttl=0",
+        "db0": "keys=3,expires=2,avg_ttl=2000,subexpiry=0",
+        "db3": "keys=1,expires=0,avg_ttl=0,subexpiry=0",
     }
 
 

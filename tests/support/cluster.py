@@ -32,6 +32,7 @@ from raftkv.net.event_loop import EventLoop, Traffic
 from raftkv.raft.membership import Membership
 from raftkv.server.machine_loading import make_machine
 from raftkv.settings import Settings
+from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
 from raftkv.wire.peer import FOR_SUBSCRIBERS, PeerMessage
 from tests.support.redis_server import encode_command, read_reply
@@ -91,7 +92,11 @@ class Cluster:
         self._flags["members"] = ",".join(f"{number}={address}" for number, address in members.items())
         settings = self._settings_of(at)
         self.stores = {number: MemoryLogStore() for number in members}
-        self.replicas = {number: self._make_replica(number, settings, self.stores[number]) for number in members}
+        self._snapshots = {number: MemorySnapshotStore() for number in members}
+        self.replicas = {
+            number: self._make_replica(number, settings, self.stores[number], self._snapshots[number])
+            for number in members
+        }
         for number, replica in self.replicas.items():
             for peer in members.keys() - {number}:
                 replica.on_link_up(peer, replica.machine.version if newest else 1)
@@ -146,13 +151,30 @@ class Cluster:
                 user.on_link_down(peer)
                 user.on_link_up(peer)
 
-    def _make_replica(self, number: int, settings: Settings, store: MemoryLogStore) -> Replica:
+    def restart(self, number: int) -> None:
+        """Start a member again, from its newest snapshot and its log. It loses its clients."""
+        old = self.stores[number]
+        position, entries = old._log
+        store = self.stores[number] = MemoryLogStore(
+            [Write(entries=entries, hard_state=old._hard_state, snapshot_position=position)]
+        )
+        replica = self._make_replica(number, self._settings_of(number), store, self._snapshots[number])
+        self.replicas[number] = replica
+        if (port := self.ports.pop(number, None)) is not None:
+            self._close_port(port)
+        for peer in self.replicas.keys() - {number}:
+            replica.on_link_up(peer, replica.machine.version)
+            self.replicas[peer].on_link_up(number, replica.machine.version)
+
+    def _make_replica(
+        self, number: int, settings: Settings, store: MemoryLogStore, snapshots: MemorySnapshotStore | None = None
+    ) -> Replica:
         return Replica(
             number,
             Membership.founding(settings.cluster.members),
             machine=make_machine(settings),
             store=store,
-            snapshots=MemorySnapshotStore(),
+            snapshots=snapshots or MemorySnapshotStore(),
             settings=group_settings(settings),
             random=Random(number),
             now_ms=self.now_ms,
@@ -244,11 +266,14 @@ class Cluster:
                 port._server.on_tick()
             self.run()
 
+    def _close_port(self, port: ClientPort) -> None:
+        for connection in list(port._server.clients.values()):
+            connection.close("test is over")
+        port.close()
+
     def close(self) -> None:
         for port in self.ports.values():
-            for connection in list(port._server.clients.values()):
-                connection.close("test is over")
-            port.close()
+            self._close_port(port)
         for client in self.clients:
             client.close()
         self.event_loop.close()

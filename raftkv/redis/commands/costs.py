@@ -32,6 +32,7 @@ from raftkv.redis.engine.values import LISTED_MAX, Stored
 from raftkv.redis.engine.versions import DATABASES_COUNT_SINCE
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.types.chunked_list import CHUNK_MAX
+from raftkv.redis.types.expiring_hash import ExpiringHash
 from raftkv.redis.types.list import List
 from raftkv.redis.types.rope import EDIT_BYTES_MAX, Rope
 from raftkv.redis.types.stream import Stream
@@ -200,6 +201,8 @@ def copy(db: Database, argv: list[bytes]) -> Cost:
     stream = _stream(db, argv, 1)
     if stream is not None:  # the next command may need its own copy of a group with all consumers
         return Cost(len(stream) // 5)
+    if type(stored := db.values.get(argv[1])) is ExpiringHash:  # ended fields are copied, too
+        return Cost(len(stored) // 5 + len(stored.deadlines))
     members = _members(db, argv[1])
     if not isinstance(db.peek(argv[1]), List):
         return Cost(members // 5)

@@ -16,6 +16,7 @@ from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.rdb.payload import WrongFooter, payload_of, value_of
+from raftkv.redis.types.expiring_hash import ExpiringHash
 from raftkv.redis.types.rope import String
 from raftkv.redis.types.stream import Stream
 
@@ -82,10 +83,16 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     if isinstance(value, Stream):
         value.cut_long_nodes()
     deadline_ms = ttl_ms + (-keyspace.date_ahead_ms if b"ABSTTL" in options else keyspace.log_time_ms)
-    if ttl_ms and (deadline_ms <= keyspace.log_time_ms or deadline_ms + keyspace.date_ahead_ms > INT64_MAX):
-        db.remove(name)  # Redis also treats a deadline that does not fit into 64 bits as one that has passed
+    # Redis also treats a deadline that does not fit into 64 bits as one that has passed.
+    is_over = ttl_ms and (deadline_ms <= keyspace.log_time_ms or deadline_ms + keyspace.date_ahead_ms > INT64_MAX)
+    if isinstance(value, ExpiringHash):
+        value.remove_ended(keyspace.log_time_ms, len(value))
+        is_over = is_over or not value
+    if is_over:
+        db.remove(name)
         return OK
     db.replace(name, value)
+    db.note_deadlines(name)
     if ttl_ms:
         db.expire_at(name, deadline_ms)
     return OK

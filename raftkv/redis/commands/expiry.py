@@ -19,8 +19,8 @@ from raftkv.redis.engine.database import Database
 
 command: Final = Rows("generic", acl="keyspace")
 
-_NO_KEY: Final = -2
-_NO_DEADLINE: Final = -1
+NOT_THERE: Final = -2
+NO_DEADLINE: Final = -1
 _NX_WITH_OTHERS: Final = Error("ERR NX and XX, GT or LT options at the same time are not compatible")
 _GT_WITH_LT: Final = Error("ERR GT and LT options at the same time are not compatible")
 
@@ -48,7 +48,7 @@ def pexpireat(db: Database, argv: list[bytes]) -> Reply:
 def _expire(db: Database, argv: list[bytes], unit: bytes, name: str) -> Reply:
     conditions = _conditions(argv)
     deadline_ms = deadline(argv[2], unit, db.keyspace, name)
-    if db.fetch_stored(argv[1]) is None or not _allow(conditions, db.expires.get(argv[1]), deadline_ms):
+    if db.fetch_stored(argv[1]) is None or not allow(conditions, db.expires.get(argv[1]), deadline_ms):
         return 0
     db.expire_at(argv[1], deadline_ms)
     return 1
@@ -70,7 +70,7 @@ def _conditions(argv: list[bytes]) -> set[bytes]:
     return conditions
 
 
-def _allow(conditions: set[bytes], old_deadline_ms: int | None, deadline_ms: int) -> bool:
+def allow(conditions: set[bytes], old_deadline_ms: int | None, deadline_ms: int) -> bool:
     """Whether the conditions allow the new deadline. A key without a deadline counts as if it had an infinitely late
     one."""
     if b"NX" in conditions and old_deadline_ms is not None:
@@ -111,9 +111,9 @@ def _remaining_ms(db: Database, name: bytes, since_ms: int) -> int:
     """The milliseconds from `since_ms` to the deadline. At least 0, because negative numbers mean that there is no key
     or no deadline."""
     if db.peek_stored(name) is None:
-        return _NO_KEY
+        return NOT_THERE
     deadline_ms = db.expires.get(name)
-    return _NO_DEADLINE if deadline_ms is None else max(0, deadline_ms - since_ms)
+    return NO_DEADLINE if deadline_ms is None else max(0, deadline_ms - since_ms)
 
 
 def _seconds(milliseconds: int) -> int:

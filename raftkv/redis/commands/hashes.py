@@ -7,6 +7,7 @@ Redis, because OBJECT ENCODING and DUMP show it.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN, parse_integer
@@ -33,10 +34,15 @@ _INCREMENT_NOT_FINITE: Final = Error("ERR value is NaN or Infinity")
 # Write
 
 
-def _hash_to_write(db: Database, name: bytes) -> Hash:
-    """Return the hash at a key, or a new one that is not stored yet. Raises Refused."""
+def _hash_to_write(db: Database, name: bytes, fields: Iterable[bytes]) -> Hash:
+    """Return the hash at a key, or a new one that is not stored yet. `fields`: those that the command names. Raises
+    Refused."""
     found = db.fetch_as(name, Hash)
-    return Hash() if found is None else found
+    if found is None:
+        return Hash()
+    if db.overdue:
+        db.remove_ended(name, found, fields)
+    return found
 
 
 def _store(db: Database, name: bytes, changed: Hash) -> None:
@@ -67,11 +73,14 @@ def hmset(db: Database, argv: list[bytes]) -> Reply:
 def _set_fields(db: Database, argv: list[bytes]) -> int:
     """Return how many of the fields are new."""
     name, thresholds = argv[1], db.keyspace.thresholds
-    target = _hash_to_write(db, name)
-    words = argv[2:]
+    fields = argv[2::2]
+    target = _hash_to_write(db, name, fields)
     created = 0
-    for at in range(0, len(words), 2):
-        created += target.set(words[at], words[at + 1], thresholds)
+    for at in range(2, len(argv), 2):
+        created += target.set(argv[at], argv[at + 1], thresholds)
+    if target.deadlines:
+        for field in fields:
+            target.persist(field)
     _store(db, name, target)
     return created
 
@@ -79,7 +88,7 @@ def _set_fields(db: Database, argv: list[bytes]) -> int:
 @command("hsetnx", 4, "write denyoom fast", keys="RW insert", event="hset")
 def hsetnx(db: Database, argv: list[bytes]) -> Reply:
     _, name, field, value = argv
-    target = _hash_to_write(db, name)
+    target = _hash_to_write(db, name, (field,))
     if field in target.members:
         return 0
     _set_field(db, name, target, field, value)
@@ -97,6 +106,8 @@ def hdel(db: Database, argv: list[bytes]) -> Reply:
     target = db.fetch_as(argv[1], Hash)
     if target is None:
         return 0
+    if db.overdue:
+        db.remove_ended(argv[1], target, argv[2:])
     removed = sum(target.discard(field) for field in argv[2:])
     if removed:
         db.touch_or_remove(argv[1], target)
@@ -108,7 +119,7 @@ def hdel(db: Database, argv: list[bytes]) -> Reply:
 def hincrby(db: Database, argv: list[bytes]) -> Reply:
     _, name, field, text = argv
     increment = integer(text)
-    target = _hash_to_write(db, name)
+    target = _hash_to_write(db, name, (field,))
     before = parse_integer(target.members.get(field, b"0"))
     if before is None:
         return _VALUE_NOT_AN_INTEGER
@@ -125,7 +136,7 @@ def hincrbyfloat(db: Database, argv: list[bytes]) -> Reply:
     increment = long_double(text)
     if isinstance(increment, float):
         return _INCREMENT_NOT_FINITE
-    target = _hash_to_write(db, name)
+    target = _hash_to_write(db, name, (field,))
     total = add(long_double(target.members.get(field, b"0"), _VALUE_NOT_A_FLOAT), increment)
     if total is None or isinstance(total, float):
         return NOT_FINITE

@@ -128,6 +128,7 @@ def _place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, 
     if db.fetch_stored(name) is not None and not replace:
         return False
     db.replace(name, value)
+    db.note_deadlines(name)
     if deadline_ms is not None:
         db.expire_at(name, deadline_ms)
     return True

@@ -19,12 +19,16 @@ million keys with the same deadline would stop the member. If some are left, `ov
 look-up compare times. Which keys are removed depends on deadlines and keys alone. It never depends on the state of the
 heap, which differs on a member that was restored from a snapshot.
 
+Fields of hashes end by the same rules. `hashes` finds the next ones (field_expiry.py), an entry removes
+SWEEP_FIELDS_MAX at most, and `overdue` is true if some are left. A key is gone, too, when all its fields have ended.
+
 Rules for command handlers:
 
 - A command that only reads uses `peek`. A command that writes uses `fetch`, which also removes an overdue key.
 - Only a collection from `fetch` may be changed in place. After the change, call `touch` or `touch_or_remove`. Keep the
   collection in a variable until then: one that nobody refers to may be packed (packed.py).
 - `peek_stored` and `fetch_stored` do not unpack. They are quicker if only existence, type or length matter.
+- A hash from `fetch` may have ended fields. Call `remove_ended` with the fields that the command names.
 
 Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py), watched keys
 (watches.py), awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
@@ -46,6 +50,7 @@ from raftkv.commands.replies import LazyItems, Reply
 from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
 from raftkv.redis.engine import lazy_free
+from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_later, free_some
@@ -59,12 +64,17 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value
 from raftkv.redis.engine.versions import NEWEST, PUT_OFF_SINCE
 from raftkv.redis.engine.watches import Watches
+from raftkv.redis.types.expiring_hash import ExpiringHash, LivingHash
+from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.rope import Rope
 
 C = TypeVar("C", bound=Collection)
 
 SWEEP_KEYS_MAX: Final = 1000
 """One entry removes at most this many overdue keys: about a millisecond of work."""
+
+SWEEP_FIELDS_MAX: Final = 1000
+"""The same for ended fields of hashes. A hash whose fields have all ended goes as a whole."""
 
 MERGE_KEYS_MAX: Final = 1000
 """One entry merges at most this many changes from overlays into their dicts: less than a millisecond of work."""
@@ -86,6 +96,7 @@ class Keyspace:
     clock_ms: running time now, for replies with a remaining time. It is never below `log_time_ms`.
     date_ahead_ms: date minus running time. It converts dates into deadlines and back.
     is_scripting: whether a script is running that all members run.
+    has_field_deadlines: whether a field has ever had a deadline. Until then, entries do not look for ended fields.
     is_merging: whether a database has an overlay that may be merged into its dict.
     ready: (number of the database, key) for each awaited key that has got another value (`Database.awaited`), in order.
     tracked: keys whose changes are reported (`Changes.report_changes`), or None. Set it with `track`. It is not a
@@ -112,6 +123,7 @@ class Keyspace:
         "databases",
         "date_ahead_ms",
         "entry",
+        "has_field_deadlines",
         "host",
         "is_merging",
         "is_scripting",
@@ -132,6 +144,7 @@ class Keyspace:
         self.log_time_ms = 0
         self.clock_ms = 0
         self.date_ahead_ms = 0
+        self.has_field_deadlines = False
         self.is_merging = False
         self.ready: OrderedDict[tuple[int, bytes], None] = OrderedDict()
         self.tracked: Container[bytes] | None = None
@@ -168,7 +181,7 @@ class Keyspace:
         return self.entry is not None and self.entry.version < version
 
     def advance(self, entry: Context) -> None:
-        """Begin an entry: set the log time, and remove some of the keys whose deadline has passed."""
+        """Begin an entry: set the log time, and remove some of the keys and fields whose deadline has passed."""
         if self.entry is None or entry.index != self.entry.index:  # one entry may come in several parts
             self.budget = unlimited() if entry.version == 1 else Budget()
             if entry.version >= PUT_OFF_SINCE:
@@ -192,6 +205,11 @@ class Keyspace:
             heap = database.deadlines
             if heap and heap[0][0] <= now_ms:
                 budget = database.sweep(budget)
+        if self.has_field_deadlines:
+            budget = SWEEP_FIELDS_MAX
+            for database in self.databases:
+                if database.hashes.count or database.overdue:
+                    budget = database.sweep_fields(budget)
 
     def contain(self, argv: list[bytes], error: Exception) -> Reply:
         """Return the reply to a command that raised an exception. Call this in the `except` block around that command.
@@ -230,8 +248,12 @@ class Keyspace:
         The copy costs next to nothing, even for a large collection. Drop it after reading: while it exists, changes of
         the collection are kept aside, which costs time and memory.
         """
-        self._frozen[id(collection)] = collection
+        self.merge_later(collection)
         return collection.frozen_copy()
+
+    def merge_later(self, collection: Collection) -> None:
+        """Let the next entries merge the changes that a collection keeps aside."""
+        self._frozen[id(collection)] = collection
 
     def lazy_items(self, collection: C, take: Callable[[C], Iterable[Any]], *, is_read: bool = True) -> LazyItems:
         """Return a lazy reply with one item for each member of `collection` as it is now. `take` gets a frozen copy and
@@ -251,6 +273,12 @@ class Keyspace:
             budget = self.budget if self.entry is None else self.reading_budget
             budget.spend(steps)
 
+    def spend_on_read(self, steps: int) -> None:
+        """Like `spend_on_reply`, for work that a script has to pay for, too."""
+        if self.is_scripting:
+            self.budget.spend(steps)
+        self.spend_on_reply(steps)
+
     def _merge_frozen(self) -> None:
         """Merge some of the changes that were kept aside for frozen copies."""
         for number, collection in list(self._frozen.items()):
@@ -258,8 +286,10 @@ class Keyspace:
                 del self._frozen[number]
 
     def next_deadline_ms(self) -> int | None:
-        """Return the earliest deadline of any key. It is in the past if overdue keys are left."""
+        """Return the earliest deadline of any key or field. It is in the past if overdue ones are left."""
         firsts = [first for d in self.databases if d.deadlines and (first := d.first_deadline_ms()) is not None]
+        if self.has_field_deadlines:
+            firsts += [found[0] for d in self.databases if d.hashes.count and (found := d.hashes.first(d.values))]
         return min(firsts, default=None)
 
     @property
@@ -302,6 +332,7 @@ class Database:
         "deadlines",
         "expires",
         "has_observers",
+        "hashes",
         "index",
         "keyspace",
         "number",
@@ -336,6 +367,7 @@ class Database:
             free_later(self.expires)
         free_later(self.deadlines)
         free_later(self.old_deadlines)
+        self.hashes.free()
         self._reset()
 
     def _reset(self) -> None:
@@ -348,6 +380,7 @@ class Database:
         self.deadlines: list[tuple[int, bytes]] = []
         self.old_deadlines: list[tuple[int, bytes]] = []
         self.deadline_sum_ms = 0
+        self.hashes = HashQueue()
         self.overdue = False
         self.index: KeyIndex | None = None
         self.old_contents: OldContents | None = None
@@ -368,6 +401,7 @@ class Database:
         for slot in (
             *("values", "expires", "deadlines", "old_deadlines", "deadline_sum_ms", "overdue", "index", "old_contents"),
             "unpacked_keys",
+            "hashes",
         ):
             mine, theirs = getattr(self, slot), getattr(other, slot)
             setattr(self, slot, theirs)
@@ -382,16 +416,22 @@ class Database:
 
     def peek(self, key: bytes) -> Value | None:
         """Return the value, or None. This does not change the state."""
-        if self.overdue and self.is_due(key):
-            return None
-        value = self.values.get(key)
+        value = self._peek_at_overdue(key) if self.overdue else self.values.get(key)
         return self._unpack(key, value) if type(value) is Packed else value
 
     def peek_stored(self, key: bytes) -> Stored | None:
         """Like `peek`, but a packed value stays packed."""
-        if self.overdue and self.is_due(key):
-            return None
+        if self.overdue:
+            return self._peek_at_overdue(key)
         return self.values.get(key)
+
+    def _peek_at_overdue(self, key: bytes) -> Stored | None:
+        if self.is_due(key):
+            return None
+        value, now_ms = self.values.get(key), self.keyspace.log_time_ms
+        if type(value) is ExpiringHash and (ended := value.count_ended(now_ms)):
+            return LivingHash(value, now_ms, ended, self.keyspace.spend_on_read)
+        return value
 
     def fetch(self, key: bytes) -> Value | None:
         """Return the value, or None. For commands that write: an overdue key is removed."""
@@ -412,7 +452,7 @@ class Database:
         if not self.overdue and type(usual := self.values.get(key)) is kind:
             return usual
         value = self.peek(key)
-        if value is None or type(value) is kind:
+        if value is None or type(value) is kind or isinstance(value, kind):
             return value
         raise Refused(WRONG_TYPE)
 
@@ -421,7 +461,7 @@ class Database:
         if not self.has_observers and type(usual := self.values.get(key)) is kind:
             return usual
         value = self.fetch(key)
-        if value is None or type(value) is kind:
+        if value is None or type(value) is kind or isinstance(value, kind):
             return value
         raise Refused(WRONG_TYPE)
 
@@ -472,11 +512,11 @@ class Database:
         if (notifier := self.keyspace.notifier) is not None:
             notifier.touched.append(Touch(self.number, key, key in self.values))
 
-    def tell(self, key: bytes, event: bytes) -> None:
-        """Tell that something has happened to a stream which does not show in its changes, such as a new consumer. The
-        other events follow from the changes (`redis/notifications.py`)."""
+    def tell(self, key: bytes, event: bytes, letter: str = "t") -> None:
+        """Tell of an event that does not follow from the changes, such as a new consumer of a stream
+        (`redis/notifications.py`). `letter`: the class of the event."""
         if (notifier := self.keyspace.notifier) is not None:
-            notifier.told.append((event, self.number, key))
+            notifier.told.append((letter, event, self.number, key))
 
     def tell_removed(self, letter: str, event: bytes, key: bytes) -> None:
         """Tell that a key was removed, but not by the present command. `letter`: the class of the event."""
@@ -545,12 +585,23 @@ class Database:
         return True
 
     def _remove_overdue(self, key: bytes) -> None:
+        value, has_expired = self.values[key], self._has_expired(key)
         self.remove(key)
-        self.keyspace.meter.expired_keys += 1
-        self.tell_removed("x", b"expired", key)
+        if has_expired:
+            self.keyspace.meter.expired_keys += 1
+            self.tell_removed("x", b"expired", key)
+        else:
+            self._tell_ended(key, len(value))
+            self.tell_removed("g", b"del", key)
 
     def is_due(self, key: bytes) -> bool:
-        """Whether the key's deadline has passed in log time."""
+        """Whether the key's deadline has passed in log time, or all its fields have ended."""
+        if self._has_expired(key):
+            return True
+        value = self.values.get(key)
+        return type(value) is ExpiringHash and value.has_ended(self.keyspace.log_time_ms)
+
+    def _has_expired(self, key: bytes) -> bool:
         deadline_ms = self.expires.get(key)
         return deadline_ms is not None and deadline_ms <= self.keyspace.log_time_ms
 
@@ -595,7 +646,7 @@ class Database:
     def is_unchanged(self, key: bytes, stamp: int) -> bool:
         """Whether the key has certainly not changed since `stamp`, the version at which somebody began to watch it."""
         watch = self.watched.get(key)
-        return watch is not None and watch.changed <= stamp and not self.is_due(key)
+        return watch is not None and watch.changed <= stamp and self.peek_stored(key) is self.values.get(key)
 
     # Awaited keys
 
@@ -622,14 +673,16 @@ class Database:
 
     # Snapshots
 
-    def load(self, values: dict[bytes, Stored], expires: dict[bytes, int]) -> None:
-        """Replace the contents by those of a snapshot. Overdue keys stay, because they are part of the state until an
-        entry removes them."""
+    def load(self, values: dict[bytes, Stored], expires: dict[bytes, int], hashes: Iterable[bytes] = ()) -> None:
+        """Replace the contents by those of a snapshot. `hashes`: the keys whose fields have deadlines. Overdue keys and
+        fields stay, because they are part of the state until an entry removes them."""
         self.clear()
         self.values, self.expires = values, expires
         self.deadline_sum_ms = sum(expires.values())
         self._rebuild_heap()
         self.sweep(0)
+        for key in hashes:
+            self.note_deadlines(key)
 
     def begin_snapshot(self) -> tuple[dict[bytes, Stored], OldContents]:
         """Begin to preserve old contents. Return the dict of all values, and an `OldContents`.
@@ -788,6 +841,67 @@ class Database:
     def _rebuild_heap(self) -> None:
         self.deadlines = [(deadline_ms, key) for key, deadline_ms in self.expires.items()]
         heapify(self.deadlines)
+
+    # Deadlines of fields
+
+    def with_deadlines(self, key: bytes, value: Hash) -> ExpiringHash:
+        """Return the hash from `fetch` in the form that can have deadlines. It takes the place of `value`."""
+        if type(value) is ExpiringHash:
+            return value
+        made = self.values[key] = ExpiringHash.in_place_of(value)
+        if isinstance(made.members, Overlay):
+            self.keyspace.merge_later(made)
+        return made
+
+    def note_deadline(self, key: bytes, value: ExpiringHash, deadline_ms: int) -> None:
+        """Call this after fields of the hash at `key` have got this deadline."""
+        if value.entry is None or deadline_ms < value.entry[0]:
+            self.keyspace.has_field_deadlines = True
+            self.hashes.enter(self.values, key, value, deadline_ms)
+
+    def note_deadlines(self, key: bytes) -> None:
+        """Call this after a value was stored that may have fields with deadlines."""
+        value = self.values[key]
+        if type(value) is ExpiringHash and value.deadlines:
+            value.leave_queue()
+            first_ms = value.first_deadline_ms()
+            self.note_deadline(key, value, first_ms)
+            if first_ms <= self.keyspace.log_time_ms:
+                self.overdue = self.has_observers = True
+
+    def remove_ended(self, key: bytes, value: Hash, fields: Iterable[bytes]) -> None:
+        """Remove those of these fields that have ended. `value` is from `fetch`, so a field is left."""
+        if self.overdue:
+            now_ms = self.keyspace.log_time_ms
+            ended = sum(value.discard(each) for each in fields if value.deadlines.get(each, now_ms + 1) <= now_ms)
+            if ended:
+                self.touch(key)
+                self._tell_ended(key, ended)
+
+    def sweep_fields(self, budget: int) -> int:
+        """Like `sweep`, for ended fields. The hash with the earliest deadline comes first."""
+        now_ms = self.keyspace.log_time_ms
+        while (first := self.hashes.first(self.values)) is not None and first[0] <= now_ms:
+            if budget <= 0:
+                self.overdue = self.has_observers = True
+                return 0
+            _, key, value = first
+            if self.is_due(key):
+                budget -= len(value)
+                self._remove_overdue(key)
+            else:
+                self._preserve(key)
+                ended = value.remove_ended(now_ms, budget)
+                budget -= ended
+                self.touch(key)
+                self._tell_ended(key, ended)
+        if self.overdue:
+            self.sweep(0)  # it stays true if keys are overdue
+        return budget
+
+    def _tell_ended(self, key: bytes, fields: int) -> None:
+        self.keyspace.meter.expired_fields += fields
+        self.tell_removed("h", b"hexpired", key)
 
 
 Handler = Callable[[Database, list[bytes]], Reply]

@@ -38,8 +38,8 @@ class Notifier:
         self.touched: list[Touch] = []
         """The changes of the present command so far."""
 
-        self.told: list[tuple[bytes, int, bytes]] = []
-        """Events of streams that the present command has told so far: (name, number of the database, key)."""
+        self.told: list[tuple[str, bytes, int, bytes]] = []
+        """Events that the present command has told so far: (class, name, number of the database, key)."""
 
     def wants(self, letter: str) -> bool:
         """Whether somebody may want to hear of events of this class."""

@@ -16,7 +16,7 @@ SECOND_RELEASE: Final = 10
 limits on work (`limits.py`). Where it changed a command of version 1, the code asks `Keyspace.is_first_version`."""
 
 NEWEST_PAYLOADS_SINCE: Final = 11
-"""RESTORE reads payloads of Redis 8.6 and later, and of Valkey 9."""
+"""RESTORE reads payloads of Redis 8.6 and later, and of Valkey 9, and hashes with fields that expire."""
 
 DATABASES_COUNT_SINCE: Final = 11
 """FLUSHALL counts the databases as work."""

@@ -36,12 +36,12 @@ _DOUBLE: Final = Struct("<d")
 class FieldWriter:
     """Collects fields. The bytes are those of `parts`, joined.
 
-    date_ahead_ms: date minus running time (`Keyspace.date_ahead_ms`). Streams contain times.
+    date_ahead_ms: date minus running time (`Keyspace.date_ahead_ms`). Streams and hashes contain times.
     """
 
     def __init__(self, date_ahead_ms: int = 0) -> None:
         self.parts: list[bytes] = []
-        self._date_ahead_ms = date_ahead_ms
+        self.date_ahead_ms = date_ahead_ms
 
     def put_length(self, length: int) -> None:
         self.parts.append(encoded_length(length))
@@ -54,7 +54,7 @@ class FieldWriter:
 
     def put_date(self, time_ms: int) -> None:
         """Write a running time as a date."""
-        self.parts.append((time_ms + self._date_ahead_ms).to_bytes(8, "little", signed=True))
+        self.parts.append((time_ms + self.date_ahead_ms).to_bytes(8, "little", signed=True))
 
 
 def encoded_string(text: bytes) -> bytes:
@@ -112,7 +112,7 @@ class FieldReader:
     ) -> None:
         self.machine_version = machine_version
         self._data = data
-        self._date_ahead_ms = date_ahead_ms
+        self.date_ahead_ms = date_ahead_ms
         self._at = at
         self._unpacking_room = STRING_BYTES_MAX
         self._members_room = members_max
@@ -182,7 +182,7 @@ class FieldReader:
 
     def date(self) -> int:
         """Read a date, and return it as running time."""
-        return int.from_bytes(self.take(8), "little", signed=True) - self._date_ahead_ms
+        return int.from_bytes(self.take(8), "little", signed=True) - self.date_ahead_ms
 
     def number(self) -> int:
         """Read a number that may be the highest one, unlike a length."""

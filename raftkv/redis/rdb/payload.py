@@ -19,15 +19,17 @@ from raftkv.redis.rdb.read import read_value
 from raftkv.redis.rdb.write import write_value
 
 VERSION: Final = 10
-"""The version of RDB in Redis 7.0. DUMP writes it."""
+"""The version of RDB in Redis 7.0. DUMP writes it, except for hashes with fields that expire."""
 
-_VERSION_OF_REDIS_8: Final = 12
+VERSION_OF_REDIS_8: Final = 12
+"""The first version with fields that expire. Redis 7.4 has it, too."""
+
 _NEWEST_VERSION: Final = 80
 """The newest version that RESTORE reads. Redis 8.8 writes version 14, and Valkey 9 writes version 80. New versions only
 add types, and a type that raftkv does not know is refused."""
 
-_NOT_IN_VERSION_1: Final = {type_numbers.SET_LISTPACK, *type_numbers.STREAMS}
-_NOT_IN_VERSION_10: Final = {type_numbers.STREAM_4, type_numbers.STREAM_5}
+_NOT_IN_VERSION_1: Final = {type_numbers.SET_LISTPACK, *type_numbers.STREAMS, *type_numbers.EXPIRING_HASHES}
+_NOT_IN_VERSION_10: Final = {type_numbers.STREAM_4, type_numbers.STREAM_5, *type_numbers.EXPIRING_HASHES}
 """The types that these versions of the machine do not read."""
 
 _VERSION_BYTES, _CHECKSUM_BYTES = 2, 8
@@ -42,12 +44,13 @@ def payload_of(value: Value, date_ahead_ms: int = 0) -> bytes:
     """Return the payload of a value. `date_ahead_ms`: see `FieldWriter`."""
     writer = FieldWriter(date_ahead_ms)
     type_number = write_value(writer, value)
-    return with_footer(bytes((type_number,)) + b"".join(writer.parts))
+    version = VERSION_OF_REDIS_8 if type_number in type_numbers.EXPIRING_HASHES else VERSION
+    return with_footer(bytes((type_number,)) + b"".join(writer.parts), version)
 
 
-def with_footer(content: bytes) -> bytes:
+def with_footer(content: bytes, version: int = VERSION) -> bytes:
     """Return the content with version and checksum."""
-    content += VERSION.to_bytes(_VERSION_BYTES, "little")
+    content += version.to_bytes(_VERSION_BYTES, "little")
     return content + crc64(content).to_bytes(_CHECKSUM_BYTES, "little")
 
 
@@ -67,7 +70,13 @@ def value_of(
     unknown = _NOT_IN_VERSION_1 if machine_version == 1 else _NOT_IN_VERSION_10
     if machine_version < NEWEST_PAYLOADS_SINCE and type_number in unknown:
         raise Malformed("a type of a newer version")
+    if type_number == type_numbers.HASH_WITH_DATES and _version_of(payload) < _NEWEST_VERSION:
+        raise Malformed("a type that only test versions of Redis 7.4 had, with another layout than in Valkey")
     return read_value(type_number, reader, thresholds)
+
+
+def _version_of(payload: bytes) -> int:
+    return int.from_bytes(payload[-FOOTER_BYTES:-_CHECKSUM_BYTES], "little")
 
 
 def check_footer(payload: bytes, machine_version: int) -> None:
@@ -75,9 +84,9 @@ def check_footer(payload: bytes, machine_version: int) -> None:
     version of RDB."""
     version_max = _NEWEST_VERSION
     if machine_version < NEWEST_PAYLOADS_SINCE:
-        version_max = VERSION if machine_version == 1 else _VERSION_OF_REDIS_8
+        version_max = VERSION if machine_version == 1 else VERSION_OF_REDIS_8
     content, checksum = payload[:-_CHECKSUM_BYTES], payload[-_CHECKSUM_BYTES:]
-    if len(content) < _VERSION_BYTES or int.from_bytes(content[-_VERSION_BYTES:], "little") > version_max:
+    if len(content) < _VERSION_BYTES or _version_of(payload) > version_max:
         raise WrongFooter
     if crc64(content) != int.from_bytes(checksum, "little"):
         raise WrongFooter

@@ -1,4 +1,4 @@
-"""Read values from RDB, in all types that Redis 7.0 can read, and in those that Redis 7.2 has added.
+"""Read values from RDB, in all types that Redis 7.0 can read, and in those that later versions have added for them.
 
 The encoding of the value follows Redis's rules. For some types only the number of members counts, for others also their
 lengths. Redis checks listpacks and intsets only if `sanitize-dump-payload` is set, and a wrong one may crash it later.
@@ -8,6 +8,7 @@ raftkv always checks them. As in Redis, a collection must have members, and none
 from __future__ import annotations
 
 from collections.abc import Callable, Sized
+from functools import partial
 from itertools import chain
 from math import inf, isnan
 from typing import Final
@@ -17,9 +18,11 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Value
 from raftkv.redis.math.double import leading_double
 from raftkv.redis.rdb import Malformed, intset, listpack, type_numbers, ziplist, zipmap
+from raftkv.redis.rdb.expiring_hashes import dated_fields
 from raftkv.redis.rdb.fields import FieldReader, Unpack
 from raftkv.redis.rdb.streams import read_stream
 from raftkv.redis.types.chunked_list import ChunkedList
+from raftkv.redis.types.expiring_hash import ExpiringHash
 from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.list import List
 from raftkv.redis.types.set import Set
@@ -122,6 +125,14 @@ def _hash_of(pairs: list[tuple[bytes, bytes]], thresholds: Thresholds, *, sees_l
     return Hash(members, is_compact=is_compact)
 
 
+def _expiring_hash(reader: FieldReader, thresholds: Thresholds, type_number: int) -> Hash:
+    fields = list(dated_fields(reader, type_number))
+    sees_lengths = type_number != type_numbers.HASH_LISTPACK_WITH_DATES
+    plain = _hash_of([(field, value) for field, value, _ in fields], thresholds, sees_lengths=sees_lengths)
+    deadlines = {field: date_ms - reader.date_ahead_ms for field, _, date_ms in fields if date_ms is not None}
+    return ExpiringHash(dict(plain.members), deadlines, is_compact=plain.is_compact)
+
+
 # Sorted sets
 
 
@@ -191,4 +202,5 @@ _READERS: Final[dict[int, Callable[[FieldReader, Thresholds], Collection]]] = {
     type_numbers.HASH_LISTPACK: _hash_from(listpack.unpack),
     type_numbers.ZSET_LISTPACK: _sorted_set_from(listpack.unpack),
     type_numbers.LIST_QUICKLIST_2: _list_of_nodes,
+    **{number: partial(_expiring_hash, type_number=number) for number in type_numbers.EXPIRING_HASHES},
 }

@@ -36,7 +36,8 @@ STREAMS: Final = (STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5)
 HASH_WITH_DATES: Final = 22
 HASH_WITH_TIMES: Final = 24
 HASH_LISTPACK_WITH_DATES: Final = 25
-"""Hashes with fields that expire: of Valkey 9, and in two forms of Redis 7.4. Only migration/ reads them."""
+EXPIRING_HASHES: Final = (HASH_WITH_DATES, HASH_WITH_TIMES, HASH_LISTPACK_WITH_DATES)
+"""Hashes with fields that expire: of Valkey 9, and in two forms of Redis 7.4."""
 
 PLAIN: Final = 1
 """A node of LIST_QUICKLIST_2 that is a single element."""

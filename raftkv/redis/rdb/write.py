@@ -14,6 +14,7 @@ from typing import Final
 
 from raftkv.redis.engine.values import Value
 from raftkv.redis.rdb import intset, listpack, type_numbers
+from raftkv.redis.rdb.expiring_hashes import write_expiring_hash
 from raftkv.redis.rdb.fields import FieldWriter
 from raftkv.redis.rdb.streams import write_stream
 from raftkv.redis.types.hash import Hash
@@ -52,6 +53,8 @@ def write_value(writer: FieldWriter, value: Value) -> int:
 
 
 def _hash(writer: FieldWriter, value: Hash) -> int:
+    if value.deadlines and (type_number := write_expiring_hash(writer, value)) is not None:
+        return type_number
     if value.is_compact:
         writer.put_string(listpack.pack(chain.from_iterable(value.members.items())))
         return type_numbers.HASH_LISTPACK

@@ -47,11 +47,13 @@ _RANDOM_TRIES_MAX: Final = 100
 
 
 class ScriptCommand(NamedTuple):
-    """A command as scripts call it. writes: whether read-only scripts may not call it."""
+    """A command as scripts call it. writes: whether read-only scripts may not call it. version: in entries of a lower
+    version of the machine, it is unknown."""
 
     handler: Handler
     arity: int
     writes: bool = False
+    version: int = 1
 
 
 def script_commands(commands: Mapping[bytes, Row]) -> dict[bytes, ScriptCommand]:
@@ -87,14 +89,14 @@ def _known_since(version: int, command: ScriptCommand) -> ScriptCommand:
     scripts during a rolling upgrade."""
     if version <= SECOND_RELEASE:
         return command
-    handler, arity, writes = command
+    handler, arity, writes, _ = command
 
     def carry_out(db: Database, argv: list[bytes]) -> Reply:
         if db.keyspace.is_before(version):
             return UNKNOWN
         return handler(db, argv) if fits(arity, len(argv)) else WRONG_ARITY
 
-    return ScriptCommand(carry_out, -1, writes)
+    return ScriptCommand(carry_out, -1, writes, version)
 
 
 def _is_for_scripts(row: Command) -> bool:

@@ -60,7 +60,17 @@ class Caller:
     allowed: the commands that the script may call, or nothing if somebody has to look at each call (`permitted`).
     """
 
-    __slots__ = ("allowed", "carry_out", "commands", "database", "is_read_only", "resp3", "rights", "runtime")
+    __slots__ = (
+        "_versions",
+        "allowed",
+        "carry_out",
+        "commands",
+        "database",
+        "is_read_only",
+        "resp3",
+        "rights",
+        "runtime",
+    )
 
     def __init__(self, runtime: Runtime, commands: Mapping[bytes, ScriptCommand]) -> None:
         self.runtime = runtime
@@ -73,6 +83,7 @@ class Caller:
             name: (each.handler, each.arity, each.writes)
             for name, each in {**commands, b"select": select, b"SELECT": select}.items()
         }
+        self._versions = {name: each.version for name, each in commands.items() if each.version > 1}
         self.allowed: Mapping[bytes, PlainCommand] = {}
         self.carry_out = MethodType(carry_out, self)
 
@@ -83,7 +94,7 @@ class Caller:
     def permitted(self, argv: list[bytes]) -> PlainCommand:
         """Return how to call a command. Raises LuaError if the script may not call it."""
         found = self.commands.get(argv[0]) or self.commands.get(argv[0].lower())
-        if found is None:
+        if found is None or self._is_hidden(argv[0]):
             raise _refused(UNKNOWN)
         _, arity, writes = found
         if not fits(arity, len(argv)):
@@ -95,6 +106,12 @@ class Caller:
             if denial is not None:
                 raise _refused(NO_RIGHTS.get(denial.reason, denial.error))
         return found
+
+    def _is_hidden(self, name: bytes) -> bool:
+        """Whether a member that carries out the same entry may not have this command. It then says that the command is
+        unknown, whatever the script or its user may do."""
+        version = self._versions.get(name.lower())
+        return version is not None and self.database.keyspace.is_before(version)
 
     def reply_to_failed(self, argv: list[bytes], error: Exception) -> Reply:
         """Return the reply to a command that raised an exception. Call this in the `except` block around that command.
@@ -156,7 +173,7 @@ class Caller:
         if not all(isinstance(word, bytes | float) for word in arguments):
             raise failure(_WRONG_ARGUMENT.text[4:])
         argv = [_as_word(word) for word in arguments]
-        if argv[0][:_NAME_BYTES_MAX].lower() not in self.commands:  # the name may have 60 MB
+        if argv[0][:_NAME_BYTES_MAX].lower() not in self.commands or self._is_hidden(argv[0]):  # it may have 60 MB
             raise failure("Invalid command passed to redis.acl_check_cmd()")
         return self._denial(argv) is None
 

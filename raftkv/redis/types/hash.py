@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import chain
+from types import MappingProxyType
 from typing import Final, Self
 
 from raftkv.redis.engine.sizes import block_bytes
@@ -19,6 +20,9 @@ class Hash(DictCollection[bytes]):
     __slots__ = ()
     type_name = "hash"
 
+    deadlines: Mapping[bytes, int] = MappingProxyType({})
+    """Field -> deadline. Only an `ExpiringHash` has any."""
+
     @property
     def encoding(self) -> str:
         return "listpack" if self.is_compact else "hashtable"
@@ -33,6 +37,10 @@ class Hash(DictCollection[bytes]):
             is_full = before + is_new > thresholds.hash_max_listpack_entries
             self.is_compact = not is_full and len(field) <= longest and len(value) <= longest
         return is_new
+
+    def persist(self, field: bytes) -> bool:  # noqa: ARG002
+        """Remove the deadline of a field. Return whether it had one."""
+        return False
 
     def digest_parts(self) -> Iterator[bytes]:
         yield self.encoding.encode()
