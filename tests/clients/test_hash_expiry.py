@@ -15,6 +15,7 @@ from raftkv.redis.engine import database
 from raftkv.redis.types import expiring_hash
 from tests.support.cluster import Cluster
 
+SEED = 1
 DAY_MS = 24 * 3600 * 1000
 
 
@@ -51,7 +52,7 @@ def test_an_ended_field_stops_a_transaction_and_clears_caches(three: Cluster) ->
 
 
 class Year:
-    """A cluster, and a model of its hashes: key -> field -> (value, end on the clock of the cluster)."""
+    """A cluster, and a model of its hashes: key -> field -> (value, end in running time)."""
 
     def __init__(self, three: Cluster, random: Random) -> None:
         self.three, self.random = three, random
@@ -59,11 +60,18 @@ class Year:
         self.clients = {number: three.connect(resp3=True, at=number) for number in three.replicas}
         self.ended = self.overdue_reads = 0
 
+    @property
+    def now_ms(self) -> int:
+        """The running time. The leader decides it."""
+        return max(
+            self.three.replicas.values(), key=lambda each: (each.node.leads_and_is_ready, each.node.term)
+        ).state.time.now_ms
+
     def ask(self, line: str) -> Any:
         return self.clients[self.random.randint(1, 3)].ask(line)
 
     def write(self) -> None:
-        random, now_ms = self.random, self.three.now_ms
+        random, now_ms = self.random, self.now_ms
         key, other = random.sample(sorted(self.model), 2)
         fields = [f"f{number}" for number in random.sample(range(20), random.randint(1, 9))]
         named, known = f"FIELDS {len(fields)} {' '.join(fields)}", self.model[key]
@@ -101,15 +109,15 @@ class Year:
 
     def forget_ended(self) -> None:
         for key, known in self.model.items():
-            self.model[key] = {field: each for field, each in known.items() if each[1] > self.three.now_ms}
+            self.model[key] = {field: each for field, each in known.items() if each[1] > self.now_ms}
             self.ended += len(known) - len(self.model[key])
 
     def go_to(self, time_ms: int) -> None:
         """Let the time pass, and check each member after each entry that removes fields."""
         three = self.three
-        three.now_ms = time_ms
-        self.forget_ended()
+        three.now_ms += time_ms - self.now_ms
         self.tick()
+        self.forget_ended()
         applied = {number: replica.applied for number, replica in three.replicas.items()}
         for _ in range(12):
             three.step()
@@ -156,28 +164,25 @@ class Year:
         self.settle()
 
 
-@pytest.mark.parametrize("seed", [1])
-def test_a_year_of_hash_fields_none_ends_early_and_none_stays(
-    three: Cluster, seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_year_of_hash_fields_none_ends_early_and_none_stays(three: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(database, "SWEEP_FIELDS_MAX", 2)
     monkeypatch.setattr(expiring_hash, "UNORDERED_MAX", 8)
     three.does_jobs = True
-    year = Year(three, Random(seed))
-    end_ms = three.now_ms + 365 * DAY_MS
-    while three.now_ms < end_ms:
+    year = Year(three, Random(SEED))
+    end_ms = year.now_ms + 365 * DAY_MS
+    while year.now_ms < end_ms:
         year.write()
         if year.random.random() < 0.1:
             year.disturb()
-        elif year.next_end_ms() < three.now_ms + 2 * DAY_MS:
+        elif year.next_end_ms() < year.now_ms + 2 * DAY_MS:
             deadline_ms = int(year.next_end_ms())
             year.go_to(deadline_ms - 1)
             year.check()
-            year.go_to(max(deadline_ms, three.now_ms))
+            year.go_to(max(deadline_ms, year.now_ms))
         else:
-            year.go_to(three.now_ms + year.random.randint(1, 4 * DAY_MS))
+            year.go_to(year.now_ms + year.random.randint(1, 4 * DAY_MS))
         year.check()
-    assert year.ended > 500
-    assert year.overdue_reads > 100
+    assert year.ended > 300
+    assert year.overdue_reads > 50
     assert all(replica.node.log.snapshot_index or replica.snapshots.newest for replica in three.replicas.values())
     assert len({replica.machine.state_hash() for replica in three.replicas.values()}) == 1

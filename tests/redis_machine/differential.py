@@ -79,7 +79,7 @@ for _row in ROWS:
 _GENERIC = st.one_of(
     [each for name, each in generic.LINES.items() if name not in generic.SELDOM] + [objects.LINES["object"]]
 )
-_SOON_OVER = {"getex", "pexpire", "psetex", "set"}
+_SOON_OVER = {"getex", "hpexpire", "pexpire", "psetex", "set"}
 """With random words, these create keys that expire in some milliseconds: earlier on one server than on the other."""
 
 _WRONG_COUNTS = (
@@ -137,6 +137,10 @@ def same_reply(argv: Argv, ours: Any, theirs: Any, sent_names: set[str] | frozen
         return _shown(_sorted(ours)) == _shown(_sorted(theirs))
     if name in _TIME_SCALE_MS and type(ours) is type(theirs) is int and min(ours, theirs) >= 0:
         return bool(abs(ours - theirs) * _TIME_SCALE_MS[name] <= REMAINING_SLACK_MS)
+    if name[:1] == b"h" and name[1:] in _TIME_SCALE_MS and type(ours) is type(theirs) is list:
+        return len(ours) == len(theirs) and all(
+            same_reply([name[1:]], *pair) for pair in zip(ours, theirs, strict=True)
+        )
     if argv[1:2] == [geo.FAR] and isinstance(ours, list) and isinstance(theirs, list):
         return _same_or_near(ours, theirs)
     if name in (b"sort", b"sort_ro") and theirs == NOT_NUMBERS:

@@ -135,13 +135,15 @@ CASES = cases(
             ("SWAPDB 0 1", OK),
             ("HEXPIRETIME new FIELDS 1 a", [FAR]),
         ],
-        "options after the fields, as in Redis": [
+        "options after the fields": [
+            ("@only redis8", None),
             ("HSETEX h FIELDS 1 a 1 EX 100 FNX", 1),
             ("HEXPIRE h 50 FIELDS 1 a GT", [0]),
             ("HGETEX h FIELDS 1 a PERSIST", [b"1"]),
             ("OBJECT ENCODING h", b"listpackex"),
         ],
-        "wrong times and fields, as in Redis": [
+        "wrong times and fields": [
+            ("@only redis8", None),
             ("HEXPIRE h x FIELDS 1 a", NOT_INTEGER),
             ("HEXPIRE h -1 FIELDS 1 a", error("invalid expire time, must be >= 0")),
             ("HPEXPIREAT h 70368744177663 FIELDS 1 a", [-2]),

@@ -15,6 +15,18 @@ pairs = st.lists(st.tuples(field, content), min_size=1, max_size=3).map(
 many = st.integers(505, 515).map(lambda count: [word for n in range(count) for word in (b"f%d" % n, b"%d" % n)])
 sampled = st.sampled_from([[b"0"], [b"0", b"WITHVALUES"], [b"1", b"values"], [b"x"], [b"1", b"WITHVALUES", b"2"]])
 
+named = fields.map(lambda drawn: [b"FIELDS", b"%d" % len(drawn), *drawn])
+named_pairs = pairs.map(lambda drawn: [b"FIELDS", b"%d" % (len(drawn) // 2), *drawn])
+condition = words(b"NX", b"XX", b"GT", b"LT", most=1)
+_TIMES = {
+    b"EX": st.sampled_from([b"100000", b"0", b"-1", b"x"]),
+    b"PX": st.sampled_from([b"200000000", b"0", b"9223372036854775807"]),
+    b"EXAT": st.sampled_from([b"9999999999", b"9999999998", b"1"]),
+    b"PXAT": st.sampled_from([b"9999999999000", b"9999999998001", b"1"]),
+}
+_UNORDERED = words(b"NX", b"XX", most=1)
+"""For times from now. With GT and LT, the reply would depend on whether a millisecond has passed."""
+
 LINES: dict[str, st.SearchStrategy[Argv]] = {
     "hset": line("hset", key, pairs),
     "hsetnx": line("hsetnx", key, field, content),
@@ -30,6 +42,21 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "hgetall": line("hgetall", key),
     "hincrby": line("hincrby", key, field, integer_text),
     "hincrbyfloat": line("hincrbyfloat", key, field, float_text),
+    "hexpire": line("hexpire", key, _TIMES[b"EX"], _UNORDERED, named),
+    "hpexpire": line("hpexpire", key, _TIMES[b"PX"], _UNORDERED, named),
+    "hexpireat": line("hexpireat", key, _TIMES[b"EXAT"], condition, named),
+    "hpexpireat": line("hpexpireat", key, _TIMES[b"PXAT"], condition, named),
+    **{
+        name: line(name, key, named) for name in ("httl", "hpttl", "hexpiretime", "hpexpiretime", "hpersist", "hgetdel")
+    },
+    "hgetex": line("hgetex", key, words(*_TIMES.items(), b"PERSIST", most=1), named),
+    "hsetex": line(
+        "hsetex",
+        key,
+        words(b"FNX", b"FXX", b"NX", b"XX", most=1),
+        words(*_TIMES.items(), b"KEEPTTL", most=1),
+        named_pairs,
+    ),
     "hrandfield": line("hrandfield", key, sampled),
     "hscan": line(
         "hscan",
@@ -40,4 +67,4 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     ),
 }
 
-FILLING = [LINES["hset"], LINES["hset"], LINES["hincrby"], line("hset", key, many)]
+FILLING = [LINES["hset"], LINES["hset"], LINES["hsetex"], LINES["hincrby"], line("hset", key, many)]
