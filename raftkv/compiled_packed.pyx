@@ -6,27 +6,34 @@ A `Packed` has the pieces of its collection (`Collection.pieces`) as words in on
 word has its length. A hash and a sorted set have two words for each member: the name, then the value or the score.
 
 A twin carries out its command if the key has a packed value, or gets one, and if the result fits. Otherwise it calls
-the Python function (`python[name]`), before it has changed anything.
+the Python function, before it has changed anything.
 """
 
 cimport cython
 from cpython.bytes cimport PyBytes_AsString, PyBytes_AsStringAndSize, PyBytes_FromStringAndSize, PyBytes_Size
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
+from cpython.object cimport PyObject, PyObject_CallFunctionObjArgs
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
 from libc.string cimport memcmp, memcpy, memmove
 
-from raftkv.commands.replies import OK as _OK
+from raftkv.commands.replies import OK as _OK, Pairs as _Pairs, SetReply as _SetReply
 
-cdef object OK = _OK
+cdef object OK = _OK, Pairs = _Pairs, SetReply = _SetReply
 
-python = {}
+cdef dict _python = {}
+python = _python
 """Name -> the Python function. `has_compiled` fills this."""
+
+
+cdef inline object _in_python(name, db, argv):
+    """Call the Python function. Each command on a large collection comes here, so this makes no tuple of arguments."""
+    return PyObject_CallFunctionObjArgs(_python[name], <PyObject *>db, <PyObject *>argv, NULL)
 
 
 # ---- the packed form
 
 cdef enum:
-    WORDS_MAX = 64  # A search takes 3 ns for each word, and to unpack and pack again about 100.
+    WORDS_MAX = 64  # More would make it too slow to unpack a value, and to pack it again.
     WORD_BYTES_MAX = 255
     BYTES_MAX = 2048
     SCORE_BYTES = 8
@@ -59,12 +66,7 @@ cdef class Packed:
         return TYPE_NAMES[self.kind]
 
     def pieces(self):
-        cdef Py_ssize_t at = 0
-        cdef list pieces = [] if self.kind == LIST else [ENCODINGS[self.kind][self.is_compact]]
-        while at < self.size:
-            pieces.append(_word(self, at))
-            at = _behind(self, at)
-        return pieces
+        return _add_words(self, 0, self.words, [] if self.kind == LIST else [ENCODINGS[self.kind][self.is_compact]])
 
     def field(self, name):
         return _value_of(self, name) if self.kind == HASH else None
@@ -124,6 +126,16 @@ cdef inline Py_ssize_t _behind(Packed packed, Py_ssize_t at) noexcept:
 
 cdef inline object _word(Packed packed, Py_ssize_t at):
     return PyBytes_FromStringAndSize(<char *>packed.data + at + 1, packed.data[at])
+
+
+cdef list _add_words(Packed packed, Py_ssize_t first, Py_ssize_t end, list words):
+    """Append the words from number `first` up to `end`, which is not included. Return `words`."""
+    cdef Py_ssize_t number, at = 0
+    for number in range(end):
+        if number >= first:
+            words.append(_word(packed, at))
+        at = _behind(packed, at)
+    return words
 
 
 cdef Py_ssize_t _find(Packed packed, name) except -2:
@@ -218,6 +230,19 @@ cdef bint _integer(word, int64_t *number) except -1:
     return True
 
 
+cdef bint _index_range(list argv, Py_ssize_t length, int64_t *first, int64_t *end) except -1:
+    """Like `index_range`, for the two words behind the key. Set `first` and `end`, and return whether the words are
+    integers."""
+    cdef int64_t start, stop
+    if not (_integer(argv[2], &start) and _integer(argv[3], &stop)):
+        return False
+    first[0] = max(0, start + length if start < 0 else start)
+    end[0] = min(length - 1, stop + length if stop < 0 else stop) + 1
+    if first[0] >= end[0]:
+        first[0] = end[0] = 0
+    return True
+
+
 # ---- keys (redis/engine/database.py)
 
 cdef inline object _get(values, key):
@@ -253,19 +278,19 @@ cdef int _changed(db, key, Packed packed, bint is_new) except -1:
 
 cdef object _length(db, list argv, int kind, name):
     cdef Packed packed = _peek(db, argv[1], kind)
-    return python[name](db, argv) if packed is None else _members(packed)
+    return _in_python(name, db, argv) if packed is None else _members(packed)
 
 
 cdef object _has(db, list argv, int kind, name):
     cdef Packed packed = _peek(db, argv[1], kind)
-    return python[name](db, argv) if packed is None else (0 if _find(packed, argv[2]) < 0 else 1)
+    return _in_python(name, db, argv) if packed is None else (0 if _find(packed, argv[2]) < 0 else 1)
 
 
 cdef object _discard(db, list argv, int kind, name):
     cdef Py_ssize_t number, at, removed = 0
     cdef Packed packed = _fetch(db, argv[1], kind, False)
     if packed is None:
-        return python[name](db, argv)
+        return _in_python(name, db, argv)
     for number in range(2, len(argv)):
         at = _find(packed, argv[number])
         if at >= 0:
@@ -281,14 +306,14 @@ cdef object _discard(db, list argv, int kind, name):
 
 def hget(db, list argv not None):
     cdef Packed packed = _peek(db, argv[1], HASH)
-    return python["hget"](db, argv) if packed is None else _value_of(packed, argv[2])
+    return _in_python("hget", db, argv) if packed is None else _value_of(packed, argv[2])
 
 
 def hmget(db, list argv not None):
     cdef Py_ssize_t number
     cdef Packed packed = _peek(db, argv[1], HASH)
     if packed is None:
-        return python["hmget"](db, argv)
+        return _in_python("hmget", db, argv)
     return [_value_of(packed, argv[number]) for number in range(2, len(argv))]
 
 
@@ -296,13 +321,29 @@ def hgetall(db, list argv not None):
     cdef Py_ssize_t at = 0, value_at
     cdef Packed packed = _peek(db, argv[1], HASH)
     if packed is None:
-        return python["hgetall"](db, argv)
+        return _in_python("hgetall", db, argv)
     cdef dict fields = {}
     while at < packed.size:
         value_at = _behind(packed, at)
-        fields[_word(packed, at)] = _word(packed, value_at)
+        fields[_field_name(packed, at)] = _word(packed, value_at)
         at = _behind(packed, value_at)
     return fields
+
+
+cdef list _field_names = [b""] * 256
+# Many hashes have the same fields. To find a name here is quicker than to make it and to compute its hash for a dict.
+
+
+cdef object _field_name(Packed packed, Py_ssize_t at):
+    """Like `_word`."""
+    cdef unsigned char place = 0, length = packed.data[at]
+    cdef Py_ssize_t number
+    for number in range(at, at + 1 + length):
+        place = 31 * place + packed.data[number]
+    name = _field_names[place]
+    if PyBytes_Size(name) != length or memcmp(PyBytes_AsString(name), packed.data + at + 1, length):
+        name = _field_names[place] = _word(packed, at)
+    return name
 
 
 def hexists(db, list argv not None):
@@ -319,11 +360,11 @@ def hdel(db, list argv not None):
 
 def hset(db, list argv not None):
     cdef Py_ssize_t created = _set_fields(db, _fetch_hash(db, argv), argv)
-    return python["hset"](db, argv) if created < 0 else created
+    return _in_python("hset", db, argv) if created < 0 else created
 
 
 def hmset(db, list argv not None):
-    return python["hmset"](db, argv) if _set_fields(db, _fetch_hash(db, argv), argv) < 0 else OK
+    return _in_python("hmset", db, argv) if _set_fields(db, _fetch_hash(db, argv), argv) < 0 else OK
 
 
 cdef Packed _fetch_hash(db, list argv):
@@ -361,7 +402,7 @@ def hincrby(db, list argv not None):
             total = <object>(before + increment)
             if _set_fields(db, packed, [None, argv[1], argv[2], b"%d" % total]) >= 0:
                 return total
-    return python["hincrby"](db, argv)
+    return _in_python("hincrby", db, argv)
 
 
 # ---- sets (redis/commands/sets.py)
@@ -371,7 +412,7 @@ def sadd(db, list argv not None):
     cdef int64_t unused
     cdef Packed packed = _fetch(db, argv[1], SET, True)
     if packed is None or _room_for(packed, argv, 2) < 0:
-        return python["sadd"](db, argv)
+        return _in_python("sadd", db, argv)
     cdef bint is_new = packed.words == 0
     for number in range(2, len(argv)):
         if _put(packed, argv[number], None):
@@ -392,6 +433,14 @@ def srem(db, list argv not None):
 
 def sismember(db, list argv not None):
     return _has(db, argv, SET, "sismember")
+
+
+def smembers(db, list argv not None):
+    cdef Packed packed = _peek(db, argv[1], SET)
+    if packed is None:
+        return _in_python("smembers", db, argv)
+    members = _add_words(packed, 0, packed.words, [])
+    return SetReply(sorted(members, key=int) if packed.is_compact else members)
 
 
 def scard(db, list argv not None):
@@ -424,15 +473,15 @@ cdef object _score_word(double score):
     return PyBytes_FromStringAndSize(<char *>word, SCORE_BYTES)
 
 
-def _add_one(db, key, score, name):
-    cdef Packed packed = _fetch(db, key, SORTED_SET, True)
+cdef int _set_score(db, key, Packed packed, name, double score) except -2:
+    """Like `SortedSet.set_score`. Return whether the member is new, or -1 if this is no usual case."""
     if packed is None or not packed.is_compact:
-        return python["_add_one"](db, key, score, name)
+        return -1
     cdef Py_ssize_t at = _find(packed, name)
     cdef bint is_new = packed.words == 0
-    if at >= 0 and _score_at(packed, at) == <double>score:
+    if at >= 0 and _score_at(packed, at) == score:
         return 0
-    word = _score_word(<double>score + 0.0)  # -0 becomes 0, as in `SortedSet.set_score`
+    word = _score_word(score + 0.0)  # -0 becomes 0
     if at < 0:
         thresholds = db.keyspace.thresholds
         if (
@@ -440,10 +489,62 @@ def _add_one(db, key, score, name):
             or _members(packed) >= <int64_t>thresholds.zset_max_listpack_entries
             or PyBytes_Size(name) > <int64_t>thresholds.zset_max_listpack_value
         ):
-            return python["_add_one"](db, key, score, name)
+            return -1
     _put(packed, name, word)
     _changed(db, key, packed, is_new)
-    return 1 if at < 0 else 0
+    return at < 0
+
+
+def _add_one(db, key, score, name):
+    cdef int added = _set_score(db, key, _fetch(db, key, SORTED_SET, True), name, score)
+    return _python["_add_one"](db, key, score, name) if added < 0 else added
+
+
+def zincrby(db, list argv not None):
+    """Only for an increment that is an integer."""
+    cdef int64_t increment
+    cdef Py_ssize_t at
+    cdef double score
+    cdef Packed packed = _fetch(db, argv[1], SORTED_SET, True) if _integer(argv[2], &increment) else None
+    if packed is not None:
+        at = _find(packed, argv[3])
+        score = <double>increment + (0.0 if at < 0 else _score_at(packed, at))
+        if _set_score(db, argv[1], packed, argv[3], score) >= 0:
+            return score
+    return _in_python("zincrby", db, argv)
+
+
+def zrange(db, list argv not None):
+    reply = _range_of_ranks(db, argv, False)
+    return _in_python("zrange", db, argv) if reply is None else reply
+
+
+def _list(db, list argv not None, by=None, reverse=None):
+    reply = _range_of_ranks(db, argv, reverse) if by == b"RANK" else None
+    return _python["_list"](db, argv, by, reverse) if reply is None else reply
+
+
+cdef object _range_of_ranks(db, list argv, bint reverse):
+    """Carry out ZRANGE or ZREVRANGE with no other option than WITHSCORES. Return None if this is no usual case."""
+    cdef int64_t first, end
+    cdef Py_ssize_t at = 0
+    cdef Packed packed = _peek(db, argv[1], SORTED_SET)
+    if (
+        packed is None
+        or not (len(argv) == 4 or (len(argv) == 5 and argv[4].upper() == b"WITHSCORES"))
+        or not _index_range(argv, _members(packed), &first, &end)
+    ):
+        return None
+    cdef list pairs = []
+    while at < packed.size:
+        pairs.append((_score_at(packed, at), _word(packed, at)))
+        at = _behind(packed, _behind(packed, at))
+    pairs.sort()
+    if reverse:
+        pairs.reverse()
+    if len(argv) == 4:
+        return [name for _, name in pairs[first:end]]
+    return Pairs([(name, score) for score, name in pairs[first:end]])
 
 
 def zrem(db, list argv not None):
@@ -453,7 +554,7 @@ def zrem(db, list argv not None):
 def zscore(db, list argv not None):
     cdef Packed packed = _peek(db, argv[1], SORTED_SET)
     if packed is None:
-        return python["zscore"](db, argv)
+        return _in_python("zscore", db, argv)
     cdef Py_ssize_t at = _find(packed, argv[2])
     return None if at < 0 else <object>_score_at(packed, at)
 
@@ -476,7 +577,7 @@ cdef object _push(db, list argv, bint left, name):
     cdef Py_ssize_t number
     cdef Packed packed = _fetch(db, argv[1], LIST, True)
     if packed is None or _room_for(packed, argv, 2) < 0:
-        return python[name](db, argv)
+        return _in_python(name, db, argv)
     cdef bint is_new = packed.words == 0
     for number in range(2, len(argv)):
         _splice(packed, 0 if left else packed.size, False, argv[number])
@@ -496,13 +597,21 @@ cdef object _pop(db, list argv, bint left, name):
     cdef Py_ssize_t at = 0
     cdef Packed packed = _fetch(db, argv[1], LIST, False) if len(argv) == 2 else None
     if packed is None:
-        return python[name](db, argv)
+        return _in_python(name, db, argv)
     while not left and _behind(packed, at) < packed.size:
         at = _behind(packed, at)
     element = _word(packed, at)
     _splice(packed, at, True, None)
     _changed(db, argv[1], packed, False)
     return element
+
+
+def lrange(db, list argv not None):
+    cdef int64_t first, end
+    cdef Packed packed = _peek(db, argv[1], LIST)
+    if packed is None or not _index_range(argv, packed.words, &first, &end):
+        return _in_python("lrange", db, argv)
+    return _add_words(packed, first, end, [])
 
 
 def llen(db, list argv not None):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import chain
+from types import MappingProxyType
 from typing import Final, Self
 
 from raftkv.redis.engine.sizes import block_bytes
@@ -18,6 +19,9 @@ class Hash(DictCollection[bytes]):
 
     __slots__ = ()
     type_name = "hash"
+
+    deadlines: Mapping[bytes, int] = MappingProxyType({})
+    """Field -> deadline. Only an `ExpiringHash` has any."""
 
     @property
     def encoding(self) -> str:
@@ -34,6 +38,10 @@ class Hash(DictCollection[bytes]):
             self.is_compact = not is_full and len(field) <= longest and len(value) <= longest
         return is_new
 
+    def persist(self, field: bytes) -> bool:  # noqa: ARG002
+        """Remove the deadline of a field. Return whether it had one."""
+        return False
+
     def digest_parts(self) -> Iterator[bytes]:
         yield self.encoding.encode()
         for field, value in self.sorted_members():
@@ -41,8 +49,7 @@ class Hash(DictCollection[bytes]):
             yield value
 
     def pieces(self) -> Iterator[bytes]:
-        yield self.encoding.encode()
-        yield from chain.from_iterable(self.members.items())
+        return chain([self.encoding.encode()], chain.from_iterable(self.members.items()))
 
     @classmethod
     def from_pieces(cls, pieces: list[bytes]) -> Self:
