@@ -140,10 +140,11 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
         """Return the subcommand that `argv` asks for, or an error. `argv` has at least two words."""
         found = self.subcommand(argv[1])
         if found is None:
-            return Error(
-                f"ERR unknown subcommand '{printable(argv[1])}'. Try {self.name.upper()} {self._words_to_try()}."
-            )
+            return self.unknown_subcommand(argv[1])
         return found if found.takes(len(argv)) else wrong_arity(found.name)
+
+    def unknown_subcommand(self, word: bytes) -> Error:
+        return Error(f"ERR unknown subcommand '{printable(word)}'. Try {self.name.upper()} {self._words_to_try()}.")
 
     def _words_to_try(self) -> str:
         words = [row.name.partition("|")[2].upper() for row in self.subcommands]

@@ -126,7 +126,10 @@ def _flags(row: Command, spec: Mapping[str, Any], argv: list[bytes]) -> list[str
     """Return what the command does with the keys of this spec."""
     flags: list[str] = [flag for flag in spec["flags"] if flag != "variable_flags"]
     if row.name == "set" and not any(word.lower() == b"get" for word in argv[3:]):
-        return ["OW", "update"]  # the spec describes SET with GET, which also reads the key
+        # The spec describes SET with GET, which also reads the key. A condition such as IFEQ looks at the value.
+        return ["RW" if any(word[:2].lower() == b"if" for word in argv[3:]) else "OW", "update"]
+    if row.name == "delex" and len(argv) == 2:
+        return ["RM", "delete"]
     if row.name == "bitfield" and _only_gets(argv):
         return ["RO", "access"]
     return flags

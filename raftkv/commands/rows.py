@@ -199,7 +199,7 @@ def key_spec(text: str) -> Mapping[str, Any]:
 
     "RW insert": at position 1.
     "RW insert at 2", "RO at 2 to -1", "OW at 1 to -1 by 2": at these positions. Negative ones count from the end.
-    "RO counted at 2": this position has the number of keys, and the keys follow it.
+    "RO counted at 2": this position has the number of keys, and the keys follow it. With "by 2", each has a value.
     "OW after STORE from 6": after this optional word, which is searched from position 6 on.
     "RO half after STREAMS from 1": in the first half of all words after this word.
     "RO unknown": the keys cannot be found in the arguments, for example because the command has a pattern.
@@ -215,6 +215,8 @@ def key_spec(text: str) -> Mapping[str, Any]:
             begin = find = part("unknown")
         case [*flags, "counted", "at", index]:
             begin, find = part("index", index=int(index)), part("keynum", keynumidx=0, firstkey=1, keystep=1)
+        case [*flags, "counted", "at", index, "by", step]:
+            begin, find = part("index", index=int(index)), part("keynum", keynumidx=0, firstkey=1, keystep=int(step))
         case [*flags, "half", "after", word, "from", start]:
             begin = part("keyword", keyword=word, startfrom=int(start))
             find = part("range", lastkey=-1, keystep=1, limit=2)

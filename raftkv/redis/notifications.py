@@ -18,6 +18,7 @@ Redis has a letter for each class of events. The setting is made of these letter
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
@@ -26,6 +27,7 @@ from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
 from raftkv.commands.rows import Row
 from raftkv.redis.commands import hash_expiry
+from raftkv.redis.commands.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.notifier import CLASSES, IN_ALL, Notifier
 from raftkv.redis.registry import ROWS
@@ -44,12 +46,13 @@ def normal_form(text: str) -> str | None:
 
 class Change(NamedTuple):
     """What a command has done to a key. number: of the database. existed, exists: whether the key was there before, and
-    is there now."""
+    is there now. times: how often the command has changed it."""
 
     number: int
     key: bytes
     existed: bool
     exists: bool
+    times: int
 
 
 Event = tuple[str, str, Change]
@@ -86,9 +89,10 @@ def _publish(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None:
         existed: dict[tuple[int, bytes], bool] = {}
         for touch in notifier.touched:
             existed.setdefault(touch[:2], touch.existed)
-        databases = keyspace.databases
+        databases, times = keyspace.databases, Counter(touch[:2] for touch in notifier.touched)
         changes = [
-            Change(number, key, before, key in databases[number].values) for (number, key), before in existed.items()
+            Change(number, key, before, key in databases[number].values, times[number, key])
+            for (number, key), before in existed.items()
         ]
         for letter, event, change in EVENTS[argv[0].lower().decode()](argv, changes):
             notifier.publish(letter, event.encode(), change.number, change.key)
@@ -151,27 +155,40 @@ def _replaces(letter: str, event: str, *, always_new: bool = False) -> Events:
     return events
 
 
-_EXPIRY_OPTIONS: Final = frozenset({b"ex", b"px", b"exat", b"pxat"})
-
-
 def _set(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
     """SET, SETEX and PSETEX."""
     [change] = changes
     yield from _new(change)
     yield "$", "set", change
-    if argv[0].lower() != b"set" or any(word.lower() in _EXPIRY_OPTIONS for word in argv[3:]):
+    if argv[0].lower() != b"set" or extended_options(argv, 3, SET_OPTIONS).keys() & EXPIRY_UNITS:
         yield "g", "expire", change
         if not change.exists:  # its time was over already
             yield "x", "expired", change
 
 
 def _mset(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
-    """MSET and MSETNX. They may name a key several times."""
+    """MSET, MSETNX and MSETEX. They may name a key several times."""
     by_key = {change.key: change for change in changes}
-    for key in argv[1::2]:
+    first, end = (2, 2 + 2 * int(argv[1])) if argv[0].lower() == b"msetex" else (1, len(argv))
+    expires = any(word.upper() in EXPIRY_UNITS for word in argv[end:])
+    for key in argv[first:end:2]:
         yield from _new(by_key[key])
         yield "$", "set", by_key[key]
+        if expires:
+            yield "g", "expire", by_key[key]
         by_key[key] = by_key[key]._replace(existed=True)
+    yield from (("x", "expired", change) for change in changes if not change.exists)  # their time was over already
+
+
+def _increx(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
+    [change], words = changes, {word.upper() for word in argv[2:]}
+    if not change.exists:  # its time was over already
+        if change.existed:
+            yield "g", "del", change
+        return
+    yield from _changes("$", "incrbyfloat" if b"BYFLOAT" in words else "incrby")(argv, changes)
+    if change.times > 1:  # the second change is that of the deadline
+        yield "g", "persist" if b"PERSIST" in words else "expire", change
 
 
 def _getex(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
@@ -195,7 +212,7 @@ def _mpop(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
 
 
 def _lmove(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
-    """LMOVE, RPOPLPUSH, BLMOVE and BRPOPLPUSH. The source and the target may be the same key."""
+    """LMOVE, LMOVEM, RPOPLPUSH, and their forms that wait. The source and the target may be the same key."""
     popped, pushed = (b"r", b"l") if len(argv) < 5 else (argv[3].lower(), argv[4].lower())
     target, source = changes[0], changes[-1]
     yield from _new(target)
@@ -242,10 +259,12 @@ _SPECIAL: Final[dict[str, Events]] = {
     "psetex": _set,
     "mset": _mset,
     "msetnx": _mset,
+    "msetex": _mset,
+    "increx": _increx,
     "getex": _getex,
     "zadd": _zadd,
     **dict.fromkeys(("lmpop", "zmpop", "blmpop", "bzmpop"), _mpop),
-    **dict.fromkeys(("lmove", "rpoplpush", "blmove", "brpoplpush"), _lmove),
+    **dict.fromkeys(("lmove", "rpoplpush", "blmove", "brpoplpush", "lmovem", "blmovem"), _lmove),
     "smove": _smove,
     "rename": _rename,
     "renamenx": _rename,

@@ -48,7 +48,7 @@ class Serving:
                 continue
             waiting.append((waiter, wait))
             for key in dict.fromkeys(wait.keys):
-                databases[waiter.database].begin_to_await(key)
+                databases[waiter.database].begin_to_await(key, each_change=wait.needs_growth)
                 queues = self._queues.setdefault((waiter.database, key), {})
                 queues.setdefault(wait.kind, deque()).append((waiter, wait))
         for waiter, wait in waiting:

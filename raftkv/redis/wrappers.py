@@ -9,9 +9,10 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftkv.commands.command import Command, Kind
-from raftkv.commands.replies import Reply
+from raftkv.commands.replies import Reply, unknown_command
 from raftkv.redis.commands.costs import spending
 from raftkv.redis.engine.database import Database, Handler
+from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.lookups import counting
 from raftkv.redis.notifications import notifying
 
@@ -43,6 +44,7 @@ def wrapped(row: Command, use: Use) -> Handler:
         (_measured, use.wants_replies),  # it takes a microsecond, so members do it only for their own clients
         (spending, not use.wants_replies),  # `_measured` includes it
         (_on_reading_budget, use.is_entry and is_read),  # outside the cost, which is taken from this budget
+        (_known_since, use.is_entry and any(each.version > SECOND_RELEASE for each in (row, *row.subcommands))),
         (notifying, use.notifies),  # last: only some members do it, so it is neither measured nor counted
     ):
         if is_needed:
@@ -53,6 +55,18 @@ def wrapped(row: Command, use: Use) -> Handler:
 def _skip(db: Database, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """Carry out a read that nobody waits for: do nothing."""
     return None
+
+
+def _known_since(row: Command, handler: Handler) -> Handler:
+    """An entry of an older version does not know a new command or subcommand, whoever has put it there."""
+
+    def carry_out(db: Database, argv: list[bytes]) -> Reply:
+        meant = row.meant(argv)
+        if meant.version > SECOND_RELEASE and db.keyspace.is_before(meant.version):
+            return unknown_command(argv) if meant is row else row.unknown_subcommand(argv[1])
+        return handler(db, argv)
+
+    return carry_out
 
 
 def _measured(row: Command, handler: Handler) -> Handler:

@@ -22,11 +22,20 @@ T = TypeVar("T")
 EXPIRY_UNITS: Final = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 """Option -> (milliseconds in one unit, whether the time counts from now). EXAT and PXAT count from 1970."""
 
-_NO_COUNT: Final = Error("ERR count should be greater than 0")
+COMPARISONS: Final = frozenset({b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"})
+"""The conditions of SET and DELEX that look at the present string (comparing.py)."""
+
+SET_OPTIONS: Final = frozenset({b"NX", b"XX", b"GET", b"KEEPTTL", *EXPIRY_UNITS, *COMPARISONS})
+
+NAMES_ONLY: Final = {b"NOVALUES": b"HSCAN", b"NOSCORES": b"ZSCAN"}
+"""Option that leaves all but the names out of a page -> the command that has it."""
+
+_CONDITIONS: Final = COMPARISONS | {b"NX", b"XX"}
+_WITH_VALUE: Final = COMPARISONS.union(EXPIRY_UNITS)
+NO_COUNT: Final = Error("ERR count should be greater than 0")
 _NO_NEW_EXPIRY: Final = frozenset({b"KEEPTTL", b"PERSIST"})
 _EXCLUDED_BY: Final[dict[bytes, frozenset[bytes]]] = {
-    b"NX": frozenset({b"XX"}),
-    b"XX": frozenset({b"NX"}),
+    **{word: _CONDITIONS - {word} for word in _CONDITIONS},
     b"GET": frozenset(),
     **{word: frozenset(EXPIRY_UNITS) for word in _NO_NEW_EXPIRY},
     **{unit: (frozenset(EXPIRY_UNITS) | _NO_NEW_EXPIRY) - {unit} for unit in EXPIRY_UNITS},
@@ -105,6 +114,11 @@ def option_pairs(words: list[bytes], *allowed: bytes) -> Iterator[tuple[bytes, b
         yield option, words[at + 1]
 
 
+def asks_for_names(words: list[bytes]) -> bool:
+    """Whether the options of a scan have one of `NAMES_ONLY`. All options before it are pairs of words."""
+    return any(word.upper() in NAMES_ONLY for word in words[::2])
+
+
 def random_options(argv: list[bytes], option: bytes) -> tuple[int, bool]:
     """Read ``count [option]`` of HRANDFIELD and ZRANDMEMBER. Return the count, and whether the option is there."""
     count, has_option = signed_count(argv[2]), len(argv) > 3
@@ -126,7 +140,7 @@ def multi_pop_options(words: list[bytes], low_end: bytes, high_end: bytes) -> tu
         return names, end == low_end, 1
     if len(rest) != 3 or rest[1].upper() != b"COUNT":
         raise Refused(SYNTAX)
-    return names, end == low_end, at_least(1, rest[2], _NO_COUNT)
+    return names, end == low_end, at_least(1, rest[2], NO_COUNT)
 
 
 _REMEMBERED: Final = 1024
@@ -142,7 +156,7 @@ def remembering(read: Callable[[list[bytes]], T]) -> Callable[[list[bytes]], T]:
 
 
 def extended_options(argv: list[bytes], start: int, allowed: frozenset[bytes]) -> dict[bytes, bytes]:
-    """Read the options of SET and GETEX from argv[start:].
+    """Read the options of SET, MSETEX and GETEX from argv[start:].
 
     Return option -> value; the value is b"" for an option that has none. If an option is repeated, its last value
     counts. Options that exclude each other are a syntax error.
@@ -153,7 +167,7 @@ def extended_options(argv: list[bytes], start: int, allowed: frozenset[bytes]) -
         word = argument.upper()
         if word not in allowed or not _EXCLUDED_BY[word].isdisjoint(options):
             raise Refused(SYNTAX)
-        value = next(rest, None) if word in EXPIRY_UNITS else b""
+        value = next(rest, None) if word in _WITH_VALUE else b""
         if value is None:
             raise Refused(SYNTAX)
         options[word] = value

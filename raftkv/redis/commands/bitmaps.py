@@ -203,6 +203,7 @@ def bitpos(db: Database, argv: list[bytes]) -> Reply:
 # BITOP
 
 _OPERATIONS: Final[dict[bytes, Callable[[int, int], int]]] = {b"AND": and_, b"OR": or_, b"XOR": xor}
+_COMPOSED: Final = frozenset({b"DIFF", b"DIFF1", b"ANDOR", b"ONE"})
 
 
 @command(
@@ -214,11 +215,15 @@ _OPERATIONS: Final[dict[bytes, Callable[[int, int], int]]] = {b"AND": and_, b"OR
     event="set",
     replaces=True,
     script_steps=5,
+    new_options=(11, lambda argv: argv[1].upper() in _COMPOSED),
 )
 def bitop(db: Database, argv: list[bytes]) -> Reply:
     operation, target, names = argv[1].upper(), argv[2], argv[3:]
-    if operation not in _OPERATIONS and operation != b"NOT":
+    is_composed = operation in _COMPOSED and db.keyspace.has_new_options
+    if operation not in _OPERATIONS and operation != b"NOT" and not is_composed:
         return SYNTAX
+    if is_composed and operation != b"ONE" and len(names) < 2:
+        return Error(f"ERR BITOP {operation.decode()} must be called with at least two source keys.")
     if operation == b"NOT" and len(names) != 1:
         return _NOT_NEEDS_ONE_SOURCE
     strings = [string_for_write(db, name) or b"" for name in names]
@@ -228,7 +233,7 @@ def bitop(db: Database, argv: list[bytes]) -> Reply:
             db.remove(target)
         return 0
     if length < ROPE_BYTES_MIN:
-        db.replace(target, combined(operation, [string[:] for string in strings]))
+        db.replace(target, _result(operation, [string[:] for string in strings]))
     else:
         db.replace(target, Rope.from_pieces(_combined_blocks(operation, strings, length)))
     return length
@@ -239,7 +244,22 @@ def _combined_blocks(operation: bytes, strings: list[String], length: int) -> It
     for at in range(0, length, BLOCK_BYTES):
         blocks: list[bytes] = [*map(itemgetter(slice(at, at + BLOCK_BYTES)), strings)]
         # Most long strings have many zeros.
-        yield of_zeros if blocks.count(_ZEROS) + blocks.count(b"") == len(blocks) else combined(operation, blocks)
+        yield of_zeros if blocks.count(_ZEROS) + blocks.count(b"") == len(blocks) else _result(operation, blocks)
+
+
+def _result(operation: bytes, blocks: list[bytes]) -> bytes:
+    """Like `combined`, and also for the operations that are composed of others."""
+    if operation not in _COMPOSED:
+        return combined(operation, blocks)
+    if operation == b"ONE":
+        seen = repeated = b""
+        for block in sorted(blocks, key=len):  # so that no step is longer than its block
+            repeated = combined(b"OR", [repeated, combined(b"AND", [seen, block])])
+            seen = combined(b"OR", [seen, block])
+        return combined(b"XOR", [seen, repeated])
+    first, others = blocks[0], combined(b"OR", blocks[1:])
+    common = combined(b"AND", [first, others])
+    return common if operation == b"ANDOR" else combined(b"XOR", [first if operation == b"DIFF" else others, common])
 
 
 @has_compiled

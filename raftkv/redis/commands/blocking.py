@@ -60,10 +60,12 @@ class Wait(ABC):
     timeout_ms: how long the client wants to wait. 0 means for ever.
     value_type: the type that a key must hold.
     nothing: the reply of a command that must not wait.
+    needs_growth: whether a key that has elements may still have too few.
     """
 
     value_type: ClassVar[type[Collection]]
     nothing: ClassVar[Reply] = NULL_ARRAY
+    needs_growth = False
 
     def __init__(self, keys: list[bytes], timeout_ms: int) -> None:
         self.keys = keys
@@ -128,6 +130,30 @@ class _Move(Wait):
 
     def take(self, db: Database, name: bytes) -> Reply:
         return lists.move(db, name, self._target, from_left=self._from_left, to_left=self._to_left)
+
+
+class _MoveBatch(Wait):
+    """Several elements, which go to another list together."""
+
+    value_type = List
+
+    def __init__(self, source: bytes, target: bytes, timeout_ms: int, batch: lists.Batch) -> None:
+        super().__init__([source], timeout_ms)
+        self._target = target
+        self._batch = batch
+        self.needs_growth = batch.least > 1
+
+    @property
+    def kind(self) -> bytes:
+        """A client that waits for many elements does not hold up those that want fewer."""
+        return b"list of %d" % self._batch.least if self.needs_growth else super().kind
+
+    def is_ready(self, db: Database, name: bytes) -> bool:
+        value = db.peek(name)
+        return type(value) is List and len(value) >= self._batch.least
+
+    def take(self, db: Database, name: bytes) -> Reply:
+        return lists.move_batch(db, name, self._target, self._batch)
 
 
 class _Scored(Wait):
@@ -239,6 +265,12 @@ def _blmpop(argv: list[bytes]) -> Wait:
 def _blmove(argv: list[bytes]) -> Wait:
     from_left, to_left = lists.read_side(argv[3]), lists.read_side(argv[4])
     return _Move(argv[1], argv[2], read_timeout(argv[5]), from_left=from_left, to_left=to_left)
+
+
+@_blocking("blmovem", -6, "write denyoom blocking", **lists.MOVING_BATCH)
+def _blmovem(argv: list[bytes]) -> Wait:
+    batch = lists.read_batch(argv[3:5], argv[6:])
+    return _MoveBatch(argv[1], argv[2], read_timeout(argv[5]), batch)
 
 
 @_blocking("brpoplpush", 4, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2")

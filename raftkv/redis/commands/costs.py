@@ -25,7 +25,7 @@ import msgspec
 from raftkv.commands.command import Command
 from raftkv.commands.numbers import INT64_MAX, parse_integer
 from raftkv.commands.replies import Reply
-from raftkv.redis.commands.arguments import remembering
+from raftkv.redis.commands.arguments import asks_for_names, remembering
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import NEW_BYTES_IN_STEP, edit_steps
 from raftkv.redis.engine.values import LISTED_MAX, Stored
@@ -53,7 +53,7 @@ class Cost(msgspec.Struct, frozen=True, gc=False):
 
 CostFunction = Callable[[Database, list[bytes]], Cost]
 
-_STRING_BYTES_IN_STEP: Final = 1024
+STRING_BYTES_IN_STEP: Final = 1024
 """How many bytes of a string are read or copied in one step."""
 
 PAYLOAD_BYTES_IN_STEP: Final = 32
@@ -92,7 +92,7 @@ def add_bytes(db: Database, elements: Iterable[bytes], times: int = 1, copies: i
     Raises Refused if they do so too often."""
     if not db.keyspace.is_first_version:
         size = sum(map(len, elements))
-        db.keyspace.budget.add((times + copies) * size // NEW_BYTES_IN_STEP, copies * size // _STRING_BYTES_IN_STEP)
+        db.keyspace.budget.add((times + copies) * size // NEW_BYTES_IN_STEP, copies * size // STRING_BYTES_IN_STEP)
 
 
 def add_digits(db: Database, number: bytes) -> None:
@@ -176,7 +176,9 @@ def _scan(cursor_position: int) -> CostFunction:
         if len(argv) <= cursor_position + 1:
             return Cost()
         members = _members(db, argv[1]) if cursor_position == 2 else len(db.values)
-        pattern_bytes = sum(len(argv[at + 1]) for at in range(cursor_position + 1, len(argv) - 1, 2))
+        words = argv[cursor_position + 1 :]
+        is_in_pairs = not (db.keyspace.has_new_options and asks_for_names(words))
+        pattern_bytes = sum(map(len, words[1::2] if is_in_pairs else words))
         names = min(_count_option(argv, cursor_position + 1, 0), members)
         return Cost(names + pattern_bytes * _PATTERN_BYTE_STEPS)
 
@@ -191,8 +193,8 @@ def sort(db: Database, argv: list[bytes]) -> Cost:
     members = _members(db, argv[1])
     patterns = [argv[at + 1] for at in range(2, len(argv) - 1) if argv[at].upper() in (b"GET", b"BY")]
     # For each member and each pattern, SORT builds a key as long as the pattern, and looks it up.
-    lookup_bytes = len(patterns) * _STRING_BYTES_IN_STEP // 3 + sum(map(len, patterns))
-    repeated = members * lookup_bytes // _STRING_BYTES_IN_STEP
+    lookup_bytes = len(patterns) * STRING_BYTES_IN_STEP // 3 + sum(map(len, patterns))
+    repeated = members * lookup_bytes // STRING_BYTES_IN_STEP
     return Cost(members * 2 + repeated, repeated)
 
 
@@ -209,6 +211,15 @@ def copy(db: Database, argv: list[bytes]) -> Cost:
     if db.keyspace.is_first_version:
         return Cost()
     return Cost(min(members, 2 * CHUNK_MAX) // _REFERENCES_IN_STEP + members // _SHARED_IN_STEP)
+
+
+def moved_elements(db: Database, argv: list[bytes]) -> Cost:
+    """The cost of LMOVEM and BLMOVEM. Their count is the last word but one."""
+    return Cost(min(max(0, _number_at(argv, len(argv) - 2)), _members(db, argv[1])) // MOVED_IN_STEP)
+
+
+MOVED_IN_STEP: Final = 3
+"""How many elements move from one list to another in one step."""
 
 
 def memory_usage(db: Database, argv: list[bytes]) -> Cost:
@@ -328,7 +339,7 @@ def restoring_steps(payload: bytes) -> int:
 
 
 def read_string(db: Database, argv: list[bytes]) -> Cost:
-    return Cost(_string_bytes(db, argv[1]) // _STRING_BYTES_IN_STEP)
+    return Cost(_string_bytes(db, argv[1]) // STRING_BYTES_IN_STEP)
 
 
 def lcs(db: Database, argv: list[bytes]) -> Cost:
@@ -336,7 +347,7 @@ def lcs(db: Database, argv: list[bytes]) -> Cost:
 
 
 bitop: Final = _each_name(
-    lambda sizes: sum(sizes) // _STRING_BYTES_IN_STEP + (max(sizes) if sizes else 0) // NEW_BYTES_IN_STEP,
+    lambda sizes: sum(sizes) // STRING_BYTES_IN_STEP + (max(sizes) if sizes else 0) // NEW_BYTES_IN_STEP,
     lambda argv: argv[3:],
     _string_bytes,
 )

@@ -1,4 +1,4 @@
-"""GEOSEARCH and the GEORADIUS family: find the places in a circle or a box.
+"""GEOSEARCH and the GEORADIUS family: find the places in a circle, a box or a polygon.
 
 All these commands are one search. What GEOSEARCH has as an option stands at a fixed position in the GEORADIUS family::
 
@@ -12,7 +12,7 @@ cells whether it is in the shape.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -23,7 +23,7 @@ from raftkv.commands.refusals import COUNT_TOO_SMALL, SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import double, integer
+from raftkv.redis.commands.arguments import double, integer, integer32
 from raftkv.redis.commands.geo import coordinates, distance_text, place_of, unit_of
 from raftkv.redis.commands.zset_ranges import store_sorted_set
 from raftkv.redis.engine.database import Database
@@ -41,6 +41,10 @@ _SAME_DISTANCE_STEPS: Final = 16
 """The steps (raftkv/redis/engine/limits.py) to compute a distance, and to compute one that has the same bits on every
 machine."""
 
+_CORNER_STEPS: Final = 16
+_EDGES_IN_STEP: Final = 8
+"""The steps for each corner of a polygon, and with how many of its edges a place is compared in one step."""
+
 _NOT_A_PLACE: Final = Error("ERR could not decode requested zset member")
 
 
@@ -57,7 +61,8 @@ class Search:
     source: None if the key does not exist. Then FROMMEMBER cannot complain that its member is missing.
     centre: (longitude, latitude).
     size: (radius,) or (width, height), in units of `unit_m` metres.
-    origin: the option that gave the centre, FROMMEMBER or FROMLONLAT; empty if there was none.
+    corners: those of a polygon, which needs no centre and no size.
+    origin: the option that gave the centre, FROMMEMBER, FROMLONLAT or BYPOLYGON; empty if there was none.
     count: the largest number of places to return; 0 for all.
     any: return the first places found instead of the nearest ones.
     order: 1 for ascending distance, -1 for descending distance, 0 if the client did not say.
@@ -70,6 +75,7 @@ class Search:
     centre: tuple[float, float] = (0.0, 0.0)
     size: tuple[float, ...] = ()
     unit_m: float = 1.0
+    corners: Sequence[tuple[float, float]] = ()
     origin: bytes = b""
     count: int = 0
     any: bool = False
@@ -78,10 +84,13 @@ class Search:
     target: bytes | None = None
     distances_as_scores: bool = False
 
-    def read(self, words: list[bytes], options: _Options) -> None:
+    def read(self, words: list[bytes], options: _Options, *, has_polygons: bool = False) -> None:
         """Read all options. Raises Refused."""
         at = 0
         while at < len(words):
+            if has_polygons and words[at].upper() == b"BYPOLYGON":
+                at = self.by_polygon(words, at + 1)
+                continue
             count, read = options.get(words[at].upper(), (0, None))
             values = words[at + 1 : at + 1 + count]
             if read is None or len(values) < count:
@@ -98,6 +107,8 @@ class Search:
         within the radius.
         """
         unsure = geohash.NEVER if self.target is None else geohash.ALWAYS
+        if self.corners:
+            return geohash.Polygon([*self.corners], unsure)
         needs_distances = self.distances_as_scores or self.count or (is_first_version and self.order)
         if self.target is not None and not needs_distances:
             half = 1 if len(self.size) == 1 else 2
@@ -127,7 +138,7 @@ class Search:
         self.origin = origin
 
     def by_radius(self, radius: bytes, unit: bytes) -> None:
-        if len(self.size) == 2:
+        if len(self.size) == 2 or self.corners:
             raise Refused(SYNTAX)
         size = double(radius, Error("ERR need numeric radius"))
         if size < 0:
@@ -135,12 +146,24 @@ class Search:
         self.size, self.unit_m = (size,), unit_of(unit)
 
     def by_box(self, width: bytes, height: bytes, unit: bytes) -> None:
-        if len(self.size) == 1:
+        if len(self.size) == 1 or self.corners:
             raise Refused(SYNTAX)
         size = double(width, Error("ERR need numeric width")), double(height, Error("ERR need numeric height"))
         if min(size) < 0:
             raise Refused(Error("ERR height or width cannot be negative"))
         self.size, self.unit_m = size, unit_of(unit)
+
+    def by_polygon(self, words: list[bytes], at: int) -> int:
+        """Read ``count longitude latitude ...`` from position `at` on. Return the position after them."""
+        self._start_from(b"BYPOLYGON")
+        if self.size or at + 1 >= len(words):
+            raise Refused(SYNTAX)
+        count = integer32(words[at], Error("ERR invalid number of vertices"))
+        end = at + 1 + 2 * count
+        if count < 3 or end > len(words):
+            raise Refused(Error("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))
+        self.corners = [place_of(words[each], words[each + 1]) for each in range(at + 1, end, 2)]
+        return end
 
     # The result
 
@@ -218,10 +241,15 @@ _storing("georadiusbymember", -5, keys=_STORED_KEYS.format(5))(partial(_by_membe
 command("georadiusbymember_ro", -5, "readonly", keys="RO access")(partial(_by_member, may_store=False))
 
 
-@command("geosearch", -7, "readonly", keys="RO access")
+def _polygon_option(start: int) -> tuple[int, Callable[[list[bytes]], bool]]:
+    """Return `new_options` for BYPOLYGON. `start`: where the options begin. With FROMMEMBER, the word may be a name."""
+    return 11, lambda argv: {b"BYPOLYGON", b"FROMMEMBER"}.intersection(map(bytes.upper, argv[start:])) == {b"BYPOLYGON"}
+
+
+@command("geosearch", -7, "readonly", keys="RO access", new_options=_polygon_option(2))
 def geosearch(db: Database, argv: list[bytes]) -> Reply:
     search = Search(db.peek_as(argv[1], SortedSet))
-    search.read(argv[2:], _SEARCH_OPTIONS)
+    search.read(argv[2:], _SEARCH_OPTIONS, has_polygons=db.keyspace.has_new_options)
     _check(search, "GEOSEARCH", argv[0])
     return _answer(db, search)
 
@@ -233,10 +261,11 @@ def geosearch(db: Database, argv: list[bytes]) -> Reply:
     keys="OW update; RO access at 2",
     cost=costs.walk(members_in_step=1, key_position=2),
     replaces=True,
+    new_options=_polygon_option(3),
 )
 def geosearchstore(db: Database, argv: list[bytes]) -> Reply:
     search = Search(db.fetch_as(argv[2], SortedSet), target=argv[1])
-    search.read(argv[3:], _SEARCH_STORE_OPTIONS)
+    search.read(argv[3:], _SEARCH_STORE_OPTIONS, has_polygons=db.keyspace.has_new_options)
     _check(search, "GEOSEARCHSTORE", argv[0])
     return _answer(db, search)
 
@@ -251,7 +280,7 @@ def _check(search: Search, stored_by: str, command: bytes | None = None) -> None
         raise Refused(Error(f"ERR {stored_by} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"))
     if command is not None and not search.origin:
         raise Refused(_one_of("FROMMEMBER or FROMLONLAT", command))
-    if command is not None and not search.size:
+    if command is not None and not (search.size or search.corners):
         raise Refused(_one_of("BYRADIUS and BYBOX", command))
     if search.any and not search.count:
         raise Refused(Error("ERR the ANY argument requires COUNT argument"))
@@ -282,18 +311,26 @@ def _find(db: Database, search: Search) -> list[_Found]:
     source = search.source
     if source is None:
         return []
+    corners, budget = len(search.corners), db.keyspace.budget
+    if corners:
+        budget.spend(corners * _CORNER_STEPS, corners * _CORNER_STEPS)
     shape = search.shape(is_first_version=db.keyspace.is_first_version)
     cells = [source.places_by_score(ScoreRange(*cell, excludes_high=True)) for cell in geohash.ranges(shape)]
     steps = _SAME_DISTANCE_STEPS if shape.unsure == geohash.ALWAYS else _DISTANCE_STEPS
-    db.keyspace.budget.spend(steps * sum(stop - first for first, stop in cells))
+    places = sum(stop - first for first, stop in cells)
+    if corners:
+        budget.add(places * (steps + corners // _EDGES_IN_STEP), places * (corners // _EDGES_IN_STEP))
+    else:
+        budget.spend(places * steps)
     return list(islice(_places_within(source, shape, cells), search.count if search.any else None))
 
 
 def _places_within(source: SortedSet, shape: geohash.Shape, cells: list[tuple[int, int]]) -> Iterator[_Found]:
     """Yield the places in the cells that are within the shape."""
+    within = shape.places_within if isinstance(shape, geohash.Polygon) else partial(geohash.places_within, shape)
     for first, stop in cells:
         for start in range(first, stop, _SLICE_MEMBERS):
-            yield from geohash.places_within(shape, source.pairs(start, min(start + _SLICE_MEMBERS, stop)))
+            yield from within(source.pairs(start, min(start + _SLICE_MEMBERS, stop)))
 
 
 def _select(search: Search, found: list[_Found], like_redis_max: float) -> list[_Found]:

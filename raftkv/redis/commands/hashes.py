@@ -17,7 +17,7 @@ from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer, long_double, random_options
-from raftkv.redis.commands.scan import scan_members
+from raftkv.redis.commands.scan import NAMES_ONLY_OPTION, scan_members
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import FIELDS_COPIED_IN_STEP
 from raftkv.redis.engine.values import LISTED_MAX
@@ -224,11 +224,11 @@ def _lazy_items(db: Database, found: Hash) -> LazyItems:
     return db.keyspace.lazy_items(found, lambda frozen: frozen.members.items())
 
 
-@command("hscan", -3, "readonly", keys="RO access", cost=costs.scan_members)
+@command("hscan", -3, "readonly", keys="RO access", cost=costs.scan_members, new_options=NAMES_ONLY_OPTION)
 def hscan(db: Database, argv: list[bytes]) -> Reply:
     cursor, found, fields = scan_members(db, argv, Hash)
     if found is None:
-        return [cursor, []]
+        return [cursor, [*fields]]
     return [cursor, [word for field in fields for word in (field, found.members[field])]]
 
 

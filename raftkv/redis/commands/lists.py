@@ -7,7 +7,7 @@ the other commands that wait for an element are in blocking.py.
 from __future__ import annotations
 
 from itertools import islice
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from raftkv.commands.numbers import INT64_MIN
 from raftkv.commands.refusals import INDEX_OUT_OF_RANGE, NO_SUCH_KEY, SYNTAX, Refused
@@ -15,7 +15,7 @@ from raftkv.commands.replies import NULL_ARRAY, OK, Error, LazyItems, Reply, as_
 from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import at_least, index_range, integer, multi_pop_options, option_pairs
+from raftkv.redis.commands.arguments import NO_COUNT, at_least, index_range, integer, multi_pop_options, option_pairs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_IN_STEP
 from raftkv.redis.engine.values import LISTED_MAX
@@ -168,6 +168,67 @@ def move(db: Database, source_name: bytes, target_name: bytes, *, from_left: boo
         db.touch(target_name)
     db.touch_or_remove(source_name, source)
     return element
+
+
+class Batch(NamedTuple):
+    """What LMOVEM moves: from `least` to `most` elements. `keeps_order`: BULK. Otherwise they are pushed one by one."""
+
+    from_left: bool
+    to_left: bool
+    least: int = 1
+    most: int = 1
+    keeps_order: bool = False
+
+
+def read_batch(sides: list[bytes], words: list[bytes]) -> Batch:
+    """Read ``LEFT|RIGHT LEFT|RIGHT`` and ``[COUNT|EXACTLY count OBO|BULK]``. Raises Refused."""
+    from_left, to_left = map(read_side, sides)
+    match [word.upper() for word in words]:
+        case []:
+            return Batch(from_left, to_left)
+        case [b"COUNT" | b"EXACTLY" as how, text, b"OBO" | b"BULK" as order]:
+            count = at_least(1, text, NO_COUNT)
+            return Batch(from_left, to_left, count if how == b"EXACTLY" else 1, count, order == b"BULK")
+    raise Refused(SYNTAX)
+
+
+MOVING_BATCH: Final[dict[str, Any]] = {
+    "keys": "RW access delete; RW insert at 2",
+    "cost": costs.moved_elements,
+    "cost_use": "upper limit",
+    "version": 11,
+    "in_redis": False,
+}
+"""What the rows of LMOVEM and BLMOVEM share."""
+
+
+@command("lmovem", -5, "write denyoom", **MOVING_BATCH)
+def lmovem(db: Database, argv: list[bytes]) -> Reply:
+    return move_batch(db, argv[1], argv[2], read_batch(argv[3:5], argv[5:]))
+
+
+def move_batch(db: Database, source_name: bytes, target_name: bytes, batch: Batch) -> Reply:
+    """Return the elements in their new order. All are taken before the first is pushed, also within one list."""
+    source = db.fetch_as(source_name, List)
+    if source is None or len(source) < batch.least:
+        return NULL_ARRAY
+    target = db.fetch_as(target_name, List)
+    count = min(batch.most, len(source))
+    db.keyspace.budget.spend(count // costs.MOVED_IN_STEP)
+    pop = source.elements.pop_left if batch.from_left else source.elements.pop_right
+    moved = [pop() for _ in range(count)]
+    is_reversed = not batch.from_left if batch.keeps_order else batch.to_left
+    if is_reversed:
+        moved.reverse()
+    if target is None:
+        db.put(target_name, List(ChunkedList(moved)))
+    else:
+        push = target.elements.push_left if batch.to_left else target.elements.push_right
+        for element in reversed(moved) if batch.to_left else moved:
+            push(element)
+        db.touch(target_name)
+    db.touch_or_remove(source_name, source)
+    return LazyItems(count, lambda: moved) if count > LISTED_MAX else as_replies(moved)
 
 
 # Positions in a list

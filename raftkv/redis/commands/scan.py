@@ -7,7 +7,7 @@ full walk returns each key that exists the whole time. raftkv/redis/engine/key_i
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Any, Final, NamedTuple, TypeVar
 
 from raftkv.commands.glob import matching, must_search
@@ -16,7 +16,7 @@ from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply, as_replies
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import integer, option_pairs
+from raftkv.redis.commands.arguments import NAMES_ONLY, asks_for_names, integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX, type_name
 from raftkv.redis.types.dict_collection import DictCollection
@@ -63,25 +63,29 @@ def _matching(db: Database, pattern: bytes, names: Collection[bytes]) -> list[by
 @command("scan", -2, "readonly", cost=costs.scan_keys)
 def scan(db: Database, argv: list[bytes]) -> Reply:
     cursor = _read_cursor(argv[1])
-    options = _read_options(argv, 2)
+    options = _read_options(db, argv, 2)
     if not db.values:
         return [b"0", []]
     cursor, page = db.key_index().page(cursor, options.page_size)
     return [b"%d" % cursor, [name for name in _wanted(db, page, options) if options.admits(db, name)]]
 
 
+NAMES_ONLY_OPTION: Final[tuple[int, Callable[[list[bytes]], bool]]] = (11, lambda argv: asks_for_names(argv[3:]))
+"""`new_options` of HSCAN and ZSCAN."""
+
+
 def scan_members(db: Database, argv: list[bytes], kind: type[K]) -> tuple[bytes, K | None, list[bytes]]:
     """Carry out ``HSCAN key cursor [MATCH pattern] [COUNT n]``, SSCAN or ZSCAN. Return (next cursor, the collection,
-    names of some of its members). Raises Refused."""
+    names of some of its members). The collection is None if the reply has only the names. Raises Refused."""
     cursor = _read_cursor(argv[2])
     collection = db.peek_as(argv[1], kind)
     if collection is None:
         return b"0", None, []
-    options = _read_options(argv, 3)
+    options = _read_options(db, argv, 3)
     if options.type is not None:
         raise Refused(SYNTAX)
     cursor, page = collection.page(cursor, options.page_size)
-    return b"%d" % cursor, collection, _wanted(db, page, options)
+    return b"%d" % cursor, None if options.names_only else collection, _wanted(db, page, options)
 
 
 def _wanted(db: Database, page: list[bytes], options: _Options) -> list[bytes]:
@@ -99,6 +103,7 @@ class _Options(NamedTuple):
     page_size: int = _PAGE_SIZE_DEFAULT
     pattern: bytes = b"*"
     type: bytes | None = None
+    names_only: bool = False
 
     def admits(self, db: Database, name: bytes) -> bool:
         """Whether the key exists, and has the type that the client wants."""
@@ -106,10 +111,16 @@ class _Options(NamedTuple):
         return value is not None and (self.type is None or type_name(value).encode() == self.type)
 
 
-def _read_options(argv: list[bytes], start: int) -> _Options:
-    options = _Options()
-    for word, value in option_pairs(argv[start:], b"COUNT", b"MATCH", b"TYPE"):
-        if word == b"COUNT":
+def _read_options(db: Database, argv: list[bytes], start: int) -> _Options:
+    options, rest = _Options(), iter(argv[start:])
+    for word in map(bytes.upper, rest):
+        if word in NAMES_ONLY and db.keyspace.has_new_options:
+            if argv[0].upper() != NAMES_ONLY[word]:
+                raise Refused(Error(f"ERR {word.decode()} option can only be used in {NAMES_ONLY[word].decode()}"))
+            options = options._replace(names_only=True)
+        elif word not in (b"COUNT", b"MATCH", b"TYPE") or (value := next(rest, None)) is None:
+            raise Refused(SYNTAX)
+        elif word == b"COUNT":
             options = options._replace(page_size=integer(value))
             if options.page_size < 1:
                 raise Refused(SYNTAX)

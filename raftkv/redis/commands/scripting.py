@@ -150,6 +150,12 @@ def script_exists(db: Database, argv: list[bytes]) -> Reply:
     return [int(db.keyspace.scripts.find(sha.lower()) is not None) for sha in argv[2:]]
 
 
+@command("script|show", 3, "noscript stale", version=11)
+def script_show(db: Database, argv: list[bytes]) -> Reply:
+    text = db.keyspace.scripts.find(argv[2].lower())
+    return Error("NOSCRIPT No matching script.") if text is None else text
+
+
 @command("script|flush", -2, "noscript")
 def script_flush(db: Database, argv: list[bytes]) -> Reply:
     if not is_flush_mode(argv):

@@ -1,4 +1,4 @@
-"""Commands that combine several sets: SINTER, SUNION, SDIFF, their STORE forms, and SINTERCARD.
+"""Commands that combine several sets: SINTER, SUNION, SDIFF, and their STORE and CARD forms.
 
 The members of a result have the order of the sets that they come from. This order must not come from a Python set,
 where it differs between processes: the order of a stored result is a part of the state, and must be the same on all
@@ -13,11 +13,11 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NEGATIVE_LIMIT, NO_KEYS, TOO_MANY_KEYS
+from raftkv.commands.refusals import NEGATIVE_LIMIT, NO_KEYS, SYNTAX, TOO_MANY_KEYS
 from raftkv.commands.replies import Reply, SetReply
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.arguments import at_least, option_pairs
+from raftkv.redis.commands.arguments import at_least
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.set import Set
 
@@ -126,14 +126,24 @@ _storing("sunionstore", keys="OW update; RO access at 2 to -1")(partial(_store, 
 _storing("sdiffstore", keys="OW update; RO access at 2 to -1")(partial(_store, _difference))
 
 
-@command("sintercard", -3, "readonly", keys="RO access counted at 1", cost=costs.counted_sets(count_position=1))
-def sintercard(db: Database, argv: list[bytes]) -> Reply:
-    """``SINTERCARD numkeys key [key ...] [LIMIT limit]``. A limit of 0 means no limit."""
+def _count(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[bytes]) -> Reply:
+    """``SINTERCARD numkeys key [key ...] [LIMIT limit]``. A limit of 0 means no limit. SUNIONCARD also takes APPROX,
+    and counts exactly nevertheless."""
     count = at_least(1, argv[1], NO_KEYS)
     if count > len(argv) - 2:
         return TOO_MANY_KEYS
-    names, limit = argv[2 : 2 + count], 0
-    for _, text in option_pairs(argv[2 + count :], b"LIMIT"):
-        limit = at_least(0, text, NEGATIVE_LIMIT)
-    common = _intersection([db.peek_as(name, Set) for name in names])
-    return len([*islice(common, limit or None)])
+    names, rest, limit = argv[2 : 2 + count], iter(argv[2 + count :]), 0
+    for word in map(bytes.upper, rest):
+        if word == b"LIMIT" and (text := next(rest, None)) is not None:
+            limit = at_least(0, text, NEGATIVE_LIMIT)
+        elif word != b"APPROX" or combine is not _union:
+            return SYNTAX
+    return len([*islice(combine([db.peek_as(name, Set) for name in names]), limit or None)])
+
+
+_counting: Final = partial(
+    command, arity=-3, flags="readonly", keys="RO access counted at 1", cost=costs.counted_sets(1)
+)
+_counting("sintercard")(partial(_count, _intersection))
+_counting("sunioncard", version=11, in_redis=False)(partial(_count, _union))
+_counting("sdiffcard", version=11, in_redis=False)(partial(_count, _difference))

@@ -2,7 +2,7 @@
 
 A string is stored as a bytes object. A long string that was edited is stored as a `Rope` (raftkv/redis/types/rope.py).
 
-LCS is in lcs.py, and the commands on single bits are in bitmaps.py.
+LCS and INCREX have their own files. The commands on single bits are in bitmaps.py.
 """
 
 from __future__ import annotations
@@ -24,31 +24,34 @@ from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import (
+    COMPARISONS,
     EXPIRY_UNITS,
+    SET_OPTIONS,
     deadline_from_options,
     extended_options,
     integer,
+    integer32,
     long_double,
     positive_deadline,
 )
+from raftkv.redis.commands.comparing import holds
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import edit_steps
 from raftkv.redis.engine.values import Stored
 from raftkv.redis.math.long_double import add, format_long_double
 from raftkv.redis.types.rope import Rope, overwritten
-from raftkv.redis.types.string import STRING_BYTES_MAX, string_at, string_for_write
+from raftkv.redis.types.string import NUMBER_BYTES_MAX, STRING_BYTES_MAX, string_at, string_for_write
 
 command: Final = Rows("string", acl="string")
 
 COPIED_BYTES_MAX: Final = 16 * 1024
 """GETRANGE copies a piece of up to this length. A longer piece is read from the string while the reply is sent."""
 
-_NUMBER_BYTES_MAX: Final = 8 * 1024
-"""No number is as long as this. Of a longer string, the beginning is enough to see that it is not a number."""
-
-_SET_OPTIONS: Final = frozenset({b"NX", b"XX", b"GET", b"KEEPTTL", *EXPIRY_UNITS})
+_OLD_SET_OPTIONS: Final = SET_OPTIONS - COMPARISONS
+_MSETEX_OPTIONS: Final = _OLD_SET_OPTIONS - {b"GET"}
 _GETEX_OPTIONS: Final = frozenset({b"PERSIST", *EXPIRY_UNITS})
 
+_INVALID_KEY_COUNT: Final = Error("ERR invalid numkeys value")
 _NEGATIVE_LAG: Final = Error("ERR MAXLAG is negative")
 _OFFSET_OUT_OF_RANGE: Final = Error("ERR offset is out of range")
 _DECREMENT_OVERFLOW: Final = Error("ERR decrement would overflow")
@@ -120,7 +123,13 @@ def _string_reply(value: Stored | None) -> Reply:
 # Write whole strings
 
 
-@command("set", -3, "write denyoom", keys="RW access update variable_flags: GET also reads the value")
+@command(
+    "set",
+    -3,
+    "write denyoom",
+    keys="RW access update variable_flags: GET also reads the value",
+    new_options=(11, lambda argv: any(word.upper() in COMPARISONS for word in argv[3:])),
+)
 @has_compiled
 def set_(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
@@ -138,23 +147,28 @@ def set_(db: Database, argv: list[bytes]) -> Reply:
 
 
 def _set_with_options(db: Database, argv: list[bytes]) -> Reply:
-    options = extended_options(argv, 3, _SET_OPTIONS)
+    options = extended_options(argv, 3, SET_OPTIONS if db.keyspace.has_new_options else _OLD_SET_OPTIONS)
     deadline_ms = deadline_from_options(options, db.keyspace, "set")
-    name, value = argv[1], argv[2]
+    name = argv[1]
     if b"GET" in options:
         string_for_write(db, name)  # refuses other types. Without GET, SET replaces a value of any type.
     before = db.fetch(name)
-    stored: Reply = None
-    if not (b"NX" in options and before is not None) and not (b"XX" in options and before is None):
-        stored = OK
-        if deadline_ms is not None:
-            db.put(name, value)
-            db.expire_at(name, deadline_ms)
-        elif b"KEEPTTL" in options:
-            db.put(name, value)
-        else:
-            db.replace(name, value)
-    return _string_reply(before) if b"GET" in options else stored
+    is_allowed = (b"XX" if before is None else b"NX") not in options
+    for condition in COMPARISONS.intersection(options):  # at most one
+        is_allowed = holds(db, name, condition, options[condition])
+    if is_allowed:
+        _store(db, name, argv[2], deadline_ms, keeps_deadline=b"KEEPTTL" in options)
+    return _string_reply(before) if b"GET" in options else OK if is_allowed else None
+
+
+def _store(db: Database, name: bytes, value: bytes, deadline_ms: int | None, *, keeps_deadline: bool) -> None:
+    if deadline_ms is not None:
+        db.put(name, value)
+        db.expire_at(name, deadline_ms)
+    elif keeps_deadline:
+        db.put(name, value)
+    else:
+        db.replace(name, value)
 
 
 def _set_with_expiry(db: Database, name: bytes, value: bytes, expiry: tuple[bytes, bytes], command: str) -> Reply:
@@ -200,6 +214,24 @@ def msetnx(db: Database, argv: list[bytes]) -> Reply:
     if any(db.fetch(name) is not None for name in argv[1::2]):
         return 0
     mset(db, argv)
+    return 1
+
+
+@command("msetex", -4, "write denyoom", keys="OW update counted at 1 by 2", version=11, in_redis=False)
+def msetex(db: Database, argv: list[bytes]) -> Reply:
+    """``MSETEX numkeys key value [key value ...]``, and options of SET. Stores all strings or none."""
+    count = integer32(argv[1], _INVALID_KEY_COUNT)
+    if count < 1:
+        return _INVALID_KEY_COUNT
+    end = 2 + 2 * count
+    if end > len(argv):
+        return Error("ERR wrong number of key-value pairs")
+    options = extended_options(argv, end, _MSETEX_OPTIONS)
+    deadline_ms = deadline_from_options(options, db.keyspace, "msetex")
+    if any((b"XX" if db.fetch(name) is None else b"NX") in options for name in argv[2:end:2]):
+        return 0
+    for at in range(2, end, 2):
+        _store(db, argv[at], argv[at + 1], deadline_ms, keeps_deadline=b"KEEPTTL" in options)
     return 1
 
 
@@ -298,7 +330,7 @@ def decrby(db: Database, argv: list[bytes]) -> Reply:
 
 def _increase(db: Database, name: bytes, increment: int) -> Reply:
     before = string_for_write(db, name)
-    number = (0 if before is None else integer(before[:_NUMBER_BYTES_MAX])) + increment
+    number = (0 if before is None else integer(before[:NUMBER_BYTES_MAX])) + increment
     if not INT64_MIN <= number <= INT64_MAX:
         return WOULD_OVERFLOW
     db.put(name, b"%d" % number)
@@ -308,7 +340,7 @@ def _increase(db: Database, name: bytes, increment: int) -> Reply:
 @command("incrbyfloat", 3, "write denyoom fast", keys="RW access update", script_steps=16)
 def incrbyfloat(db: Database, argv: list[bytes]) -> Reply:
     before = string_for_write(db, argv[1])
-    total = add(long_double(b"0" if before is None else before[:_NUMBER_BYTES_MAX]), long_double(argv[2]))
+    total = add(long_double(b"0" if before is None else before[:NUMBER_BYTES_MAX]), long_double(argv[2]))
     if total is None or isinstance(total, float):
         return NOT_FINITE
     text = format_long_double(total)

@@ -11,6 +11,7 @@ from itertools import islice
 from math import isnan
 from typing import Final, NamedTuple
 
+from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NEGATIVE_LIMIT, SYNTAX, WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.rows import Rows
@@ -35,9 +36,11 @@ class _Input(NamedTuple):
     """Name -> score; a plain set has None or an integer there, which is no score."""
 
     weight: float
+    is_counted: bool
+    """Whether each member has the score 1, for AGGREGATE COUNT."""
 
     def weighted(self, name: bytes) -> float:
-        score = self.scores[name]
+        score = None if self.is_counted else self.scores[name]
         return _without_nan(self.weight * (score if isinstance(score, float) else _SCORE_IN_PLAIN_SET))
 
 
@@ -51,7 +54,7 @@ def _sum(left: float, right: float) -> float:
 
 
 Aggregate = Callable[[float, float], float]
-_AGGREGATES: Final[dict[bytes, Aggregate]] = {b"SUM": _sum, b"MIN": min, b"MAX": max}
+_AGGREGATES: Final[dict[bytes, Aggregate]] = {b"SUM": _sum, b"MIN": min, b"MAX": max, b"COUNT": _sum}
 
 
 class _Request(NamedTuple):
@@ -74,7 +77,7 @@ def _read_request(db: Database, argv: list[bytes], at: int, allowed: frozenset[b
         raise Refused(SYNTAX)
     found = [_scores(db, name) for name in names]
     weights, with_scores, limit = [1.0] * count, False, 0
-    aggregate: Aggregate = _sum
+    aggregate = b"SUM"
     position = 0  # to cut off what was read would take hours if an option is repeated a million times
     while position < len(words):
         word, left = words[position].upper(), len(words) - position - 1
@@ -85,7 +88,9 @@ def _read_request(db: Database, argv: list[bytes], at: int, allowed: frozenset[b
             weights = [double(text, _NOT_A_WEIGHT) for text in words[position : position + count]]
             position += count
         elif word == b"AGGREGATE" and left and words[position].upper() in _AGGREGATES:
-            aggregate = _AGGREGATES[words[position].upper()]
+            aggregate = words[position].upper()
+            if aggregate == b"COUNT" and not db.keyspace.has_new_options:
+                raise Refused(SYNTAX)
             position += 1
         elif word == b"WITHSCORES":
             with_scores = True
@@ -94,8 +99,8 @@ def _read_request(db: Database, argv: list[bytes], at: int, allowed: frozenset[b
             position += 1
         else:
             raise Refused(SYNTAX)
-    inputs = [_Input(scores, weight) for scores, weight in zip(found, weights, strict=True)]
-    return _Request(inputs, aggregate, with_scores, limit)
+    inputs = [_Input(scores, weight, aggregate == b"COUNT") for scores, weight in zip(found, weights, strict=True)]
+    return _Request(inputs, _AGGREGATES[aggregate], with_scores, limit)
 
 
 def _scores(db: Database, name: bytes) -> Mapping[bytes, float | None]:
@@ -160,16 +165,23 @@ def _store(combine: Combine, db: Database, argv: list[bytes]) -> Reply:
     return store_sorted_set(db, argv[1], combine(_read_request(db, argv, 2, _OPTIONS[combine])))
 
 
+def _count_option(at: int) -> tuple[int, Callable[[list[bytes]], bool]]:
+    """Return `new_options` for AGGREGATE COUNT. `at`: the position of the number of keys."""
+    return 11, lambda argv: b"COUNT" in map(bytes.upper, argv[at + 1 + (parse_integer(argv[at]) or 0) :])
+
+
 _reading: Final = partial(command, arity=-3, flags="readonly", keys="RO access counted at 1")
-_reading("zunion", cost=costs.sorted_set_union(count_position=1))(partial(_list, _union))
-_reading("zinter", cost=costs.sorted_set_intersection(count_position=1))(partial(_list, _intersection))
+_reading("zunion", cost=costs.sorted_set_union(1), new_options=_count_option(1))(partial(_list, _union))
+_reading("zinter", cost=costs.sorted_set_intersection(1), new_options=_count_option(1))(partial(_list, _intersection))
 _reading("zdiff", cost=costs.counted_sets(count_position=1))(partial(_list, _difference))
 
 _storing: Final = partial(
     command, arity=-4, flags="write denyoom", keys="OW update; RO access counted at 2", replaces=True
 )
-_storing("zunionstore", cost=costs.sorted_set_union(count_position=2))(partial(_store, _union))
-_storing("zinterstore", cost=costs.sorted_set_intersection(count_position=2))(partial(_store, _intersection))
+_storing("zunionstore", cost=costs.sorted_set_union(2), new_options=_count_option(2))(partial(_store, _union))
+_storing("zinterstore", cost=costs.sorted_set_intersection(2), new_options=_count_option(2))(
+    partial(_store, _intersection)
+)
 _storing("zdiffstore", cost=costs.counted_sets(count_position=2))(partial(_store, _difference))
 
 

@@ -9,12 +9,12 @@ from math import isnan
 from typing import Final, NamedTuple
 
 from raftkv.commands.refusals import SYNTAX, Refused
-from raftkv.commands.replies import NULL_ARRAY, Error, Pairs, Reply, as_replies
+from raftkv.commands.replies import NULL_ARRAY, Error, Pairs, Reply, as_replies, wrong_arity
 from raftkv.commands.rows import Rows
 from raftkv.compiled import has_compiled
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import at_least, double, multi_pop_options, random_options
-from raftkv.redis.commands.scan import scan_members
+from raftkv.redis.commands.scan import NAMES_ONLY_OPTION, scan_members
 from raftkv.redis.commands.zset_ranges import range_reply, remove_places
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.order import Pair
@@ -176,25 +176,33 @@ def zcard(db: Database, argv: list[bytes]) -> Reply:
     return 0 if found is None else len(found)
 
 
-@command("zrank", 3, "readonly fast", keys="RO access")
-def zrank(db: Database, argv: list[bytes]) -> Reply:
+@command("zrank", -3, "readonly fast", keys="RO access", new_options=(11, lambda argv: len(argv) > 3))
+def zrank(db: Database, argv: list[bytes], *, from_top: bool = False) -> Reply:
+    """``ZRANK key member [WITHSCORE]``"""
+    with_score = len(argv) > 3
+    if with_score and (len(argv) > 4 or not db.keyspace.has_new_options):
+        return wrong_arity(argv[0].lower().decode())
+    if with_score and argv[3].upper() != b"WITHSCORE":
+        return SYNTAX
     found = db.peek_as(argv[1], SortedSet)
     score = None if found is None else found.members.get(argv[2])
-    return None if found is None or score is None else found.place((score, argv[2]))
+    if found is None or score is None:
+        return NULL_ARRAY if with_score else None
+    place = found.place((score, argv[2]))
+    rank = len(found) - 1 - place if from_top else place
+    return [rank, score] if with_score else rank
 
 
-@command("zrevrank", 3, "readonly fast", keys="RO access")
+@command("zrevrank", -3, "readonly fast", keys="RO access", new_options=(11, lambda argv: len(argv) > 3))
 def zrevrank(db: Database, argv: list[bytes]) -> Reply:
-    found = db.peek_as(argv[1], SortedSet)
-    score = None if found is None else found.members.get(argv[2])
-    return None if found is None or score is None else len(found) - 1 - found.place((score, argv[2]))
+    return zrank(db, argv, from_top=True)
 
 
-@command("zscan", -3, "readonly", keys="RO access", cost=costs.scan_members)
+@command("zscan", -3, "readonly", keys="RO access", cost=costs.scan_members, new_options=NAMES_ONLY_OPTION)
 def zscan(db: Database, argv: list[bytes]) -> Reply:
     cursor, found, names = scan_members(db, argv, SortedSet)
     if found is None:
-        return [cursor, []]
+        return [cursor, [*names]]
     return [cursor, [word for name in names for word in (name, b"%.17g" % found.members[name])]]
 
 

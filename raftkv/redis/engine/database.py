@@ -353,7 +353,7 @@ class Database:
         self.keyspace = keyspace
         self.number = number
         self.watched = keyspace.watches.tables[number]
-        self.awaited: dict[bytes, None] = {}
+        self.awaited: dict[bytes, bool] = {}
         """Keys that clients wait for. It has keys only while an entry is carried out that may serve these clients
         (serving.py)."""
 
@@ -511,6 +511,8 @@ class Database:
         key. Do not call it after `put`, `remove` and the methods for deadlines, which note their changes themselves."""
         if key in self.watched:
             self.keyspace.watches.note_change(self.watched, key)
+        if self.awaited and self.awaited.get(key):
+            self.serve_waiting(key)
         tracked, entry = self.keyspace.tracked, self.keyspace.entry
         if tracked is not None and entry is not None and key in tracked:
             entry.note_change(key)
@@ -655,9 +657,10 @@ class Database:
 
     # Awaited keys
 
-    def begin_to_await(self, key: bytes) -> None:
-        """From now on, note in `Keyspace.ready` when the key comes into being or becomes another collection."""
-        self.awaited[key] = None
+    def begin_to_await(self, key: bytes, *, each_change: bool = False) -> None:
+        """From now on, note in `Keyspace.ready` when the key comes into being or becomes another collection. With
+        `each_change`, also when its collection changes."""
+        self.awaited[key] = each_change or self.awaited.get(key, False)
         self.has_observers = True
 
     def serve_waiting(self, key: bytes) -> None:

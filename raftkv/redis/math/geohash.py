@@ -38,6 +38,8 @@ _HALF_EQUATOR_M: Final = 20037726.37
 _RADIANS_PER_DEGREE: Final = pi / 180.0
 _HIGH_LATITUDE: Final = 66.0
 _HIGHEST_LATITUDE: Final = 80.0
+_HAIR: Final = 1e-9
+"""In degrees: much less than the finest cell."""
 _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
 
 
@@ -231,15 +233,57 @@ class Box(NamedTuple):
         return self.unit_m * (self.width / 2), self.unit_m * (self.height / 2)
 
 
+class Polygon:
+    """The area within straight lines on a map of longitudes and latitudes. Distances count from the middle of the
+    corners on the sphere. All of it has the same bits on every machine."""
+
+    def __init__(self, corners: list[tuple[float, float]], unsure: float) -> None:
+        self.unsure = unsure
+        self._edges = [(*corner, *corners[at - 1]) for at, corner in enumerate(corners)]
+        x = y = z = 0.0
+        for longitude, latitude in corners:
+            from_axis = elementary.cosine(latitude * _RADIANS_PER_DEGREE)
+            x += from_axis * elementary.cosine(longitude * _RADIANS_PER_DEGREE)
+            y += from_axis * elementary.sine(longitude * _RADIANS_PER_DEGREE)
+            z += elementary.sine(latitude * _RADIANS_PER_DEGREE)
+        self.longitude = elementary.arc_tangent_2(y, x) / _RADIANS_PER_DEGREE
+        self.latitude = elementary.arc_tangent_2(z, sqrt(x * x + y * y)) / _RADIANS_PER_DEGREE
+        longitudes, latitudes = zip(*corners, strict=True)
+        self.bounds = _Area(min(longitudes), min(latitudes), max(longitudes), max(latitudes))
+
+    @property
+    def reach(self) -> float:
+        west, south, east, north = self.bounds
+        return max(same_distance(self.longitude, self.latitude, x, y) for x in (west, east) for y in (south, north))
+
+    @property
+    def on_map(self) -> tuple[float, float]:
+        """The middle, or the nearest place that has a cell. The middle may be at a pole."""
+        return min(self.longitude, LONGITUDE_MAX - _HAIR), max(_SOUTH, min(self.latitude, LATITUDE_MAX - _HAIR))
+
+    def contains(self, x: float, y: float) -> bool:
+        """A place is inside if a line from there to the east crosses an odd number of edges."""
+        is_inside = False
+        for x_1, y_1, x_2, y_2 in self._edges:
+            if (y_1 > y) != (y_2 > y) and x < (x_2 - x_1) * (y - y_1) / (y_2 - y_1) + x_1:
+                is_inside = not is_inside
+        return is_inside
+
+    def places_within(self, pairs: list[tuple[float, bytes]]) -> list[tuple[float, bytes, float]]:
+        """Like the function `places_within`."""
+        inside = [pair for pair in pairs if self.contains(*decode(pair[0]))]
+        return places_within(Circle(self.longitude, self.latitude, inf, self.unsure), inside)
+
+
 _METRES_PER_DEGREE: Final = _EARTH_RADIUS_M * _RADIANS_PER_DEGREE
 _SLACK_M: Final = 1.0
 """Much more than any rounding error."""
 
-Shape = Circle | Box
+Shape = Circle | Box | Polygon
 
 
 @has_compiled
-def places_within(shape: Shape, pairs: list[tuple[float, bytes]]) -> list[tuple[float, bytes, float]]:
+def places_within(shape: Circle | Box, pairs: list[tuple[float, bytes]]) -> list[tuple[float, bytes, float]]:
     """Return (distance from the centre, name, score) for each (score, name) that is within the shape. Hot: a search
     calls this for all places in the cells that it visits."""
     found = []
@@ -277,13 +321,17 @@ def ranges(shape: Shape) -> Iterator[tuple[float, float]]:
     """Yield ranges of scores, each without its end. Together they contain all places within the shape, and more. The
     order is Redis's."""
     step = _step(shape.reach, shape.latitude)
+    middle = shape.on_map if isinstance(shape, Polygon) else (shape.longitude, shape.latitude)
     ways = _AROUND
-    centre = _cell_of(shape.longitude, shape.latitude, step)
+    centre = _cell_of(*middle, step)
     if step > 1:  # otherwise there are only four cells in the whole world
         bounds = _bounds(shape)
         if not _is_covered(centre, step, bounds):
             step -= 1
-            centre = _cell_of(shape.longitude, shape.latitude, step)
+            centre = _cell_of(*middle, step)
+        while isinstance(shape, Polygon) and step > 1 and not _is_beside(centre, step, bounds):
+            step -= 1  # the middle on the sphere may be far from the middle on the map
+            centre = _cell_of(*middle, step)
         if step > 1:
             ways = _needed(_area(centre, step), bounds)
     shift = 2 * (STEPS - step)
@@ -314,6 +362,8 @@ def _step(reach: float, latitude: float) -> int:
 def _bounds(shape: Shape) -> _Area:
     """Return the limits of the shape in degrees. The width is computed at the edge that is nearer to a pole. If the
     shape reaches beyond the pole, the result makes no sense, as in Redis."""
+    if isinstance(shape, Polygon):
+        return shape.bounds
     half_width, half_height = shape.halves
     up = half_height / _EARTH_RADIUS_M / _RADIANS_PER_DEGREE
     edge = shape.latitude - up if shape.latitude < 0 else shape.latitude + up
@@ -328,6 +378,12 @@ def _is_covered(centre: _Cell, step: int, bounds: _Area) -> bool:
     return not (
         north.north < bounds.north or south.south > bounds.south or east.east < bounds.east or west.west > bounds.west
     )
+
+
+def _is_beside(centre: _Cell, step: int, bounds: _Area) -> bool:
+    """Whether the corners of the bounds are in the nine cells, without going around the earth."""
+    corners = _cell_of(bounds.west, bounds.south, step), _cell_of(bounds.east, bounds.north, step)
+    return all(abs(x - centre[0]) <= 1 and abs(y - centre[1]) <= 1 for x, y in corners)
 
 
 def _needed(cell: _Area, bounds: _Area) -> tuple[tuple[int, int], ...]:

@@ -26,6 +26,7 @@ _EXPONENT_MIN: Final = -16445
 
 _EXPONENT_END: Final = 16384
 """Numbers of 2**this and more are infinite."""
+LARGEST: Final[Finite] = (2**_MANTISSA_BITS - 1, _EXPONENT_END - _MANTISSA_BITS)
 _TEXT_BYTES_MAX: Final = 5 * 1024 - 1
 _DECIMAL_MAGNITUDE_MAX: Final = 5000
 """Beyond this power of ten, a number is infinite or zero, whatever its digits are."""
@@ -68,6 +69,15 @@ def add(left: LongDouble, right: LongDouble) -> LongDouble | None:
     if isinstance(rounded, float):
         return None
     return (-rounded[0] if total < 0 else rounded[0], rounded[1])
+
+
+def negated(number: Finite) -> Finite:
+    return -number[0], number[1]
+
+
+def exact(number: LongDouble) -> float:
+    """Return an integer or an infinity that is in the same order as the numbers."""
+    return number if isinstance(number, float) else number[0] << max(0, number[1] - _EXPONENT_MIN)
 
 
 def format_long_double(number: Finite) -> bytes:

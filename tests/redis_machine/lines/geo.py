@@ -81,10 +81,16 @@ origin = st.one_of(
 extent = st.one_of(
     st.tuples(st.just(b"BYRADIUS"), size, unit).map(list), st.tuples(st.just(b"bybox"), size, size, unit).map(list)
 )
+polygon = st.tuples(st.lists(st.one_of(near, near, right), min_size=2, max_size=6), st.sampled_from([0] * 9 + [1])).map(
+    lambda drawn: [b"BYPOLYGON", b"%d" % (len(drawn[0]) + drawn[1]), *(word for each in drawn[0] for word in each)]
+)
 asked = st.one_of(
+    polygon,
     st.tuples(origin, extent).map(lambda parts: [*parts[0], *parts[1]]),
     st.tuples(extent, origin).map(lambda parts: [*parts[0], *parts[1]]),
-    st.lists(st.one_of(origin, extent), max_size=3).map(lambda parts: [word for part in parts for word in part]),
+    st.lists(st.one_of(origin, extent, polygon), max_size=3).map(
+        lambda parts: [word for part in parts for word in part]
+    ),
 )
 
 LINES: dict[str, st.SearchStrategy[Argv]] = {

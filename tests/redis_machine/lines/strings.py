@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hypothesis import strategies as st
+from xxhash import xxh3_64_hexdigest
 
 from tests.redis_machine.words import (
     Argv,
@@ -20,8 +21,37 @@ from tests.redis_machine.words import (
     words,
 )
 
+_FEW = [b"1", b"Hello", b""]
+few = st.sampled_from(_FEW)
+digest = st.sampled_from([*(xxh3_64_hexdigest(each).encode() for each in _FEW), b"38E23BF5A2A77616", b"0" * 16])
+comparisons = ((b"IFEQ", few), (b"ifne", few), (b"IFDEQ", digest), (b"IFDNE", digest), (b"IFEQ", b"ex"))
+short_digest = (b"IFDEQ", b"abc")
+set_options = (b"NX", b"xx", b"KEEPTTL", b"foo", *units)
+counted_pairs = st.tuples(pairs, st.sampled_from([0] * 6 + [1, -1])).map(
+    lambda drawn: [b"%d" % (len(drawn[0]) // 2 + drawn[1]), *drawn[0]]
+)
+bound = st.one_of(small_integer_text, integer_text)
+limits = (b"SATURATE", b"saturate", b"ENX", b"PERSIST", *units)
+float_bound = st.one_of(float_text, st.sampled_from([b"-inf", b"-1e4932"]))
+
 LINES: dict[str, st.SearchStrategy[Argv]] = {
-    "set": line("set", key, value, words(b"NX", b"xx", b"GET", b"KEEPTTL", b"foo", *units)),
+    "set": line("set", key, value, words(b"GET", *set_options)),
+    "delex": line("delex", key, words(*comparisons, short_digest, (b"foo", few), b"IFEQ", most=1)),
+    "delifeq": line("delifeq", key, few),
+    "digest": line("digest", key),
+    "msetex": line("msetex", counted_pairs, words(*set_options, most=2)),
+    "increx": st.one_of(
+        line("increx", key, words((b"BYINT", bound), (b"LBOUND", bound), (b"ubound", bound), *limits, most=4)),
+        line("increx", key, words((b"BYINT", bound), most=1), b"UBOUND", bound, words(*limits, most=2)),
+        line(
+            "increx",
+            key,
+            b"BYFLOAT",
+            float_bound,
+            words((b"LBOUND", float_bound), (b"UBOUND", float_bound)),
+            words(*limits, most=2),
+        ),
+    ),
     "get": line("get", key),
     "getset": line("getset", key, value),
     "getdel": line("getdel", key),
@@ -44,5 +74,11 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "incrbyfloat": line("incrbyfloat", key, float_text),
     "lcs": line("lcs", key, key, words(b"LEN", b"IDX", b"WITHMATCHLEN", (b"MINMATCHLEN", integer_text))),
 }
+
+LINES["set"] |= st.one_of(
+    line("set", key, few),
+    line("set", key, few, words(*comparisons, most=1), words(b"GET", *comparisons, *set_options, most=2)),
+    line("set", key, few, *short_digest),  # with GET, Redis 8.8 sends two replies
+)
 
 FILLING = [LINES["set"], LINES["mset"], LINES["append"], line("set", key, value), line("mset", pairs)]
