@@ -637,11 +637,6 @@ NEWER_DIFFERENCES: Final = (
         "no list is that long",
     ),
     KeyDifference(
-        "ZRANK, ZREVRANK with too many words",
-        "are refused when a transaction queues them; there when it runs",
-        _AS_IN_7,
-    ),
-    KeyDifference(
         "blocking commands in scripts, `redis.REDIS_VERSION`",
         "such commands are refused; there they reply at once. The version is that of INFO",
         _AS_IN_7,

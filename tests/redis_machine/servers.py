@@ -54,6 +54,8 @@ class Server(NamedTuple):
         if self.kind != "redis7" and _is_avoided(self.kind, argv):
             return False
         name, *rest = (word.lower() for word in argv)
+        if self.kind == "redis7" and name in (b"zrank", b"zrevrank") and len(rest) > 2:
+            return False  # any further word is taken for an option
         for part in [(name,), *((name, word) for word in rest)]:
             if part in self.missing or self.kind not in _ONLY.get(part, KINDS):
                 return False
@@ -70,8 +72,6 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
     match [word.lower() for word in argv]:
         case [b"lindex" | b"lset", _, b"-9223372036854775808", *_]:
             return True
-        case [b"zrank" | b"zrevrank", _, _, *more] if more:
-            return more != [b"withscore"] or row is None or row.arity == 3
         case [b"restore", _, _, _, *_]:
             return kind == "valkey" and argv[3] in _DAMAGED
         case words if kind == "valkey" and row is not None and row.group in ("sorted-set", "geo"):

@@ -40,7 +40,12 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "getbit": line("getbit", key, offset),
     "bitcount": line("bitcount", key, ranged),
     "bitpos": line("bitpos", key, bit, ranged),
-    "bitop": line("bitop", st.sampled_from([b"AND", b"or", b"XOR", b"NOT", b"foo"]), key, keys),
+    "bitop": line(
+        "bitop",
+        st.sampled_from([b"AND", b"or", b"XOR", b"NOT", b"foo", b"DIFF", b"diff1", b"ANDOR", b"ONE"]),
+        key,
+        keys,
+    ),
     "bitfield": line("bitfield", key, operations),
     "bitfield_ro": line("bitfield_ro", key, st.one_of(gets, operations)),
 }

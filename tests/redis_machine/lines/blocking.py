@@ -16,6 +16,7 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "blpop": line("blpop", keys, timeout),
     "brpop": line("brpop", keys, timeout),
     "blmove": line("blmove", key, key, lists.side, lists.side, timeout),
+    "blmovem": line("blmovem", key, key, lists.side, lists.side, timeout, lists.batch),
     "brpoplpush": line("brpoplpush", key, key, timeout),
     "blmpop": line("blmpop", timeout, number, keys, lists.side, count),
     "bzpopmin": line("bzpopmin", keys, timeout),

@@ -63,7 +63,7 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
         key,
         st.sampled_from([b"0"] * 8 + [b"x", b"18446744073709551616"]),
         st.sampled_from([[b"COUNT", b"1000"], [b"COUNT", b"0"], [b"COUNT"], [b"COUNT", b"x"]]),
-        words((b"MATCH", pattern), (b"TYPE", b"hash"), most=1),
+        words((b"MATCH", pattern), (b"TYPE", b"hash"), b"NOVALUES", most=2),
     ),
 }
 

@@ -11,6 +11,7 @@ elements = st.lists(element, min_size=1, max_size=6)
 index = st.one_of(st.integers(-8, 8).map(lambda n: b"%d" % n), integer_text)
 side = st.sampled_from([b"LEFT", b"RIGHT", b"left", b"right", b"foo"])
 count = st.sampled_from([[], [], [b"0"], [b"1"], [b"2"], [b"100"], [b"-1"], [b"x"], [b"1", b"2"]])
+batch = words((st.sampled_from([b"COUNT", b"exactly"]), small_integer_text, st.sampled_from([b"OBO", b"bulk"])), most=1)
 
 LINES: dict[str, st.SearchStrategy[Argv]] = {
     "lpush": line("lpush", key, elements),
@@ -33,6 +34,7 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
         words((b"RANK", small_integer_text), (b"COUNT", small_integer_text), (b"MAXLEN", small_integer_text), b"foo"),
     ),
     "lmove": line("lmove", key, key, side, side),
+    "lmovem": line("lmovem", key, key, side, side, batch),
     "rpoplpush": line("rpoplpush", key, key),
     "lmpop": line(
         "lmpop",

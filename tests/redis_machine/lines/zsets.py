@@ -42,7 +42,7 @@ weights = (b"WEIGHTS", st.lists(some_score, min_size=2, max_size=2))
 combined: st.SearchStrategy[list[bytes]] = st.one_of(
     st.just([]),
     st.lists(score, min_size=1, max_size=3).map(lambda drawn: [b"WEIGHTS", *drawn]),
-    st.sampled_from([[b"AGGREGATE", word] for word in (b"SUM", b"min", b"MAX", b"foo")]),
+    st.sampled_from([[b"AGGREGATE", word] for word in (b"SUM", b"min", b"MAX", b"COUNT", b"foo")]),
     st.lists(some_score, min_size=2, max_size=2).map(lambda drawn: [b"weights", *drawn, b"AGGREGATE", b"MAX"]),
     st.just([b"foo"]),
 )
@@ -56,8 +56,8 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "zcard": line("zcard", key),
     "zcount": line("zcount", key, limit, limit),
     "zlexcount": line("zlexcount", lex_key, lex, lex),
-    "zrank": line("zrank", key, name),
-    "zrevrank": line("zrevrank", key, name),
+    "zrank": line("zrank", key, name, words(b"WITHSCORE", most=1)),
+    "zrevrank": line("zrevrank", key, name, words(b"WITHSCORE", most=1)),
     "zrem": line("zrem", key, names),
     "zremrangebyrank": line("zremrangebyrank", key, place, place),
     "zremrangebyscore": line("zremrangebyscore", key, limit, limit),
@@ -94,7 +94,7 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
         key,
         st.sampled_from([b"0"] * 8 + [b"x"]),
         st.sampled_from([[b"COUNT", b"1000"], [b"COUNT", b"0"], [b"COUNT"]]),
-        words((b"MATCH", pattern), most=1),
+        words((b"MATCH", pattern), b"NOSCORES", most=2),
     ),
 }
 

@@ -1,0 +1,123 @@
+"""New commands and new options during a rolling upgrade from raftkv 0.2.0.
+
+Clients get an error that says why. A script or an old log can still bring such a line into an entry of the old version.
+It must then give the error that the old members give, and change nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+import pytest
+
+from raftkv.commands.refusals import WRONG_TYPE
+from raftkv.commands.replies import Error, unknown_command
+from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
+from raftkv.redis.registry import COMMANDS, ROWS
+from raftkv.redis.scripting.calls import NOT_ALLOWED, UNKNOWN, WRONG_ARITY
+from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, MachineClient, arity, context, error, words
+from tests.support.cluster import Cluster
+
+DATA: Final = ("SET k a", "HSET h a 1", "ZADD z 1 a", "GEOADD g 1 1 bypolygon")
+
+NEW_OPTIONS: Final[dict[str, Error]] = {
+    "SET k b IFEQ a": SYNTAX,
+    "SET k b EX 0 IFNE x": SYNTAX,
+    "SET k b GET IFDEQ 0123456789abcdef": SYNTAX,
+    "SET h b ifdne 0123456789abcdef": SYNTAX,
+    **{f"BITOP {operation} d k k": SYNTAX for operation in ("DIFF", "DIFF1", "ANDOR", "one")},
+    "BITOP DIFF d k": SYNTAX,
+    "ZRANK z a WITHSCORE": arity("zrank"),
+    "ZREVRANK z a other": arity("zrevrank"),
+    "HSCAN h 0 NOVALUES": SYNTAX,
+    "HSCAN h 0 COUNT x NOVALUES": NOT_INTEGER,
+    "ZSCAN z 0 MATCH a NOSCORES": SYNTAX,
+    "ZSCAN z 0 NOVALUES": SYNTAX,
+    "ZUNION 1 z AGGREGATE COUNT": SYNTAX,
+    "ZINTER 1 k AGGREGATE COUNT": WRONG_TYPE,
+    "ZUNIONSTORE d 1 z AGGREGATE COUNT WEIGHTS x": SYNTAX,
+    "ZINTERSTORE d 1 z AGGREGATE count AGGREGATE SUM": SYNTAX,
+    "GEOSEARCH g BYPOLYGON 3 0 0 3 0 3 4": SYNTAX,
+    "GEOSEARCHSTORE d g BYPOLYGON 3 0 0 3 0 3 4": SYNTAX,
+    "SCRIPT SHOW 1": error("unknown subcommand 'SHOW'. Try SCRIPT HELP."),
+}
+"""A line with a new option or subcommand -> the reply of raftkv 0.2.0 after `DATA`."""
+
+OLD_LINES: Final = (
+    "SET ifeq ifeq NX",
+    "BITOP OR diff one",
+    "HSCAN h 0 MATCH novalues",
+    "ZUNION 2 aggregate count",
+    "ZINTERSTORE count 1 count",
+    "GEOSEARCH g FROMMEMBER bypolygon BYRADIUS 1 m",
+    "SCRIPT EXISTS show",
+)
+"""Correct lines in which the word of a new option means something else."""
+
+NEW_COMMANDS: Final = [
+    " ".join([row.name, *["1"] * (abs(row.arity) - 1)]) for row in ROWS if row.version > SECOND_RELEASE
+]
+OLD_REPLIES: Final = NEW_OPTIONS | {line: unknown_command(words(line)) for line in NEW_COMMANDS}
+
+
+def carried_out(argv: list[bytes], version: int) -> tuple[Any, bool]:
+    """Return the reply in an entry of this version, and whether the keys are as before."""
+    client = MachineClient()
+    for line in DATA:
+        client.call(*words(line))
+
+    def keys() -> list[Any]:
+        return [(key, client.call(b"DUMP", key)) for key in sorted(client.machine.keyspace.databases[0].values)]
+
+    before, entry = keys(), context(client.index + 1)
+    entry.version = version
+    [reply] = client.machine.handle_write(entry, [argv])
+    return reply, keys() == before
+
+
+def test_each_row_with_new_options_has_a_line() -> None:
+    rows = {each.name for row in ROWS for each in (row, *row.subcommands) if each.new_options}
+    rows |= {each.name for row in ROWS for each in row.subcommands if each.version > SECOND_RELEASE}
+    assert rows <= {COMMANDS[argv[0]].meant(argv).name for argv in map(words, NEW_OPTIONS)}
+
+
+@pytest.mark.parametrize("line", OLD_REPLIES)
+def test_an_old_entry_gives_the_old_error(line: str) -> None:
+    assert carried_out(words(line), SECOND_RELEASE) == (OLD_REPLIES[line], True)
+
+
+@pytest.mark.parametrize("line", OLD_REPLIES)
+def test_a_script_in_an_old_entry_gets_the_old_error(line: str) -> None:
+    wanted = UNKNOWN if line in NEW_COMMANDS else NOT_ALLOWED if line.startswith("SCRIPT") else NEW_OPTIONS[line]
+    if wanted == arity(line.split(maxsplit=1)[0].lower()):
+        wanted = WRONG_ARITY
+    script = b"return redis.pcall(unpack(ARGV))"
+    assert carried_out([b"EVAL", script, b"0", *words(line)], SECOND_RELEASE) == (wanted, True)
+
+
+@pytest.fixture
+def upgrading() -> Iterator[Cluster]:
+    """Member 3 is not upgraded yet."""
+    cluster = Cluster(voters=3)
+    cluster.replicas[1].on_link_up(2, NEWEST)
+    cluster.replicas[1].on_link_up(3, SECOND_RELEASE)
+    cluster.advance(100)
+    yield cluster
+    cluster.close()
+
+
+def test_clients_are_refused_until_the_last_member_is_upgraded(upgrading: Cluster) -> None:
+    client = upgrading.connect()
+    client.pipeline(*DATA)
+    session = client.ask("RAFT.SESSION OPEN")
+    for line in OLD_REPLIES:
+        assert isinstance(reply := client.ask(line), Error), line
+        assert "member 3 has version 10" in reply.text or line.startswith("blmovem"), line
+    assert "this form of 'set' needs version" in client.ask(f"RAFT.ONCE {session} 1 SET k b IFEQ a").text
+    assert "this form of 'set' needs version" in client.pipeline("MULTI", "DEL k", "SET k b IFEQ a", "EXEC")[-1].text
+    assert "member 3 has version 10" in client.ask("BLMOVEM l m LEFT LEFT 0").text
+    assert [reply for reply in client.pipeline(*OLD_LINES) if isinstance(reply, Error)] == []
+    upgrading.replicas[1].on_link_up(3, NEWEST)
+    upgrading.advance(100)
+    assert client.ask("SET k b IFEQ a GET") == b"a"
