@@ -22,7 +22,7 @@ def waiting(cluster: Cluster, line: str) -> Client:
     client = cluster.connect()
     client.send(line.encode().split())
     cluster.advance(50)
-    assert client.is_silent()
+    assert client.is_silent
     return client
 
 
@@ -32,7 +32,7 @@ def test_blmovem_waits_until_there_are_enough_elements(three: Cluster, push: str
     client.ask("RPUSH jobs a")
     worker = waiting(three, "BLMOVEM jobs work LEFT RIGHT 0 EXACTLY 3 BULK")
     client.ask("RPUSH jobs b")
-    assert worker.is_silent()
+    assert worker.is_silent
     client.ask(push)
     assert worker.receive() == [b"a", b"b", b"c"]
     assert client.pipeline("LRANGE jobs 0 -1", "LLEN work") == [[b"d"], 3]
@@ -68,7 +68,7 @@ def test_caches_hear_of_changes_and_not_of_conditions_that_fail(three: Cluster) 
         client.ask("SET k 1")
         cache.ask("DIGEST k")
         client.pipeline("SET k 2 IFEQ x", "MSETEX 1 k 2 NX", "INCREX k UBOUND 1", "DELEX k IFNE 1", "DELIFEQ k x")
-        assert cache.is_silent()
+        assert cache.is_silent
         client.ask(change)
         assert cache.receive() == Push([b"invalidate", [b"k"]])
 
