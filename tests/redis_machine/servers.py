@@ -16,7 +16,9 @@ from tests.support.redis_server import RespConnection
 
 KINDS: Final = ("redis7", "redis8", "valkey")
 
-ONLY: Final[dict[str, str]] = {}
+ONLY: Final[dict[str, str]] = {
+    **{f"BITOP {word}": "redis8" for word in ("DIFF", "DIFF1", "ANDOR", "ONE")},
+}
 """A command, or a command and one of its words -> the kinds of servers that get such lines. For example
 `"XREAD +": "redis8 valkey"`."""
 

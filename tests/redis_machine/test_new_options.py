@@ -90,7 +90,7 @@ def test_an_old_entry_gives_the_old_error(line: str) -> None:
 @pytest.mark.parametrize("line", OLD_REPLIES)
 def test_a_script_in_an_old_entry_gets_the_old_error(line: str) -> None:
     wanted = UNKNOWN if line in NEW_COMMANDS else NOT_ALLOWED if line.startswith("SCRIPT") else NEW_OPTIONS[line]
-    if wanted == arity(line.split(maxsplit=1)[0].lower()):
+    if wanted == arity(words(line)[0].decode().lower()):
         wanted = WRONG_ARITY
     script = b"return redis.pcall(unpack(ARGV))"
     assert carried_out([b"EVAL", script, b"0", *words(line)], SECOND_RELEASE) == (wanted, True)

@@ -13,14 +13,14 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
-from raftkv.commands.command import Command, Kind, command_table, fits
+from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, LazyItems, Reply, Simple
 from raftkv.commands.rows import Row
 from raftkv.redis.commands import costs
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.values import Collection
-from raftkv.redis.engine.versions import SECOND_RELEASE
+from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE
 from raftkv.users.rights import Rights
 from raftkv.users.rules import user_of
 
@@ -58,7 +58,7 @@ class ScriptCommand(NamedTuple):
 
 def script_commands(commands: Mapping[bytes, Row]) -> dict[bytes, ScriptCommand]:
     """Return the table for `redis.call`: name in lower and in upper case -> how to call the command."""
-    found = {name: _known_since(row.version, _script_command(row)) for name, row in commands.items()}
+    found = {name: _script_command(row)._replace(version=row.version) for name, row in commands.items()}
     for name, each in _OWN.items():
         found[name] = found[name.upper()] = each
     for name in f"{_NAMES_NOT_ALLOWED} {_DIFFERENT_ON_EACH_MEMBER}".encode().split():
@@ -84,19 +84,17 @@ def _script_command(row: Row) -> ScriptCommand:
     return ScriptCommand(handler, row.arity, row.kind is Kind.WRITE)
 
 
-def _known_since(version: int, command: ScriptCommand) -> ScriptCommand:
-    """Return a command that is unknown in entries of a lower version. Members that do not have it carry out the same
-    scripts during a rolling upgrade."""
-    if version <= SECOND_RELEASE:
-        return command
-    handler, arity, writes, _ = command
+def known_in(version: int, commands: Mapping[bytes, ScriptCommand]) -> dict[bytes, ScriptCommand]:
+    """Return the commands as members of this version have them. During a rolling upgrade, these members carry out the
+    same scripts."""
+    known = {name: each for name, each in commands.items() if each.version <= version}
+    if version < NEW_OPTIONS_SINCE:
+        known |= {name: each._replace(arity=3) for name, each in known.items() if name.lower() in _WITHSCORE}
+    return known
 
-    def carry_out(db: Database, argv: list[bytes]) -> Reply:
-        if db.keyspace.is_before(version):
-            return UNKNOWN
-        return handler(db, argv) if fits(arity, len(argv)) else WRONG_ARITY
 
-    return ScriptCommand(carry_out, -1, writes, version)
+_WITHSCORE: Final = (b"zrank", b"zrevrank")
+"""This option has changed their arity."""
 
 
 def _is_for_scripts(row: Command) -> bool:

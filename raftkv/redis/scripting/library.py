@@ -25,7 +25,8 @@ from raftkv.lua.numbers import to_argument, to_number, to_text
 from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, Runtime, Table, Value
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
-from raftkv.redis.scripting.calls import NO_RIGHTS, READ_ONLY, UNKNOWN, WRONG_ARITY, ScriptCommand
+from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
+from raftkv.redis.scripting.calls import NO_RIGHTS, READ_ONLY, UNKNOWN, WRONG_ARITY, ScriptCommand, known_in
 from raftkv.redis.scripting.conversions import LONG_BYTES, error_table, lua_value
 from raftkv.users.rights import Denial, Rights
 
@@ -57,14 +58,15 @@ class Caller:
     is_read_only: whether the script may not write.
     resp3: whether the script has called `redis.setresp(3)`.
     rights: the rights of the user who runs the script. None: everything is allowed.
+    commands: the commands that the present entry knows. `commands_of` has them for each version of the machine.
     allowed: the commands that the script may call, or nothing if somebody has to look at each call (`permitted`).
     """
 
     __slots__ = (
-        "_versions",
         "allowed",
         "carry_out",
         "commands",
+        "commands_of",
         "database",
         "is_read_only",
         "resp3",
@@ -79,11 +81,13 @@ class Caller:
         self.resp3 = False
         self.rights: Rights | None = None
         select = ScriptCommand(self._select, 2)
-        self.commands: dict[bytes, PlainCommand] = {
-            name: (each.handler, each.arity, each.writes)
-            for name, each in {**commands, b"select": select, b"SELECT": select}.items()
+        commands = {**commands, b"select": select, b"SELECT": select}
+        tables = {
+            version: {name: each[:3] for name, each in known_in(version, commands).items()}
+            for version in range(SECOND_RELEASE, NEWEST + 1)
         }
-        self._versions = {name: each.version for name, each in commands.items() if each.version > 1}
+        self.commands_of = [tables[max(version, SECOND_RELEASE)] for version in range(NEWEST + 1)]
+        self.commands: Mapping[bytes, PlainCommand] = tables[NEWEST]
         self.allowed: Mapping[bytes, PlainCommand] = {}
         self.carry_out = MethodType(carry_out, self)
 
@@ -94,7 +98,7 @@ class Caller:
     def permitted(self, argv: list[bytes]) -> PlainCommand:
         """Return how to call a command. Raises LuaError if the script may not call it."""
         found = self.commands.get(argv[0]) or self.commands.get(argv[0].lower())
-        if found is None or self._is_hidden(argv[0]):
+        if found is None:
             raise _refused(UNKNOWN)
         _, arity, writes = found
         if not fits(arity, len(argv)):
@@ -106,12 +110,6 @@ class Caller:
             if denial is not None:
                 raise _refused(NO_RIGHTS.get(denial.reason, denial.error))
         return found
-
-    def _is_hidden(self, name: bytes) -> bool:
-        """Whether a member that carries out the same entry may not have this command. It then says that the command is
-        unknown, whatever the script or its user may do."""
-        version = self._versions.get(name.lower())
-        return version is not None and self.database.keyspace.is_before(version)
 
     def reply_to_failed(self, argv: list[bytes], error: Exception) -> Reply:
         """Return the reply to a command that raised an exception. Call this in the `except` block around that command.
@@ -173,7 +171,7 @@ class Caller:
         if not all(isinstance(word, bytes | float) for word in arguments):
             raise failure(_WRONG_ARGUMENT.text[4:])
         argv = [_as_word(word) for word in arguments]
-        if argv[0][:_NAME_BYTES_MAX].lower() not in self.commands or self._is_hidden(argv[0]):  # it may have 60 MB
+        if argv[0][:_NAME_BYTES_MAX].lower() not in self.commands:  # the name may have 60 MB
             raise failure("Invalid command passed to redis.acl_check_cmd()")
         return self._denial(argv) is None
 

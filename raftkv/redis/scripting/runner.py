@@ -103,6 +103,8 @@ class Runner:
         may_write = script.may_write and not is_read
         caller.database = db
         caller.is_read_only = not may_write
+        version = keyspace.version
+        caller.commands = caller.commands_of[version]
         caller.allowed = caller.commands if may_write and caller.rights is None else _NOTHING
         caller.resp3 = False
         try:
@@ -111,7 +113,7 @@ class Runner:
             else:
                 keyspace.is_scripting = True
                 seed = keyspace.script_seed = keyspace.script_seed + _SEED_STEP
-            runtime.begin(steps_max, seed, RULES_OF_VERSION_10 if keyspace.is_before(MEASURED_STEPS_SINCE) else RULES)
+            runtime.begin(steps_max, seed, RULES_OF_VERSION_10 if version < MEASURED_STEPS_SINCE else RULES)
             result = script.program(arguments, keys)
             if result.__class__ is list:
                 result = first(result)
