@@ -173,9 +173,9 @@ def _mset(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
     expires = any(word.upper() in EXPIRY_UNITS for word in argv[end:])
     for key in argv[first:end:2]:
         yield from _new(by_key[key])
-        yield "$", "set", by_key[key]
         if expires:
             yield "g", "expire", by_key[key]
+        yield "$", "set", by_key[key]
         by_key[key] = by_key[key]._replace(existed=True)
     yield from (("x", "expired", change) for change in changes if not change.exists)  # their time was over already
 

@@ -133,5 +133,7 @@ def same_events(server: Server, argv: Argv, ours: list[tuple[bytes, bytes]], the
     name, *rest = (word.lower() for word in argv)
     if name == b"set" and {b"exat", b"pxat"} & set(rest) and b"1" in rest[3:]:
         return here[-2:] == [b"set", b"expire"] and there in ([], [b"del"])
+    if name == b"msetex" and {b"exat", b"pxat"} & set(rest) and b"1" in rest[3:]:  # there a key may be new twice
+        return [each for each in here if each != b"new"] == [each for each in there if each != b"new"]
     is_expiring = name in (b"expire", b"pexpire", b"expireat", b"pexpireat", b"getex", b"restore")
     return server.kind == "valkey" and is_expiring and (here, there) == ([b"del"], [])
