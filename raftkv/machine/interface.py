@@ -260,8 +260,8 @@ class Context:
         """(ticket of a waiting client, its reply), in the order of the calls of `serve`."""
 
         self.removed: list[bytes] = []
-        """Append keys here that this entry has removed although no client's command names them, such as expired ones.
-        The leader then asks whether their waiting clients can be answered (`Waiting.can_serve`)."""
+        """Append keys here that this entry has removed or changed although no client's command names them, such as
+        expired ones. The leader then asks whether their waiting clients can be answered (`Waiting.can_serve`)."""
 
         self.changed: list[tuple[bytes | None, int]] = []
         """(key, origin), in the order of the calls of `note_change`."""
@@ -447,7 +447,7 @@ class StateMachine(ABC):
         A machine may measure long commands by themselves."""
         return
 
-    def settings(self) -> Mapping[str, int]:
+    def settings(self) -> Mapping[str, int | bytes]:
         """Return the settings that are part of the replicated state. CONFIG GET shows them. CONFIG SET sends the
         internal command CONFIGURE to change them (`redis/engine/thresholds.py`)."""
         return {}

@@ -99,9 +99,14 @@ def prepared_in(argv: list[bytes]) -> list[list[bytes]]:
 CONFIGURE: Final = b"CONFIGURE"
 
 
-def configure_command(changes: Mapping[str, int]) -> list[bytes]:
+def setting_word(value: int | bytes) -> bytes:
+    """Spell the value of a replicated setting of the machine."""
+    return value if isinstance(value, bytes) else b"%d" % value
+
+
+def configure_command(changes: Mapping[str, int | bytes]) -> list[bytes]:
     """Make the internal command that changes replicated settings of the machine. Its reply is OK."""
-    return [CONFIGURE, *(word for name, value in changes.items() for word in (name.encode(), b"%d" % value))]
+    return [CONFIGURE, *(word for name, value in changes.items() for word in (name.encode(), setting_word(value)))]
 
 
 WATCHED_KEYS_MAX: Final = 16_384

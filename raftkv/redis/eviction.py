@@ -30,6 +30,7 @@ from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
 from raftkv.machine.eviction import Deletion, EvictionSettings, Evictor
 from raftkv.machine.internal_commands import EXEC, MALFORMED, ON_BEHALF, commands_in, decode_evicted, evict_command
+from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
 from raftkv.redis.engine.lazy_free import members_waiting
@@ -235,8 +236,8 @@ class KeyEvictor(Evictor):
         ]
         is_old = 2 * len(ranked) < sum(len(keys) for _, keys in sample)
         self._listing = None if is_old else listing
-        if taken:
-            ranked = [each for each in ranked if each[1:] not in taken]
+        if spared := taken | stream_keys(self._keyspace):
+            ranked = [each for each in ranked if each[1:] not in spared]
         if self._settings.eviction_policy.endswith("random"):
             self._keyspace.read_random().shuffle(ranked)
         ranked.sort(key=itemgetter(0))  # keys of the same rank keep their order: the older one goes first
@@ -345,13 +346,14 @@ def evict(db: Database, argv: list[bytes]) -> Reply:
         evicted = decode_evicted(argv[1])
     except msgspec.DecodeError:
         return MALFORMED
-    count = 0
+    count, spared = 0, stream_keys(keyspace)
     for number, keys in evicted.keys.items():
         if 0 <= number < len(keyspace.databases):
             database = keyspace.databases[number]
             for key in keys:
                 # The leader has chosen before it applied the latest commands. One of them may have been PERSIST.
-                if (not evicted.only_expiring or key in database.expires) and database.remove(key):
+                may_go = (not evicted.only_expiring or key in database.expires) and (number, key) not in spared
+                if may_go and database.remove(key):
                     count += 1
                     database.tell_removed("e", b"evicted", key)
     keyspace.meter.evicted_keys += count

@@ -29,19 +29,19 @@ from raftkv.machine.interface import PUT_OFF, Context, ReadContext, StateMachine
 from raftkv.machine.internal_commands import CONFIGURE
 from raftkv.machine.meter import Meter
 from raftkv.machine.waiting import Waiting
-from raftkv.redis import lookups, transactions
+from raftkv.redis import change_stream, lookups, transactions
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.blocking import wait_of
 from raftkv.redis.commands.streams import later_reads
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.lazy_free import free_some
 from raftkv.redis.engine.limits import BATCH_STEPS_MAX, Budget
-from raftkv.redis.engine.notifier import Notifier
+from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay
 from raftkv.redis.engine.packed import unpacked
 from raftkv.redis.engine.thresholds import changed
 from raftkv.redis.engine.values import Packed, Stored, type_name
-from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
+from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE, NEWEST, SECOND_RELEASE
 from raftkv.redis.eviction import KeyEvictor, evict
 from raftkv.redis.notifications import MISSING, notifying
 from raftkv.redis.registry import COMMANDS, ROWS
@@ -98,10 +98,13 @@ class RedisMachine(StateMachine):
 
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         handlers = _WRITE_HANDLERS if context.wants_replies else _SILENT_HANDLERS
-        if self.keyspace.notifier is not None:
-            self.keyspace.notifier.entry = context
+        notifier = self.keyspace.notifier
+        if notifier is not None:
+            notifier.entry = context
             handlers = _table(Use(is_entry=True, wants_replies=context.wants_replies, notifies=True))
         self.keyspace.advance(context)
+        if notifier is not None:
+            change_stream.record(self.keyspace)  # the keys that have expired. Like their removal, this is not counted
         budget = self.keyspace.budget
         if budget.steps > budget.put_off_after:  # by an earlier part of this entry
             return [PUT_OFF] * len(commands)
@@ -112,6 +115,8 @@ class RedisMachine(StateMachine):
             replies = _run_and_serve(handlers, self.keyspace, commands, context)
         else:
             replies = _run(handlers, self.keyspace, commands, context.databases)
+        if notifier is not None:
+            budget.add(change_stream.record(self.keyspace))  # what internal commands have removed
         if context.wants_replies and not all(replies):
             lookups.count_missing(self.keyspace, commands, replies, context.databases)
         if len(replies) < len(commands):
@@ -163,9 +168,11 @@ class RedisMachine(StateMachine):
             self.evictor.on_tick()
         return free_some()
 
-    def settings(self) -> Mapping[str, int]:
+    def settings(self) -> Mapping[str, int | bytes]:
         return msgspec.structs.asdict(self.keyspace.thresholds) | {
-            SCRIPT_STEPS.decode(): self.keyspace.scripts.steps_max
+            SCRIPT_STEPS.decode(): self.keyspace.scripts.steps_max,
+            change_stream.TEXT.decode(): self.keyspace.stream_setting.text,
+            change_stream.LENGTH_MAX.decode(): self.keyspace.stream_setting.length_max,
         }
 
     def deadline_ms(self) -> int | None:
@@ -175,6 +182,8 @@ class RedisMachine(StateMachine):
         watches = self.keyspace.watches
         digest = hashlib.sha256(b"%d" % self.keyspace.log_time_ms)
         digest.update(msgspec.msgpack.encode((self.keyspace.thresholds, watches.version, watches.entries())))
+        if self.keyspace.stream_setting != StreamSetting():
+            digest.update(msgspec.msgpack.encode(self.keyspace.stream_setting))
         for script in self.keyspace.scripts.stored():
             digest.update(msgspec.msgpack.encode(script))
         for number, database in enumerate(self.keyspace.databases):
@@ -215,6 +224,7 @@ class RedisMachine(StateMachine):
                 "expired_subkeys": str(self._meter.expired_fields),
                 "expired_keys": str(self._meter.expired_keys),
                 "evicted_keys": str(self._meter.evicted_keys),
+                "notify_stream_lost": str(self.keyspace.stream_setting.lost),
                 **lookups.fields(self._meter),
             },
         }
@@ -267,23 +277,26 @@ class KeyChanges(Changes):
     def __init__(self, machine: RedisMachine) -> None:
         self._machine = machine
         self._tracked: Container[bytes] | None = None
-        self._notifier: Notifier | None = None
+        self._notifier = Notifier("", lambda _channel, _message: None)
         self._hosts: dict[bool, ScriptHost] = {}
-        """Whether somebody listens to notifications -> what runs the scripts."""
+        """Whether events are wanted -> what runs the scripts."""
 
     def report_changes(self, keys: Container[bytes] | None) -> None:
         self._tracked = keys
         self._machine.keyspace.track(keys)
 
     def report_events(self, flags: str, on_read: Callable[[bytes, bytes], None]) -> None:
-        self._notifier = Notifier(flags, on_read) if flags else None
+        self._notifier = Notifier(flags, on_read)
         self.connect()
 
     def connect(self) -> None:
         """Let the machine's present keyspace report what is wanted."""
-        keyspace, notifies = self._machine.keyspace, self._notifier is not None
+        keyspace, notifier = self._machine.keyspace, self._notifier
+        notifier.unrecorded = [] if keyspace.stream_setting.text else None
+        notifies = notifier.is_heard or notifier.unrecorded is not None
+        keyspace.on_stream_setting = self.connect
         keyspace.track(self._tracked)
-        keyspace.notify(self._notifier)
+        keyspace.notify(notifier if notifies else None)
         if notifies not in self._hosts:
             self._hosts[notifies] = ScriptHost(notifying_script_commands() if notifies else _SCRIPT_COMMANDS)
         keyspace.host = self._hosts[notifies]
@@ -441,13 +454,17 @@ def _configure(db: Database, argv: list[bytes]) -> Reply:
         place = 2 * words[::2].index(SCRIPT_STEPS)
         steps_max = parse_integer(b"".join(words[place + 1 : place + 2]))
         del words[place : place + 2]
+    stream_setting: StreamSetting | None = keyspace.stream_setting
+    if not keyspace.is_before(CHANGE_STREAM_SINCE):
+        stream_setting = change_stream.take_setting(keyspace.stream_setting, words)
     if keyspace.is_first_version:
         words = [b"unknown" if word.startswith(b"stream_") else word for word in words]
     thresholds = changed(keyspace.thresholds, words)
-    if thresholds is None or steps_max is None or steps_max < 1:
+    if thresholds is None or stream_setting is None or steps_max is None or steps_max < 1:
         return Error("ERR no such settings")
     keyspace.thresholds = thresholds
     keyspace.scripts.steps_max = steps_max
+    change_stream.use_setting(keyspace, stream_setting)
     return OK
 
 
@@ -464,7 +481,7 @@ _READ_HANDLERS: Final = _table(Use(is_entry=False))
 
 @cache
 def notifying_script_commands() -> Mapping[bytes, ScriptCommand]:
-    """Return what scripts may call while somebody listens to notifications."""
+    """Return what scripts may call while events are wanted."""
     return {
         name: each._replace(handler=notifying(COMMANDS[name], each.handler)) if name in COMMANDS else each
         for name, each in _SCRIPT_COMMANDS.items()

@@ -13,12 +13,14 @@ changes (`engine/notifier.py`). Afterwards `EVENTS` tells what these changes are
 row has an `event`. So the handlers know nothing of notifications. Only streams and the commands on deadlines of
 fields have events that do not follow from changes, and tell them with `Database.tell`.
 
+The stream of changes (`change_stream.py`) gets the same events, on all members, and it is a part of the state. So
+other events for a released command need a new version of the machine.
+
 Redis has a letter for each class of events. The setting is made of these letters.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
@@ -26,6 +28,8 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
 from raftkv.commands.rows import Row
+from raftkv.errors import ONE_MEMBER_ALONE
+from raftkv.redis.change_stream import WHOLE_DATABASES, concerns_stream, keeping_stream, record
 from raftkv.redis.commands import hash_expiry
 from raftkv.redis.commands.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
 from raftkv.redis.engine.database import Database, Handler, Keyspace
@@ -33,6 +37,7 @@ from raftkv.redis.engine.notifier import CLASSES, IN_ALL, Notifier
 from raftkv.redis.registry import ROWS
 
 MISSING: Final = "m"
+_NEW: Final = "n"
 
 
 def normal_form(text: str) -> str | None:
@@ -64,6 +69,8 @@ Events = Callable[[list[bytes], list[Change]], Iterator[Event]]
 
 def notifying(row: Command, handler: Handler) -> Handler:
     """Return the handler of a command that also publishes its events, and which of its keys are missing."""
+    if row.name in WHOLE_DATABASES:
+        return keeping_stream(handler)
     carry_out = _telling_misses(row, handler)
     if row.name not in EVENTS:
         return carry_out
@@ -71,33 +78,53 @@ def notifying(row: Command, handler: Handler) -> Handler:
 
 
 def publishing_events(keyspace: Keyspace, argv: list[bytes], carry_out: Callable[[], Reply]) -> Reply:
-    """Carry out the command `argv`, and publish its events if somebody listens."""
+    """Carry out the command `argv`. Publish its events if somebody listens, and add them to the stream of changes."""
     notifier = keyspace.notifier
     if notifier is None:
         return carry_out()
-    notifier.touched, notifier.told = [], []
-    reply = carry_out()
-    # Only members with subscribers publish events. An exception must not make their reply another one.
-    with keyspace.meter.contained("notifications"):
-        _publish(notifier, keyspace, argv)
-    return reply
+    if keyspace.is_scripting and notifier.unrecorded is not None:
+        keyspace.budget.spend(0)  # a script ends when its entries are too much work
+    notifier.touched, notifier.told = {}, []
+    try:
+        return carry_out()
+    finally:  # a command that raises may have changed something, too
+        _hand_out(notifier, keyspace, argv)
 
 
-def _publish(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None:
-    """Publish the events of a command that was carried out."""
-    if notifier.touched:
-        existed: dict[tuple[int, bytes], bool] = {}
-        for touch in notifier.touched:
-            existed.setdefault(touch[:2], touch.existed)
-        databases, times = keyspace.databases, Counter(touch[:2] for touch in notifier.touched)
-        changes = [
-            Change(number, key, before, key in databases[number].values, times[number, key])
-            for (number, key), before in existed.items()
-        ]
-        for letter, event, change in EVENTS[argv[0].lower().decode()](argv, changes):
-            notifier.publish(letter, event.encode(), change.number, change.key)
-    for told in notifier.told:
-        notifier.publish(*told)
+def _hand_out(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None:
+    """Give the events of a command that was carried out to those who want them."""
+    events = _events(notifier, keyspace, argv) if notifier.is_heard else None
+    if events:
+        # Only members with subscribers publish events. An exception must not make their reply another one.
+        with keyspace.meter.contained("notifications"):
+            for each in events:
+                notifier.publish(*each)
+    if notifier.unrecorded is not None:
+        if concerns_stream(keyspace, notifier):
+            events = events or _events(notifier, keyspace, argv)
+            notifier.unrecorded += [each[1:] for each in events if each[0] != _NEW]
+        keyspace.budget.add(record(keyspace))
+    notifier.touched.clear()
+
+
+def _events(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> list[tuple[str, bytes, int, bytes]]:
+    """Return the events of a command that was carried out: (class, name, number of the database, key)."""
+    told = notifier.told
+    if not notifier.touched:
+        return told
+    databases, name = keyspace.databases, argv[0].lower()
+    changes = [
+        Change(number, key, existed[0], key in databases[number].values, len(existed))
+        for (number, key), existed in notifier.touched.items()
+    ]
+    try:
+        named = EVENTS[name.decode()](argv, changes)
+        return [(letter, event.encode(), change.number, change.key) for letter, event, change in named] + told
+    except Exception as error:  # perhaps the command was carried out in part. Its changes must not be lost
+        if notifier.unrecorded is not None and isinstance(error, ONE_MEMBER_ALONE):
+            raise
+        keyspace.meter.on_raised("notifications", error)
+        return [("g", name, change.number, change.key) for change in changes] + told
 
 
 def _telling_misses(row: Command, handler: Handler) -> Handler:
@@ -125,7 +152,7 @@ def _new(change: Change, *, always: bool = False) -> Iterator[Event]:
     """The event of a key that was not there before. always: the command removes an old key first, so its key is always
     new."""
     if always or not change.existed:
-        yield "n", "new", change
+        yield _NEW, "new", change
 
 
 def _changes(letter: str, event: str) -> Events:

@@ -27,9 +27,10 @@ the same. A piece of zeros is written as an empty one. So a string of 512 MB wit
 snapshot, and little memory after it is restored.
 
 Scripts and function libraries come before the keys. A snapshot without any has no record of them, as in older versions.
+The same holds for `StreamSetting` while it has its default.
 
-A slice is MessagePack: a list of records. Each record is an array that starts with its tag. The first slice is only a
-`SnapshotHead`, and the last one ends with a `SnapshotEnd`. The order of the keys has no meaning. There is no checksum;
+A slice is MessagePack: a list of records. Each record is an array that starts with its tag. The first record is a
+`SnapshotHead`, and the last one is a `SnapshotEnd`. The order of the keys has no meaning. There is no checksum;
 the code that stores the snapshot adds one.
 
 Three things are not in a snapshot:
@@ -53,6 +54,7 @@ import msgspec
 from raftkv.errors import BrokenInvariant, ConfigError, StorageCorrupt
 from raftkv.machine.digests import hash_number, new_hash, part_hash
 from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.notifier import StreamSetting
 from raftkv.redis.engine.packed import packed_from
 from raftkv.redis.engine.script_store import STEPS_MAX, StoredScript
 from raftkv.redis.engine.thresholds import Thresholds
@@ -151,7 +153,7 @@ class SnapshotEnd(msgspec.Struct, array_like=True, tag="end"):
     keys: int
 
 
-Record = SnapshotHead | WatchedKeys | Scripts | ShortStrings | ValuePieces | SnapshotEnd
+Record = SnapshotHead | StreamSetting | WatchedKeys | Scripts | ShortStrings | ValuePieces | SnapshotEnd
 _encode: Final = msgspec.msgpack.Encoder().encode
 _NOTHING: Final = _encode([])
 _unpack_names: Final = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -189,7 +191,10 @@ class _SourceDatabase:
 def slices_of(keyspace: Keyspace) -> Iterator[bytes]:
     """Yield the slices of a snapshot of the state at the first `next`. Only one snapshot or digest at a time can read a
     keyspace."""
-    head, keys = _encode([_head(keyspace)]), sum(len(database.values) for database in keyspace.databases)
+    head, keys = (
+        _encode([_head(keyspace), *_settings(keyspace)]),
+        sum(len(database.values) for database in keyspace.databases),
+    )
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
     with closing(_walk(keyspace, _slices_of, _NOTHING)) as walk:
         next(walk)
@@ -202,7 +207,7 @@ def slices_of(keyspace: Keyspace) -> Iterator[bytes]:
 
 def digests_of(keyspace: Keyspace) -> Iterator[int]:
     """Yield numbers whose sum stands for the state at the first `next` (`StateMachine.digests`)."""
-    head = part_hash(_encode(_head(keyspace)))
+    head = sum(part_hash(_encode(record)) for record in (_head(keyspace), *_settings(keyspace)))
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
     with closing(_walk(keyspace, _digests_of, 0)) as walk:
         next(walk)
@@ -216,6 +221,10 @@ def _head(keyspace: Keyspace) -> SnapshotHead:
     return SnapshotHead(
         FORMAT, keyspace.log_time_ms, len(keyspace.databases), keyspace.thresholds, keyspace.watches.version
     )
+
+
+def _settings(keyspace: Keyspace) -> list[StreamSetting]:
+    return [] if keyspace.stream_setting == StreamSetting() else [keyspace.stream_setting]
 
 
 def _watched_records(entries: list[WatchEntry]) -> Iterator[list[WatchedKeys]]:
@@ -470,6 +479,8 @@ class _Reader:
             self._take_head(record)
         elif self._head is None or self._end is not None:
             raise StorageCorrupt("the snapshot's slices are in the wrong order")
+        elif isinstance(record, StreamSetting):
+            self._space.stream_setting = record
         elif isinstance(record, WatchedKeys):
             self._watched += record.entries
         elif isinstance(record, Scripts):

@@ -30,7 +30,7 @@ class Use(NamedTuple):
     """Whether their clients wait for the replies on this member."""
 
     notifies: bool = False
-    """Whether somebody listens to notifications."""
+    """Whether somebody listens to notifications, or a stream records the changes of keys."""
 
 
 def wrapped(row: Command, use: Use) -> Handler:
@@ -45,7 +45,7 @@ def wrapped(row: Command, use: Use) -> Handler:
         (spending, not use.wants_replies),  # `_measured` includes it
         (_on_reading_budget, use.is_entry and is_read),  # outside the cost, which is taken from this budget
         (_known_since, use.is_entry and any(each.version > SECOND_RELEASE for each in (row, *row.subcommands))),
-        (notifying, use.notifies),  # last: only some members do it, so it is neither measured nor counted
+        (notifying, use.notifies),  # last: only some members publish, so that is neither measured nor counted
     ):
         if is_needed:
             handler = wrap(row, handler)

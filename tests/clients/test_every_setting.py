@@ -47,6 +47,9 @@ WORK = [
 
 def values_of(name: str) -> Iterator[str]:
     """Yield usual and extreme values of a setting, the default at the end."""
+    if name == "notify-stream":
+        yield from ("changes *", "stream string:* h?ll *s*", "\udcff \\", "")
+        return
     if name in OF_MACHINE:
         yield from map(str, NUMBERS)
         return

@@ -86,6 +86,8 @@ def run(chance: Random, entries: int) -> Iterator[str]:
     if chance.random() < 0.3:
         changes_of(machine).report_events("AKEnm", lambda _channel, _message: None)
         changes_of(machine).report_changes(set(ALL_KEYS))
+    if chance.random() < 0.3:
+        machine.handle_write(context(0), [configure_command({"notify_stream": b"changes *"})])
     for index in range(1, entries + 1):
         commands = [command(chance, DIRECT if chance.random() < 0.75 else OTHERS) for _ in range(chance.randint(1, 4))]
         time_ms += chance.choice((0, 1, 20))

@@ -88,6 +88,11 @@ class Leader:
                 name = self._chance.choice(Thresholds.__struct_fields__)
                 self._append([configure_command({name: self._chance.choice([0, 2, 6, 600])})], {})
 
+    def begin_stream(self, name: bytes) -> None:
+        """Record all changes. This entry must stay alone, because it puts off other commands."""
+        self._append([configure_command({"notify_stream": name + b" *", "notify_stream_max_len": 150})], {})
+        self._time_ms += 1
+
     def _watch(self) -> None:
         key, number = self._chance.choice(KEYS), self._chance.randrange(2)
         [stamp] = self._append([watch_command([key])], {0: number})
@@ -200,6 +205,9 @@ def test_members_with_different_histories_agree(
     chance = Random(seed)
     leader = Leader(chance)
     between = chance.sample(between + mixed, len(between + mixed))
+    has_stream = chance.random() < 0.5
+    if has_stream:
+        leader.begin_stream(chance.choice([b"changes", *KEYS[:2]]))
     leader.take([*before, (0, [b"set", b"always there", b"1"])])
     with pytest.MonkeyPatch.context() as patch:
         for module, name in (
@@ -225,4 +233,5 @@ def test_members_with_different_histories_agree(
     apply(newcomer, [entry._replace(steps={}) for entry in packed(leader.log)], 1, wants_replies=False)
     apply(RedisMachine(), leader.log, 1, wants_replies=False)
     check_alike(leader.machine, *members, newcomer)
-    assert all(not db.has_observers or db.index or db.overdue or db.watched for db in leader.machine.keyspace.databases)
+    databases = leader.machine.keyspace.databases
+    assert has_stream or all(not db.has_observers or db.index or db.overdue or db.watched for db in databases)

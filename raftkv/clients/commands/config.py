@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from raftkv import config
-from raftkv.clients.commands.config_names import APPENDFSYNC, BUFFER_LIMITS, NAMES, Name
+from raftkv.clients.commands.config_names import APPENDFSYNC, BUFFER_LIMITS, NAMES, NOTIFY_STREAM, Name
 from raftkv.clients.commands.config_values import BadValue, buffer_limits
 from raftkv.clients.internal_requests import InternalRequest
 from raftkv.clients.member import MUST_NOT_WAIT, ClientState, ServingMember
@@ -25,17 +25,21 @@ from raftkv.clients.no_reply import NO_REPLY, NoReply
 from raftkv.clients.rows import LocalRows
 from raftkv.commands.glob import glob_matcher, has_wildcard
 from raftkv.commands.refusals import SYNTAX
-from raftkv.commands.replies import OK, Encoded, Error, Reply, printable
+from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple, printable
 from raftkv.errors import ConfigError
-from raftkv.machine.internal_commands import configure_command, settings_command
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.machine.internal_commands import configure_command, setting_word, settings_command
 from raftkv.member.passwords import hashed, is_hash
 from raftkv.member.shared_settings import PASSWORD
+from raftkv.redis import change_stream
+from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE
 from raftkv.settings import BY_NAME
 
 command: Final = LocalRows("server")
 
 
 NO_FILE: Final = Error("ERR The server is running without a config file")
+_FIT_FOR_STREAM: Final = (Simple("none"), Simple("stream"))
 
 
 @command("config|get", -3, "admin noscript loading stale", is_quick=True)
@@ -61,7 +65,7 @@ def _find(server: ServingMember, asked: bytes) -> Name | None:
 
 def _present(server: ServingMember, name: Name) -> bytes:
     if name.replicated:
-        return b"%d" % server.replica.machine.settings()[name.replicated]
+        return setting_word(server.replica.machine.settings()[name.replicated])
     unused, shown = server.unused_settings, name.show(server.settings)
     if name is BUFFER_LIMITS:
         normal, slave = (unused.get(f"{name.name} {kind}", "0 0 0") for kind in ("normal", "slave"))
@@ -92,6 +96,8 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
             change.add(name, str(name.read(text)))
         except BadValue as error:
             return _failed(name, str(error))
+    if reason := _against_stream(client, change):
+        return _failed(NOTIFY_STREAM, reason)
     if change.unused.get(APPENDFSYNC.unused, "no") != "no" and client.server.settings.storage.fsync != "always":
         return _failed(APPENDFSYNC, "this member does not wait for its disk: start it with storage.fsync = always")
     try:
@@ -125,12 +131,32 @@ def _chosen(server: ServingMember, argv: list[bytes]) -> list[tuple[Name, str]] 
     return list(chosen.values())
 
 
+def _against_stream(client: ClientState, change: Change) -> str:
+    """Why this client cannot change the settings of the stream of changes now. "": it can, or it does not want to."""
+    replica, rights = client.server.replica, client.account.rights
+    text_name = NOTIFY_STREAM.replicated
+    if not change.of_machine.keys() & {text_name, change_stream.LENGTH_MAX.decode()}:
+        return ""
+    if replica.status().machine_version_in_force < CHANGE_STREAM_SINCE:
+        return f"it needs version {CHANGE_STREAM_SINCE} of the machine on every member: upgrade all members first"
+    present = setting_word(replica.machine.settings()[text_name])
+    wanted = change.of_machine.get(text_name, present)
+    for text in (present, wanted):
+        if rights is not None and text.strip() and not change_stream.is_allowed(text, rights):
+            return "this user must have the rights to add to the stream, and to read all keys that the patterns match"
+    if wanted.strip() and wanted != present:
+        asked = [b"TYPE", change_stream.choice_of(wanted).name]
+        if replica.read_dirty([asked], IN_DATABASE_0, client.server.now_ms())[0] not in _FIT_FOR_STREAM:
+            return "the key of the stream holds another type in database 0: delete it, or choose another name"
+    return ""
+
+
 class Change(msgspec.Struct):
     """The changes of one CONFIG SET, sorted by how far they reach."""
 
     here: dict[str, str] = {}
     shared: dict[str, str] = {}
-    of_machine: dict[str, int] = {}
+    of_machine: dict[str, bytes] = {}
     unused: dict[str, str] = {}
 
     def add(self, name: Name, value: str) -> None:
@@ -142,7 +168,7 @@ class Change(msgspec.Struct):
                 else:
                     self.unused[f"{name.name} {kind}"] = limit
         elif name.replicated:
-            self.of_machine[name.replicated] = int(value)
+            self.of_machine[name.replicated] = value.encode("utf-8", "surrogateescape")
         elif name.unused:
             self.unused[name.unused] = value
         elif name.setting:

@@ -19,6 +19,7 @@ from raftkv.clients.commands.config_values import (
     memory_size,
     one_of,
     share_or_size,
+    stream_and_patterns,
     whole_number,
     yes_or_no,
 )
@@ -100,6 +101,8 @@ APPENDFSYNC: Final = Name(
 )
 """It has no effect: `storage.fsync` decides."""
 
+NOTIFY_STREAM: Final = Name("notify-stream", _show_constant(""), read=stream_and_patterns, replicated="notify_stream")
+
 _LOG_LEVELS: Final = {"debug": "debug", "verbose": "info", "notice": "info", "warning": "warning"}
 _REDIS_NAMES: Final = (
     _alias("bind", "client.host"),
@@ -148,6 +151,8 @@ _REDIS_NAMES: Final = (
         refusal="clients with TLS use the same port here as others: set tls-clients to optional or required",
     ),
     _alias("notify-keyspace-events", "redis.notify_keyspace_events", event_classes),
+    NOTIFY_STREAM,
+    *_replicated("notify-stream-max-len", whole_number),
     _alias("tracking-table-max-keys", "client.tracking_keys_max"),
     *_replicated("hash-max-listpack-entries", whole_number, "hash-max-ziplist-entries"),
     *_replicated("hash-max-listpack-value", memory_size, "hash-max-ziplist-value"),

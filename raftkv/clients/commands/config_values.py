@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer
+from raftkv.redis.change_stream import fault_of
 from raftkv.redis.notifications import normal_form
 
 INTEGER_MAX: Final = 2**63 - 1
@@ -116,6 +117,13 @@ def one_of(words: Mapping[str, str]) -> Callable[[str], str]:
         return words[text.lower()]
 
     return read
+
+
+def stream_and_patterns(text: str) -> str:
+    """Check `notify-stream`."""
+    if fault := fault_of(text.encode("utf-8", "surrogateescape")):
+        raise BadValue(fault)
+    return text
 
 
 def event_classes(text: str) -> str:

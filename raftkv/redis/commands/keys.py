@@ -71,7 +71,7 @@ def _rename(db: Database, source: bytes, target: bytes, *, replace: bool) -> boo
     if source == target:
         return True
     deadline_ms = db.expires.get(source)
-    if not _place(db, target, value, deadline_ms, replace=replace):
+    if not place(db, target, value, deadline_ms, replace=replace):
         return False
     db.remove(source)
     return True
@@ -86,7 +86,7 @@ def move(db: Database, argv: list[bytes]) -> Reply:
         return SAME_OBJECT
     name = argv[1]
     value = db.fetch(name)
-    if value is None or not _place(target, name, value, db.expires.get(name), replace=False):
+    if value is None or not place(target, name, value, db.expires.get(name), replace=False):
         return 0
     db.remove(name)
     return 1
@@ -104,7 +104,7 @@ def copy(db: Database, argv: list[bytes]) -> Reply:
     if value is None:
         return 0
     copied = value if isinstance(value, bytes) else value.copy()
-    return int(_place(target, target_name, copied, db.expires.get(source_name), replace=replace))
+    return int(place(target, target_name, copied, db.expires.get(source_name), replace=replace))
 
 
 def _copy_options(db: Database, argv: list[bytes]) -> tuple[Database, bool]:
@@ -122,7 +122,7 @@ def _copy_options(db: Database, argv: list[bytes]) -> tuple[Database, bool]:
     return target, replace
 
 
-def _place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, replace: bool) -> bool:
+def place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, replace: bool) -> bool:
     """Store a value together with its deadline. Return False, and store nothing, if the key exists and `replace` is
     False."""
     if db.fetch_stored(name) is not None and not replace:

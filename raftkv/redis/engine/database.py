@@ -55,7 +55,7 @@ from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_later, free_some
 from raftkv.redis.engine.limits import CHANGES_IN_STEP, ENTRY_STEPS_MAX, Budget, unlimited
-from raftkv.redis.engine.notifier import Notifier, Touch
+from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay
 from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, pack_oldest, packed, unpacked
 from raftkv.redis.engine.script_store import ScriptStore
@@ -101,8 +101,9 @@ class Keyspace:
     ready: (number of the database, key) for each awaited key that has got another value (`Database.awaited`), in order.
     tracked: keys whose changes are reported (`Changes.report_changes`), or None. Set it with `track`. It is not a
         part of the state.
-    notifier: publishes what happens to keys, or None while nobody listens. Set it with `notify`. It is not a part of
-        the state.
+    notifier: publishes what happens to keys, or None while nobody listens and no stream records it. Set it with
+        `notify`. It is not a part of the state.
+    stream_setting: which events a stream records. Call `on_stream_setting` when it has changed.
     entry: the entry that is being carried out, or None while reads are answered.
     budget: how much work the commands may still do.
     script_seed: the seed for random numbers of the last script in this entry. Each script has another one.
@@ -130,10 +131,12 @@ class Keyspace:
         "log_time_ms",
         "meter",
         "notifier",
+        "on_stream_setting",
         "reading_budget",
         "ready",
         "script_seed",
         "scripts",
+        "stream_setting",
         "thresholds",
         "tracked",
         "use",
@@ -149,6 +152,8 @@ class Keyspace:
         self.ready: OrderedDict[tuple[int, bytes], None] = OrderedDict()
         self.tracked: Container[bytes] | None = None
         self.notifier: Notifier | None = None
+        self.stream_setting = StreamSetting()
+        self.on_stream_setting: Callable[[], None] = lambda: None
         self._frozen: dict[int, Collection] = {}
         """Collections that have a frozen copy, by their ids. They may keep changes aside."""
 
@@ -517,7 +522,7 @@ class Database:
         if tracked is not None and entry is not None and key in tracked:
             entry.note_change(key)
         if (notifier := self.keyspace.notifier) is not None:
-            notifier.touched.append(Touch(self.number, key, key in self.values))
+            notifier.touched.setdefault((self.number, key), []).append(key in self.values)
 
     def tell(self, key: bytes, event: bytes, letter: str = "t") -> None:
         """Tell of an event that does not follow from the changes, such as a new consumer of a stream
@@ -530,8 +535,9 @@ class Database:
         if (entry := self.keyspace.entry) is not None:
             entry.removed.append(key)
         if (notifier := self.keyspace.notifier) is not None:
+            notifier.on_removed(event, self.number, key)
             with self.keyspace.meter.contained("notifications"):
-                notifier.on_removed(letter, event, self.number, key)
+                notifier.publish(letter, event, self.number, key)
 
     def _report_all(self) -> None:
         """Report that any key may have changed."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final
+
+import msgspec
 
 from raftkv.machine.interface import Context
 
@@ -14,12 +16,18 @@ IN_ALL: Final = "g$lshzxetd"
 """The classes that the letter A stands for."""
 
 
-class Touch(NamedTuple):
-    """A command changes a key. number: of the database. existed: whether the key was there before."""
+class StreamSetting(msgspec.Struct, array_like=True, frozen=True, gc=False, tag="notify-stream"):
+    """Which events are added to a stream (`redis/change_stream.py`). It is a part of the state, and a record of
+    snapshots.
 
-    number: int
-    key: bytes
-    existed: bool
+    text: the name of the stream, and patterns of keys. Empty: there is no such stream.
+    length_max: older entries are deleted. 0: never.
+    lost: how many entries could not be added.
+    """
+
+    text: bytes = b""
+    length_max: int = 1_000_000
+    lost: int = 0
 
 
 class Notifier:
@@ -32,11 +40,17 @@ class Notifier:
     def __init__(self, flags: str, on_read: Callable[[bytes, bytes], None]) -> None:
         self._on_read = on_read
         self._letters = frozenset(flags.replace("A", IN_ALL))
+        self.is_heard = bool(flags)
         self.entry: Context | None = None
         """The entry that is being carried out, or None while reads are answered."""
 
-        self.touched: list[Touch] = []
-        """The changes of the present command so far."""
+        self.unrecorded: list[tuple[bytes, int, bytes]] | None = None
+        """Events that the stream of changes has not seen yet: (name, number of the database, key). None: there is no
+        such stream."""
+
+        self.touched: dict[tuple[int, bytes], list[bool]] = {}
+        """(number of the database, key) -> for each change of it by the present command so far, whether the key was
+        there before."""
 
         self.told: list[tuple[str, bytes, int, bytes]] = []
         """Events that the present command has told so far: (class, name, number of the database, key)."""
@@ -55,7 +69,8 @@ class Notifier:
         if "E" in self._letters:
             publish(b"__keyevent@%d__:%b" % (number, event), key)
 
-    def on_removed(self, letter: str, event: bytes, number: int, key: bytes) -> None:
+    def on_removed(self, event: bytes, number: int, key: bytes) -> None:
         """A key was removed, but not by the present command: its time was over, or it was evicted."""
-        self.touched = [touch for touch in self.touched if touch[:2] != (number, key)]
-        self.publish(letter, event, number, key)
+        self.touched.pop((number, key), None)
+        if self.unrecorded is not None:
+            self.unrecorded.append((event, number, key))

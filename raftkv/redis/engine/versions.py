@@ -36,4 +36,7 @@ PUT_OFF_SINCE: Final = 11
 NEW_OPTIONS_SINCE: Final = 11
 """Commands have options that Redis 7.0 does not have, such as IFEQ of SET."""
 
+CHANGE_STREAM_SINCE: Final = 11
+"""A stream can record the changes of keys (`notify-stream`)."""
+
 NEWEST: Final = 11

@@ -361,9 +361,6 @@ class WaitingQueue(Part):
             return False
 
     def on_applied(self, applied: Applied) -> None:
-        if applied.context.removed and self.clients:
-            self._look_again(applied.context.removed)
-            self.wake()
         while self._steps and self._steps[0].index <= applied.context.index:
             tickets = {ticket for ticket, _ in applied.context.served}
             step = self._steps.popleft()
@@ -377,6 +374,9 @@ class WaitingQueue(Part):
                 if client.waiter.ticket not in tickets:
                     for queue in client.queues:  # they have nothing left, or this client would have got it
                         self._to_look_at.pop(queue, None)
+        if applied.context.removed and self.clients:  # last, because this may have happened after all serving
+            self._look_again(applied.context.removed)
+            self.wake()
 
     def _on_served(self, client: _Client) -> None:
         self._to_look_at.update(dict.fromkeys(client.queues))
