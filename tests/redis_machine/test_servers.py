@@ -1,0 +1,76 @@
+"""Which lines a real server gets, which of its differences are allowed, and how its program is found."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftkv.commands.replies import OK
+from tests.redis_machine.casework import Case, error, words
+from tests.redis_machine.newer_servers import as_in_redis_7
+from tests.redis_machine.servers import REDIS_7, Server
+from tests.support.server_programs import server_program
+
+VALKEY = Server("valkey", frozenset({(b"lcs",), (b"set", b"keepttl")}))
+
+
+@pytest.mark.parametrize(
+    ("line", "is_sent"),
+    [
+        ("SET a 1 NX", True),
+        ("nosuch KEEPTTL", True),
+        ("LCS a b", False),
+        ("set a 1 KeepTTL", False),
+        ("EVAL script 0 set a 1 KEEPTTL", False),
+    ],
+)
+def test_a_server_gets_only_what_it_has(line: str, is_sent: bool) -> None:
+    assert VALKEY.has(words(line)) is is_sent
+    assert Case("one line", [(line, OK)]).is_for(VALKEY) is is_sent
+
+
+def test_a_case_can_name_its_servers() -> None:
+    case = Case("newer", [("@only redis8 valkey", None), ("SET a 1", OK)])
+    assert (case.is_for(VALKEY), case.is_for(REDIS_7)) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("line", "ours", "known", "wrong"),
+    [
+        ("ZSCORE z m", b"0.10000000000000001", b"0.1", b"0.10000000000000002"),
+        ("OBJECT ENCODING l", b"quicklist", b"listpack", b"hashtable"),
+        (
+            "XINFO CONSUMERS s g",
+            [[b"pending", 1]],
+            [[b"pending", 1, b"inactive", 5]],
+            [[b"pending", 2, b"inactive", 5]],
+        ),
+        ("BLPOP l inf", error("timeout is negative"), error("timeout is out of range"), error("syntax error")),
+        ("BITPOS a 1 x", -1, error("value is not an integer or out of range"), 3),
+    ],
+)
+def test_a_known_difference_hides_no_other(line: str, ours: Any, known: Any, wrong: Any) -> None:
+    assert as_in_redis_7(VALKEY, words(line), ours, known) == ours
+    assert as_in_redis_7(VALKEY, words(line), ours, wrong) != ours
+    assert as_in_redis_7(REDIS_7, words(line), ours, known) != ours
+
+
+def _program(path: Path, says: str) -> str:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\necho '{says}'\n")
+    path.chmod(0o755)
+    return str(path)
+
+
+def test_a_name_means_a_program_with_the_right_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    old = _program(tmp_path / "redis-server", "Redis server v=7.0.15")
+    assert server_program(old, tmp_path) == old
+    with pytest.raises(SystemExit, match="no micromamba"):
+        server_program("redis8", tmp_path)
+    cached = _program(tmp_path / "redis8" / "bin" / "redis-server", "Redis server v=8.8.0")
+    assert server_program("redis8", tmp_path) == cached
+    on_path = _program(tmp_path / "redis-server", "Redis server v=8.0.1")
+    assert server_program("redis8", tmp_path) == on_path
