@@ -653,7 +653,7 @@ NEWER_DIFFERENCES: Final = (
         _AS_IN_7,
     ),
     KeyDifference(
-        "scores such as 0x10, MULTI inside MULTI, RESTORE of version 0, in Valkey",
+        "scores such as 0x10 or with a space in front, MULTI inside MULTI, RESTORE of version 0, in Valkey",
         "the score and the payload are accepted, and the transaction goes on. Valkey refuses all three",
         _AS_IN_7,
     ),

@@ -75,7 +75,7 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
         case [b"restore", _, _, _, *_]:
             return kind == "valkey" and argv[3] in _DAMAGED
         case words if kind == "valkey" and row is not None and row.group in ("sorted-set", "geo"):
-            return any(word.lstrip(b"(-").startswith(b"0x") for word in words)
+            return any(word.lstrip(b"(-").startswith((b"0x", b" ")) for word in words)
     return False
 
 
