@@ -65,7 +65,7 @@ class Case:
                 assert set(kinds) <= set(KINDS), (self.name, line)
                 if server.kind not in kinds:
                     return False
-        return all(server.has(words(line)) for line, _ in self.steps)
+        return not self.needs_own_clock and all(server.has(words(line)) for line, _ in self.steps)
 
 
 def cases(table: dict[str, Steps]) -> list[Case]:

@@ -31,6 +31,10 @@ def test_a_server_gets_only_what_it_has(line: str, is_sent: bool) -> None:
     assert Case("one line", [(line, OK)]).is_for(VALKEY) is is_sent
 
 
+def test_a_case_that_moves_the_time_is_for_no_real_server() -> None:
+    assert not Case("later", [("@advance 1000", None)]).is_for(VALKEY)
+
+
 def test_a_case_can_name_its_servers() -> None:
     case = Case("newer", [("@only redis8 valkey", None), ("SET a 1", OK)])
     assert (case.is_for(VALKEY), case.is_for(REDIS_7)) == (True, False)
