@@ -637,6 +637,27 @@ NEWER_DIFFERENCES: Final = (
         "no list is that long",
     ),
     KeyDifference(
+        "SET with IFEQ or a relative, in Redis 8.8",
+        "NX or XX after such a condition is a syntax error; there only before it. A malformed digest with GET has one "
+        "reply, the error; there it has two",
+        "Redis documents that the conditions exclude each other, and a command has one reply",
+    ),
+    KeyDifference(
+        "MSETEX, in Valkey",
+        "sends `expire` before `set`, and the error for a wrong number of keys has other words",
+        "this is what Redis does",
+    ),
+    KeyDifference(
+        "SUNIONCARD, SDIFFCARD, LMOVEM, BLMOVEM",
+        "APPROX counts exactly. Within one list, all elements are taken before the first is pushed",
+        "these commands of Redis 8.10 follow its documentation, and were not compared with a server",
+    ),
+    KeyDifference(
+        "BYPOLYGON with a polygon as large as a continent",
+        "finds all places inside; Valkey may look only around the middle of the corners",
+        "a search must not miss places",
+    ),
+    KeyDifference(
         "blocking commands in scripts, `redis.REDIS_VERSION`",
         "such commands are refused; there they reply at once. The version is that of INFO",
         _AS_IN_7,
@@ -644,7 +665,7 @@ NEWER_DIFFERENCES: Final = (
     KeyDifference(
         "notifications of a deadline in the past",
         "SET sends `set` and `expire`; Redis 8 sends `del` or nothing. EXPIRE and its relatives send `del`; Valkey "
-        "sends `expired`",
+        "sends `expired`. MSETEX sends `new` once for a repeated key",
         _AS_IN_7,
     ),
     KeyDifference(

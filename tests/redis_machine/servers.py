@@ -18,6 +18,7 @@ KINDS: Final = ("redis7", "redis8", "valkey")
 
 ONLY: Final[dict[str, str]] = {
     **{f"BITOP {word}": "redis8" for word in ("DIFF", "DIFF1", "ANDOR", "ONE")},
+    "MSETEX": "redis8",
 }
 """A command, or a command and one of its words -> the kinds of servers that get such lines. For example
 `"XREAD +": "redis8 valkey"`."""
@@ -74,6 +75,8 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
     match [word.lower() for word in argv]:
         case [b"lindex" | b"lset", _, b"-9223372036854775808", *_]:
             return True
+        case [b"set", _, _, *options] if {b"nx", b"xx"} & set(options):
+            return options[0] not in (b"nx", b"xx") and any(word.startswith(b"if") for word in options)
         case [b"restore", _, _, _, *_]:
             return kind == "valkey" and argv[3] in _DAMAGED
         case words if kind == "valkey" and row is not None and row.group in ("sorted-set", "geo"):

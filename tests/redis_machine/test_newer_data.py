@@ -98,9 +98,6 @@ CASES = cases(
             ("TTL b", -1),
             ("MSETEX 1 a 1 EX 0", error("invalid expire time in 'msetex' command")),
             ("MSETEX 1 a 1 GET", SYNTAX),
-        ],
-        "MSETEX with a wrong number of keys": [
-            ("@only redis8", None),
             ("MSETEX 0 a 1", error("invalid numkeys value")),
             ("MSETEX 2 a 1 b", error("wrong number of key-value pairs")),
         ],
