@@ -653,8 +653,8 @@ NEWER_DIFFERENCES: Final = (
         "these commands of Redis 8.10 follow its documentation, and were not compared with a server",
     ),
     KeyDifference(
-        "BYPOLYGON with a polygon as large as a continent",
-        "finds all places inside; Valkey may look only around the middle of the corners",
+        "BYPOLYGON with corners far to the east and far to the west",
+        "finds all places between them on the map; Valkey misses those far from the date line",
         "a search must not miss places",
     ),
     KeyDifference(

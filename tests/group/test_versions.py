@@ -62,7 +62,9 @@ def refused(client: Client, line: str) -> str:
 def test_a_newer_command_is_refused_alone_until_every_member_has_it(three: Cluster) -> None:
     client = three.connect()
     say(three, 2, 2)
-    wanted = "ERR 'clear' needs version 2 of the machine 'register' on every member, and member 3 has version 1"
+    wanted = (
+        "ERR unknown command for now: 'clear' needs version 2 of the machine 'register' on every member, and member 3"
+    )
     assert refused(client, "CLEAR").startswith(wanted)
     assert "'size' needs version 2" in refused(client, "size")
     replies = client.pipeline("SET abc", "CLEAR", "GET")

@@ -77,6 +77,8 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
             return True
         case [b"set", _, _, *options] if {b"nx", b"xx"} & set(options):
             return options[0] not in (b"nx", b"xx") and any(word.startswith(b"if") for word in options)
+        case [b"geosearch" | b"geosearchstore", *rest] if b"bypolygon" in rest:
+            return any(word.startswith((b"-1", b"17", b"18")) for word in rest)  # longitudes near the date line
         case [b"restore", _, _, _, *_]:
             return kind == "valkey" and argv[3] in _DAMAGED
         case words if kind == "valkey" and row is not None and row.group in ("sorted-set", "geo"):

@@ -55,8 +55,10 @@ OLD_LINES: Final = (
 )
 """Correct lines in which the word of a new option means something else."""
 
-NEW_COMMANDS: Final = [
-    " ".join([row.name, *["1"] * (abs(row.arity) - 1)]) for row in ROWS if row.version > SECOND_RELEASE
+NEW_COMMANDS: Final = ["BLMOVEM l m LEFT LEFT 0"] + [
+    " ".join([row.name, *["1"] * (abs(row.arity) - 1)])
+    for row in ROWS
+    if row.version > SECOND_RELEASE and not row.wait_ms
 ]
 OLD_REPLIES: Final = NEW_OPTIONS | {line: unknown_command(words(line)) for line in NEW_COMMANDS}
 
@@ -113,10 +115,10 @@ def test_clients_are_refused_until_the_last_member_is_upgraded(upgrading: Cluste
     session = client.ask("RAFT.SESSION OPEN")
     for line in OLD_REPLIES:
         assert isinstance(reply := client.ask(line), Error), line
-        assert "member 3 has version 10" in reply.text or line.startswith("blmovem"), line
+        assert "member 3 has version 10" in reply.text, line
     assert "this form of 'set' needs version" in client.ask(f"RAFT.ONCE {session} 1 SET k b IFEQ a").text
     assert "this form of 'set' needs version" in client.pipeline("MULTI", "DEL k", "SET k b IFEQ a", "EXEC")[-1].text
-    assert "member 3 has version 10" in client.ask("BLMOVEM l m LEFT LEFT 0").text
+    assert client.ask("DELEX k IFEQ a").text.startswith("ERR unknown command"), "phpredis then runs its script"
     assert [reply for reply in client.pipeline(*OLD_LINES) if isinstance(reply, Error)] == []
     upgrading.replicas[1].on_link_up(3, NEWEST)
     upgrading.advance(100)

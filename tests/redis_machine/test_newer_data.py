@@ -279,3 +279,9 @@ def test_a_search_finds_each_place_in_a_polygon_once() -> None:
         polygon = geohash.Polygon(corners, geohash.NEVER)
         found = client.call(b"GEOSEARCH", b"g", b"BYPOLYGON", b"3", *(b"%r" % each for at in corners for each in at))
         assert sorted(found) == sorted(name for name in scores if polygon.contains(*geohash.decode(scores[name])))
+
+
+def test_a_polygon_does_not_cross_the_date_line() -> None:
+    client = MachineClient()
+    client.call(*b"GEOADD g 0 5 middle 179 5 outside".split())
+    assert client.call(*b"GEOSEARCH g BYPOLYGON 4 -170 0 170 0 170 10 -170 10".split()) == [b"middle"]

@@ -59,7 +59,8 @@ class Versions:
         row = self._machine.commands.get(argv[0].lower()) if argv else None
         if row is None or (needed := row.version_for(argv)) <= version:
             return None
-        what = f"'{row.name}'" if needed == row.version else f"this form of '{row.name}'"
+        # Libraries such as phpredis look for the words "unknown command", and then take an older way.
+        what = f"unknown command for now: '{row.name}'" if needed == row.version else f"this form of '{row.name}'"
         return Error(
             f"ERR {what} needs version {needed} of the machine {self._machine.name!r} on every member, and"
             f" {self._who_lacks(needed)}; it was not carried out"
