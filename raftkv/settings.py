@@ -29,6 +29,7 @@ NAME_PATTERN = r"^[\w.-]{1,64}$"
 MEMORY_PATTERN = r"^([0-9]{1,18}|([0-9]{1,2}|100)%)$"
 BUFFER_LIMIT_PATTERN = r"^[0-9]{1,19} [0-9]{1,19} [0-9]{1,10}$"
 CLASS_PATTERN = r"^(redis|register|[A-Za-z_][\w.]*:[A-Za-z_]\w*)$"
+VERSION_PATTERN = r"^([0-9]{1,3}\.[0-9]{1,3}\.[0-9]{1,3})?\Z"
 EVENTS_PATTERN = r"^[Ag$lshzxeKEtmdn]*$"
 DURATION_PATTERN = r"^[1-9][0-9]{0,8} ?(ms|s|m|min|h|d)$"
 PATH_PATTERN = r"^[^\x00]*$"
@@ -39,6 +40,7 @@ PATTERN_MEANINGS = {
     BUFFER_LIMIT_PATTERN: "three numbers",
     NAME_PATTERN: "1 to 64 of the characters a-z A-Z 0-9 _ . -",
     MEMORY_PATTERN: "a number of bytes, or a percentage such as 25%",
+    VERSION_PATTERN: "three numbers such as 7.4.0, or nothing",
     EVENTS_PATTERN: "letters out of Ag$lshzxeKEtmdn",
     CLASS_PATTERN: "redis, register, or package.module:Class",
 }
@@ -656,6 +658,33 @@ class LogSettings:
     slow_commands_max: int = _setting(
         128, "How many commands SLOWLOG keeps.", "commands", ge=0, le=SLOW_COMMANDS_MAX, set_for="member"
     )
+    large_request_bytes: int = _setting(
+        -1,
+        "COMMANDLOG keeps commands whose request is larger than this. Looking for them makes all commands slower."
+        " -1: none.",
+        "bytes",
+        ge=-1,
+        set_for="member",
+    )
+    large_requests_max: int = _setting(
+        128, "How many large requests COMMANDLOG keeps.", "commands", ge=0, le=SLOW_COMMANDS_MAX, set_for="member"
+    )
+    large_reply_bytes: int = _setting(
+        -1,
+        "COMMANDLOG keeps commands whose reply is larger than this. Looking for them makes all commands slower."
+        " -1: none.",
+        "bytes",
+        ge=-1,
+        set_for="member",
+    )
+    large_replies_max: int = _setting(
+        128, "How many large replies COMMANDLOG keeps.", "commands", ge=0, le=SLOW_COMMANDS_MAX, set_for="member"
+    )
+    slot_stats: bool = _setting(
+        False,
+        "Count time and bytes for each hash slot, for CLUSTER SLOT-STATS. This makes all commands slower.",
+        set_for="member",
+    )
     latency_ms_min: int = _setting(
         100,
         "LATENCY keeps events that took this long or longer, such as slow commands and slow disk writes. 0: none.",
@@ -762,15 +791,18 @@ class RedisSettings:
         "volatile-lfu",
         "volatile-random",
         "volatile-ttl",
+        "volatile-lrm",
         "allkeys-lru",
         "allkeys-lfu",
         "allkeys-random",
+        "allkeys-lrm",
         "noeviction",
     ] = _setting(
         "noeviction",
         "Which keys are deleted to make room when memory_bytes_max is reached. lru: those that were not used for the"
-        " longest time. lfu: those that are used least often. ttl: those that end soonest. volatile: only keys with a"
-        " time to live. noeviction: none; writes that need more memory are refused.",
+        " longest time. lrm: those that were not written for the longest time. lfu: those that are used least often."
+        " ttl: those that end soonest. volatile: only keys with a time to live. noeviction: none; writes that need more"
+        " memory are refused.",
         set_for="cluster",
     )
     eviction_samples: int = _setting(
@@ -802,6 +834,13 @@ class RedisSettings:
         "",
         "Which events of keys clients can subscribe to, in the letters of Redis. KEA: all. Empty: none.",
         pattern=EVENTS_PATTERN,
+        set_for="cluster",
+    )
+    version: str = _setting(
+        "",
+        "The version of Redis that INFO and HELLO name. Libraries choose their commands by it. Empty: 7.4.0, or 7.0.15"
+        " until all members have the commands of 7.4.",
+        pattern=VERSION_PATTERN,
         set_for="cluster",
     )
     enable_debug_command: bool = _setting(

@@ -173,6 +173,7 @@ def status(
             metavar="HOST:PORT", help="Client port of a member. :7001, the default, is a port of this machine."
         ),
     ] = None,
+    at: At = "",
     password: Password = "",
     timeout_ms: Annotated[int, typer.Option(min=1, metavar="NUMBER", help="Milliseconds to wait.")] = 2000,
     json: Json = False,
@@ -190,7 +191,8 @@ def status(
     """
     from raftkv.cli.status import show_status
 
-    raise typer.Exit(0 if show_status(addresses or [HERE], password, timeout_ms / 1000, as_json=json) else 1)
+    named = [*(addresses or ()), *([at] if at else ())]
+    raise typer.Exit(0 if show_status(named or [HERE], password, timeout_ms / 1000, as_json=json) else 1)
 
 
 @app.command()

@@ -92,20 +92,33 @@ NO_USERS_YET: Final = Error(
 def _denial(client: ClientState, rights: Rights, row: Command, argv: list[bytes]) -> Error | None:
     """Why the user of `client` may not send `argv`. The commands of a transaction are looked at once more at EXEC, if
     the rules have changed since they were queued."""
-    denial = rights.denial(argv)
+    transaction = client.transaction
+    denial = rights.denial(argv, client.db if transaction is None else transaction.db)
     if denial is not None:
         note_refusal(client, denial)
         return denial.error
-    transaction = client.transaction
     if row.name == "exec" and transaction is not None and transaction.rights is not rights:
-        for _, queued in transaction.queue:
-            denial = rights.denial(queued)
+        db = client.db
+        for queued_row, queued in transaction.queue:
+            denial = rights.denial(queued, db)
+            db = database_after(client, db, queued_row, queued)
             if denial is not None:
                 note_refusal(client, denial)
                 return Error(CHANGED_SINCE + denial.explanation)
     if client.server.shared.users is None and client.account.limited(argv) != argv:
         return NO_USERS_YET  # RAFT.ONCE takes no script with rights before there are users (`once_refusal`)
     return None
+
+
+def database_after(client: ClientState, db: int, row: Command, argv: list[bytes]) -> int:
+    """Return the database of the next command of a transaction, if this one has `db`. The handler of SELECT knows
+    which numbers are right, so it is called here."""
+    if row.name != "select":
+        return db
+    before, client.db = client.db, db
+    client.carry_out(row, argv)
+    db, client.db = client.db, before
+    return db
 
 
 def note_refusal(client: ClientState, denial: Denial, user: bytes | None = None) -> None:

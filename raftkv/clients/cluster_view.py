@@ -10,6 +10,7 @@ from functools import lru_cache
 from raftkv.clients.member import ClientState, ServingMember
 from raftkv.clients.no_reply import NO_REPLY, NoReply
 from raftkv.commands.replies import Reply
+from raftkv.commands.rows import REDIS_VERSION
 from raftkv.group.request import NO_LEADER
 from raftkv.settings import split_address
 
@@ -117,6 +118,11 @@ def is_cluster(server: ServingMember) -> bool:
 def mode(server: ServingMember) -> str:
     """Redis's word for the way in which a server runs."""
     return "cluster" if is_cluster(server) else "standalone"
+
+
+def redis_version(server: ServingMember) -> str:
+    """The version by which libraries choose their commands. 8.0 would also promise vector sets, JSON and search."""
+    return server.settings.redis.version or ("7.4.0" if server.shared.is_upgraded else REDIS_VERSION)
 
 
 @lru_cache(maxsize=64)

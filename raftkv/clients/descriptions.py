@@ -27,12 +27,14 @@ def line(client: ClientState) -> bytes:
         "name": client.name.decode(),
         "age": (now_ms - client.connected_ms) // 1000,
         "idle": (now_ms - client.last_active_ms) // 1000,
-        "flags": _flags(client),
+        "flags": flags(client),
+        "capa": client.capabilities.decode(),
         "db": client.db,
         "sub": len(subscriptions.channels) if subscriptions else 0,
         "psub": len(subscriptions.patterns) if subscriptions else 0,
         "ssub": len(subscriptions.shard_channels) if subscriptions else 0,
         "multi": -1 if transaction is None else len(transaction.queue),
+        "watch": len(client.watched),
         "qbuf": query_bytes,
         "qbuf-free": 0,
         "argv-mem": client.pipeline_bytes if client.busy else 0,
@@ -55,7 +57,7 @@ def line(client: ClientState) -> bytes:
     return text.encode("utf-8", "surrogateescape") + b"\n"
 
 
-def _flags(client: ClientState) -> str:
+def flags(client: ClientState) -> str:
     server = client.server
     marks = {
         "P": client.subscriptions is not None,

@@ -14,6 +14,7 @@ command, and the next pipeline begins with it. The pipeline also ends after a co
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import islice, repeat
 from typing import Any, Final
 
@@ -65,13 +66,15 @@ class ReplySlots(list[Reply]):
     """The replies to one pipeline, in order. Those of the machine come later.
 
     translations: position among the machine's replies -> the function that makes the client's reply from that one.
+    measures: the same position -> who wants to know the client's reply (`parts/usage.py`).
     """
 
-    __slots__ = ("translations",)
+    __slots__ = ("measures", "translations")
 
     def __init__(self) -> None:
         super().__init__()
         self.translations: dict[int, Callable[[Reply], Reply]] = {}
+        self.measures: dict[int, Callable[[Reply], None]] = {}
 
     def filled(self, replies: Sequence[Reply]) -> list[Reply]:
         """Return all replies in order, where `replies` are the machine's."""
@@ -79,6 +82,8 @@ class ReplySlots(list[Reply]):
             replies = list(replies)
             for position, translate in self.translations.items():
                 replies[position] = translate(replies[position])
+        for position, measure in self.measures.items():
+            measure(replies[position])
         remaining = iter(replies)
         shown: list[Reply] = []
         for slot in self:
@@ -117,7 +122,7 @@ class Dispatcher(msgspec.Struct, eq=False):
         the next pipeline. Afterwards the client may be closed, or busy: then its last command is answered later."""
         client = self.client
         server = client.server
-        pause, monitors, find = server.pause, server.monitors.clients, server.commands.get
+        pause, watching, find = server.pause, server.watching, server.commands.get
         remaining = iter(enumerate(commands))
         for position, argv in remaining:
             row = find(argv[0])
@@ -168,7 +173,7 @@ class Dispatcher(msgspec.Struct, eq=False):
                 return position
 
             # Carry it out, or collect it for the machine.
-            if monitors and row.name == "exec":
+            if watching and row.name == "exec":
                 for queued in self._queued:
                     self._show(*queued)
             noted = None if server.audit is None else self._audited(row, argv)
@@ -177,7 +182,7 @@ class Dispatcher(msgspec.Struct, eq=False):
                     client.tracking.on_command(row, argv, self._queued)
                 if not self._carry_out(row, argv, lag_ms, wait_ms, noted):
                     return position
-                if monitors:
+                if watching:
                     self._show(row, argv)
                 if client.closed or client.close_when_sent:
                     break
@@ -190,8 +195,9 @@ class Dispatcher(msgspec.Struct, eq=False):
                 self.steps += steps
                 if client.tracking is not None:
                     client.tracking.on_command(row, argv, self._queued)
-                if monitors:
+                if watching:
                     self._show(row, argv)
+                    self._measure_reply(argv)
                 if noted is not None:
                     self.slots.translations[len(self.commands)] = noted
                 self._collect(row.kind, argv, system=row.is_system)
@@ -217,7 +223,19 @@ class Dispatcher(msgspec.Struct, eq=False):
         return [] if transaction is None else transaction.queue
 
     def _show(self, row: Command, argv: list[bytes]) -> None:
-        self.client.server.monitors.show(row, argv, self.client.db, self.client.address)
+        """Tell the parts that watch all commands."""
+        client = self.client
+        server = client.server
+        if server.monitors.clients:
+            server.monitors.show(row, argv, client.db, client.address)
+        if server.usage.is_on:
+            server.usage.on_request(client, argv)
+
+    def _measure_reply(self, argv: list[bytes]) -> None:
+        """The next command for the machine brings the reply to `argv`."""
+        usage = self.client.server.usage
+        if usage.is_on:
+            self.slots.measures[len(self.commands)] = partial(usage.on_reply, self.client, argv)
 
     def _must_find_all_done(self, row: Command, argv: list[bytes], lag_ms: int | None) -> bool:
         """Whether the pipeline must end before this command, because those before it have to be answered first."""
@@ -254,7 +272,7 @@ class Dispatcher(msgspec.Struct, eq=False):
         noted: AuditedCommand | None,
     ) -> bool:
         """Returns False if a part of the command is left for the next pass."""
-        client = self.client
+        client, usage = self.client, self.client.server.usage
         if row.subcommands:
             self.steps += SUBCOMMAND_STEPS
         if lag_ms is not None:
@@ -267,16 +285,21 @@ class Dispatcher(msgspec.Struct, eq=False):
             reply = client.carry_out(row, argv)
         if isinstance(reply, NoReply):
             if isinstance(reply, ForMachine):
+                self._measure_reply(argv)
                 self._hand_over(reply)
                 return True
             self.own_commands.append(argv)
             self.own_replies.append(None)
             client.audited = noted
+            if usage.is_on and client.busy:
+                usage.awaited[client] = argv
             return reply is not UNFINISHED
         self.own_commands.append(argv)
         self.own_replies.append(reply)
         if noted is not None:
             noted(reply)
+        if usage.is_on:
+            usage.on_reply(client, argv, reply)
         if not client.closed:
             self._answer(reply)
         return True
@@ -368,7 +391,10 @@ def read_within(client: ClientState, lag_ms: int, argv: list[bytes]) -> Reply | 
 
     def poll() -> Reply | NoReply:
         if server.staleness.is_within(lag_ms):
-            return client.account.refusal(argv) or server.replica.read_dirty([argv], databases, server.now_ms())[0]
+            return (
+                client.account.refusal(argv, client.db)
+                or server.replica.read_dirty([argv], databases, server.now_ms())[0]
+            )
         is_late = server.is_stopping or server.now_ms() >= due_ms
         return server.staleness.refusal(lag_ms) if is_late else NO_REPLY
 

@@ -33,6 +33,7 @@ from raftkv.clients.parts.publishing.subscriptions import Subscriptions
 from raftkv.clients.parts.staleness import Staleness
 from raftkv.clients.parts.statistics import Stats
 from raftkv.clients.parts.tracking import Tracking, TrackingTable
+from raftkv.clients.parts.usage import Usage
 from raftkv.clients.parts.users import Account, Users
 from raftkv.clients.parts.waiting.clients import Waiting, WaitingClient
 from raftkv.clients.table import CommandTable
@@ -77,12 +78,14 @@ class Transaction(msgspec.Struct, eq=False):
     queue: row and words of each command.
     size_bytes: the size of all their words.
     rights: what the user was allowed to do when they were queued.
+    db: the database of the next one.
     own_commands: how many this member answers itself, without the machine.
     slow_commands: how many of those take longer than microseconds.
     is_broken: a command was refused, so EXEC will refuse the whole transaction.
     """
 
     rights: Rights | None
+    db: int
     queue: list[tuple[Command, list[bytes]]] = []
     size_bytes: int = 0
     own_commands: int = 0
@@ -118,6 +121,7 @@ class ServingMember(Member):
         self.users = Users(self, self.shared, self.clients, self.monitors.clients, self.commands.lookup)
         self.auditing = Audit(self)
         self.latency = Latency(self, self.clients, self.commands)
+        self.usage = Usage(self, self.latency, self.commands.find)
         self.staleness = Staleness(self)
         self.publishing = Publishing(self)
         self.tracking = TrackingTable(self, self.clients)
@@ -132,6 +136,7 @@ class ServingMember(Member):
             self.users,  # closes the clients that have lost a right, before any part sends them more
             self.auditing,
             self.latency,
+            self.usage,
             self.monitors,
             self.staleness,
             self.publishing,
@@ -204,6 +209,7 @@ class ClientState(Transport, ABC):
         "authenticated",
         "busy",
         "can_take_fast_path",
+        "capabilities",
         "connected_ms",
         "db",
         "hidden_replies",
@@ -241,6 +247,9 @@ class ClientState(Transport, ABC):
         self.name = b""
         self.library = (b"", b"")
         """Name and version of the client's library."""
+
+        self.capabilities = b""
+        """The letters of what the client has announced by CLIENT CAPA."""
 
         self.last_command = b""
         self.db = 0
@@ -328,6 +337,7 @@ class ClientState(Transport, ABC):
         if self.audited is not None:
             self.audited(reply)
             self.audited = None
+        self.server.usage.on_late_reply(self, reply)
         self.show([reply] if self.shows_next_reply() else [], resp3)
 
     def end_wait(self, reply: Reply) -> None:

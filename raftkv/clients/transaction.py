@@ -17,7 +17,7 @@ from itertools import chain, islice
 from operator import itemgetter
 from typing import Final
 
-from raftkv.clients.access import is_quick, too_large, transaction_refusal
+from raftkv.clients.access import database_after, is_quick, too_large, transaction_refusal
 from raftkv.clients.internal_requests import InternalRequest
 from raftkv.clients.member import ClientState, ServingMember, Transaction
 from raftkv.clients.no_reply import ForMachine, NoReply
@@ -61,6 +61,7 @@ def queue(client: ClientState, transaction: Transaction, row: Command, argv: lis
         return refusal
     if not transaction.is_broken:  # EXEC will refuse a broken one, so its commands need not be kept
         transaction.queue.append((row, argv))
+        transaction.db = database_after(client, transaction.db, row, argv)
         transaction.size_bytes += size_bytes
         transaction.own_commands += is_own
         transaction.slow_commands += is_slow
@@ -144,24 +145,21 @@ def outcome_unknown(argv: list[bytes], error: Error) -> Error:
 
 def _plan(client: ClientState, transaction: Transaction) -> tuple[Kind, list[list[bytes]], dict[int, int], int]:
     """The part of a transaction that goes to the machine: kind, commands, and databases as in `Batch`. The last item is
-    how much work the commands are (`StateMachine.steps_of`).
-
-    SELECT changes the database of later commands. Its handler knows the rules, so it is called here."""
-    database_before, steps_of = client.db, client.server.replica.machine.steps_of
+    how much work the commands are (`StateMachine.steps_of`)."""
+    db, steps_of = client.db, client.server.replica.machine.steps_of
     kind, steps = READ, 0
     commands: list[list[bytes]] = []
     databases: dict[int, int] = {}
     for row, argv in transaction.queue:
         if row.name == "select":
-            client.carry_out(row, argv)
+            db = database_after(client, db, row, argv)
         elif row.kind is not LOCAL:
-            if client.db:
-                databases[len(commands)] = client.db
+            if db:
+                databases[len(commands)] = db
             commands.append(argv)
-            steps += steps_of(argv, client.db)
+            steps += steps_of(argv, db)
             if row.kind is WRITE:
                 kind = WRITE
-    client.db = database_before
     return kind, commands, databases, steps
 
 

@@ -25,7 +25,7 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Error, Reply, Simple
 
 REDIS_VERSION: Final = "7.0.15"
-"""The version of Redis that raftkv behaves like. Client libraries choose their features by it."""
+"""The version of Redis whose commands all members have, also during a rolling upgrade. Scripts always see this one."""
 
 _Handler = TypeVar("_Handler", bound=Callable[..., Any])
 

@@ -81,19 +81,21 @@ def as_sent(argv: list[bytes]) -> list[bytes]:
 def commands_in(argv: list[bytes]) -> list[list[bytes]]:
     """Return the commands that `argv` carries out, as their client has sent them: those of a transaction, or else
     `argv` itself."""
-    return list(map(as_sent, prepared_in(argv)))
+    return list(map(as_sent, prepared_in(argv)[0]))
 
 
-def prepared_in(argv: list[bytes]) -> list[list[bytes]]:
-    """Like `commands_in`, but scripts still have the rights of their user with them."""
+def prepared_in(argv: list[bytes], db: int = 0) -> tuple[list[list[bytes]], dict[int, int]]:
+    """Like `commands_in`, but scripts still have the rights of their user with them. Also return the databases of the
+    commands, as in `WatchedTransaction`. `db`: that of `argv`."""
     if len(argv) > 2 and argv[0] == ON_BEHALF:
         argv = argv[2:]
     if len(argv) == 2 and argv[0] == EXEC:
         try:
-            return decode_transaction(argv[1]).commands
+            transaction = decode_transaction(argv[1])
         except msgspec.DecodeError:
-            return []
-    return [argv]
+            return [], {}
+        return transaction.commands, transaction.databases
+    return [argv], {0: db}
 
 
 CONFIGURE: Final = b"CONFIGURE"

@@ -19,7 +19,7 @@ from raftkv.storage.files import Files
 from raftkv.users.rules import BadRule, Find, Unclosed, User, has_spaces, with_all_channels
 
 _HARD_SPACE: Final = re.compile(
-    "(?<!\\S)\u00a0+|(?<=^user)\u00a0|\u00a0(?=[~%&+>#<(\u00a0-]|(on|off|nopass|all[a-z]+|reset[a-z]*)(\\s|\u00a0|$))".encode()
+    "(?<!\\S)\u00a0+|(?<=^user)\u00a0|\u00a0(?=[~%&+>#<(\u00a0-]|db=|(on|off|nopass|all[a-z]+|reset[a-z]*)(\\s|\u00a0|$))".encode()
 )
 """A no-break space where a rule or a name begins. It looks like an ordinary one. Elsewhere it belongs to a name."""
 

@@ -659,7 +659,7 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "blocking commands in scripts, `redis.REDIS_VERSION`",
-        "such commands are refused; there they reply at once. The version is that of INFO",
+        "such commands are refused; there they reply at once. The version is always 7.0.15",
         _AS_IN_7,
     ),
     KeyDifference(
@@ -672,6 +672,27 @@ NEWER_DIFFERENCES: Final = (
         "scores such as 0x10 or with a space in front, MULTI inside MULTI, RESTORE of version 0, in Valkey",
         "the score and the payload are accepted, and the transaction goes on. Valkey refuses all three",
         _AS_IN_7,
+    ),
+    KeyDifference(
+        "COMMANDLOG, HOTKEYS, CLUSTER SLOT-STATS",
+        "large commands are logged only after a limit is set. Short commands share the time of their log entry, and "
+        "the reply of EXEC counts for no key. The size of a huge reply is estimated. No memory is counted by slot",
+        "measuring single commands makes all of them slower",
+    ),
+    KeyDifference(
+        "ACL LIST, ACL GETUSER, in Valkey",
+        "do not show `alldbs`",
+        "older members and Redis must be able to read the rules",
+    ),
+    KeyDifference(
+        "CLUSTERSCAN",
+        "other cursors; the first call already finds keys; not possible inside MULTI",
+        "the leader has all slots",
+    ),
+    KeyDifference(
+        "WAITAOF",
+        "the first number is always 1, and the second is that of WAIT",
+        "a majority has synced each write before its reply",
     ),
     KeyDifference(
         "RESTORE of a damaged payload, in Valkey",

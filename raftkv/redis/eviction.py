@@ -25,7 +25,7 @@ from zlib import crc32
 
 import msgspec
 
-from raftkv.commands.command import Command
+from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
 from raftkv.machine.eviction import Deletion, EvictionSettings, Evictor
@@ -77,6 +77,9 @@ class KeyEvictor(Evictor):
         self.notes_use = False
         """Whether the policy asks for the use of keys. Call `on_writes` and `on_reads` only then."""
 
+        self._only_writes = False
+        """Whether the policy asks only when keys were written."""
+
         self._reads: set[int] = set()
         """The CRC-32 of keys that were read here, for the other members."""
 
@@ -98,8 +101,9 @@ class KeyEvictor(Evictor):
         old, self._settings = self._settings, settings
         self.is_on = settings.eviction_policy != "noeviction"
         self._forget_choice()
-        self.notes_use = settings.eviction_policy.endswith(("lru", "lfu"))
-        is_same_kind = old.eviction_policy.endswith("lru") and settings.eviction_policy.endswith("lru")
+        self.notes_use = settings.eviction_policy.endswith(("lru", "lrm", "lfu"))
+        self._only_writes = settings.eviction_policy.endswith("lrm")
+        is_same_kind = all(each.eviction_policy.endswith(("lru", "lrm")) for each in (old, settings))
         if not is_same_kind:
             self._keyspace.use = None
 
@@ -116,14 +120,17 @@ class KeyEvictor(Evictor):
 
     def on_writes(self, commands: Sequence[list[bytes]], now_ms: int) -> None:
         """These commands were in an entry of the log."""
-        self._table(now_ms).on_used(_hashes_of(commands), now_ms, is_write=True)
+        hashes = _hashes_of(commands, _WRITES_WITH_KEYS if self._only_writes else _WITH_KEYS)
+        self._table(now_ms).on_used(hashes, now_ms, is_write=True)
 
     def on_reads(self, commands: Sequence[list[bytes]], now_ms: int) -> None:
         """These reads were answered here."""
+        if self._only_writes:
+            return
         if len(commands) > READS_NOTED_MAX:
             step = len(commands) // READS_NOTED_MAX + 1
             commands = commands[now_ms % step :: step]
-        hashes = _hashes_of(commands)
+        hashes = _hashes_of(commands, _WITH_KEYS)
         self._table(now_ms).on_used(hashes, now_ms)
         if len(self._reads) < READS_TOLD_MAX:
             self._reads.update(hashes)
@@ -134,7 +141,7 @@ class KeyEvictor(Evictor):
             settings = self._settings
             use = self._keyspace.use = (
                 LastUses(now_ms)
-                if settings.eviction_policy.endswith("lru")
+                if settings.eviction_policy.endswith(("lru", "lrm"))
                 else UseCounts(
                     now_ms, self._keyspace.read_random(), settings.lfu_log_factor, settings.lfu_decay_minutes
                 )
@@ -156,7 +163,7 @@ class KeyEvictor(Evictor):
         return list(reads)[:READS_TOLD_MAX]
 
     def on_reads_elsewhere(self, reads: Iterable[int]) -> None:
-        if self.notes_use:
+        if self.notes_use and not self._only_writes:
             now_ms = self._keyspace.clock_ms
             self._table(now_ms).on_used(reads, now_ms)
 
@@ -316,14 +323,20 @@ _WITH_KEYS: Final[dict[bytes, Command | None]] = {
 }
 """Command name -> its row. None: the command has one key, which is the first word after the name."""
 
+_WRITING: Final = frozenset(row.name.encode() for row in ROWS if row.kind is Kind.WRITE)
+_WRITES_WITH_KEYS: Final = {name: row for name, row in _WITH_KEYS.items() if name.lower() in _WRITING}
+"""The same without reads, which are in the log if their pipeline or transaction writes."""
+
 _OTHER: Final = False
 
 
-def _hashes_of(commands: Iterable[list[bytes]], *, are_inner: bool = False) -> list[int]:
-    """Return the CRC-32 of each key that these commands use. `are_inner`: they come from another command, such as a
-    transaction, and are not opened themselves."""
+def _hashes_of(
+    commands: Iterable[list[bytes]], rows: Mapping[bytes, Command | None], *, are_inner: bool = False
+) -> list[int]:
+    """Return the CRC-32 of each key that these commands use, if they are in `rows`. `are_inner`: they come from another
+    command, such as a transaction, and are not opened themselves."""
     hashes: list[int] = []
-    add, find = hashes.append, _WITH_KEYS.get
+    add, find = hashes.append, rows.get
     for argv in commands:
         row = find(argv[0], _OTHER) if len(argv) > 1 else _OTHER
         if row is None:
@@ -332,7 +345,7 @@ def _hashes_of(commands: Iterable[list[bytes]], *, are_inner: bool = False) -> l
             if row.takes(len(argv)):
                 hashes += [crc32(key) for key, _ in keys_of(row, argv) or ()]
         elif argv and argv[0] in (EXEC, ON_BEHALF) and not are_inner:
-            hashes += _hashes_of(commands_in(argv), are_inner=True)
+            hashes += _hashes_of(commands_in(argv), rows, are_inner=True)
     return hashes
 
 

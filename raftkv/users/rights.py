@@ -3,8 +3,8 @@
 `Rights.passes` is for the hot path. It knows for each command's name how to decide with little work. When it says no,
 `Rights.denial` takes a full look, and finds the reason.
 
-A decision depends on the rules, the command's row and its arguments, and on nothing else. So all members that know the
-command decide alike. Scripts rely on this, because every member runs them.
+A decision depends on the rules, the command's row, its arguments and its database, and on nothing else. So all members
+that know the command decide alike. Scripts rely on this, because every member runs them.
 """
 
 from __future__ import annotations
@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from raftkv.commands.command import Command
+from raftkv.commands.command import ADMIN, LOCAL, Command
 from raftkv.commands.glob import steady_matcher
 from raftkv.commands.keys import keys_of
+from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, printable
 from raftkv.users.rules import ALL_CHANNELS, ALL_KEYS, BOTH, READ, WRITE, Find, Selector, User
 
@@ -34,6 +35,9 @@ _RADIUS: Final = {b"count": 1, b"store": 1, b"storedist": 1}
 _OPTIONS: Final = {"sort": _SORT, "sort_ro": _SORT, "georadius": (6, _RADIUS), "georadiusbymember": (5, _RADIUS)}
 """Command -> the position of its first option, and how many words after each option belong to it."""
 
+_IN_ALL_DATABASES: Final = frozenset({"flushall", "monitor", "sync", "raft.snapshot|read"})
+_IN_DATABASE_0: Final = frozenset({"cluster|countkeysinslot", "cluster|getkeysinslot", "cluster|slot-stats"})
+
 SCRIPTS: Final = frozenset({"eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"})
 """Commands that carry out other commands. The rights of their user go with them."""
 
@@ -41,8 +45,8 @@ SCRIPTS: Final = frozenset({"eval", "evalsha", "eval_ro", "evalsha_ro", "fcall",
 class Denial(NamedTuple):
     """Why a command is not allowed.
 
-    reason: "command", "key", "channel", or "option" of SORT.
-    what: the name of the command, the key, the channel or the option.
+    reason: "command", "key", "channel", "database", or "option" of SORT.
+    what: the name of the command, the key, the channel or the option, or the number of the database.
     """
 
     reason: str
@@ -53,6 +57,8 @@ class Denial(NamedTuple):
     def error(self) -> Error:
         if self.reason == "command":
             return Error(f"NOPERM this user has no permissions to run the '{printable(self.what)}' command")
+        if self.reason == "database":
+            return Error("NOPERM No permissions to access database")
         if self.reason == "option":
             return Error(f"ERR {printable(self.what)} option of SORT denied due to insufficient ACL permissions.")
         return Error(f"NOPERM this user has no permissions to access one of the {self.reason}s used as arguments")
@@ -65,7 +71,7 @@ class Denial(NamedTuple):
         return f"This user has no permissions to access the '{printable(self.what)}' {self.reason}"
 
 
-_RANKS: Final = {"command": 0, "key": 1, "channel": 2}
+_RANKS: Final = {"command": 0, "database": 1, "key": 2, "channel": 3}
 
 
 def _always(argv: list[bytes]) -> bool:  # noqa: ARG001
@@ -111,6 +117,7 @@ class _Scope:
         self._allowed: dict[str, bool | tuple[bytes, ...]] = {}
         self.has_all_keys = selector.keys == ALL_KEYS
         self.has_all_channels = selector.channels == ALL_CHANNELS
+        self.databases = None if selector.databases is None else frozenset(selector.databases)
         self._channels = Patterns(selector.channels)
         self.keys = {
             need: Patterns(pattern for pattern, access in selector.keys if access & need == need)
@@ -142,11 +149,15 @@ class _Scope:
         return is_allowed or first_arguments
 
     def denial(
-        self, row: Command, parent: Command | None, argv: list[bytes], keys: list[tuple[bytes, int]]
+        self, row: Command, parent: Command | None, argv: list[bytes], keys: list[tuple[bytes, int]], db: int | None
     ) -> Denial | None:
         allowed = self.allows(row, parent)
         if allowed is not True and (not allowed or len(argv) < 2 or argv[1].lower() not in allowed):
             return Denial("command", row.name.encode())
+        if self.databases is not None:
+            for word in _databases_of(row, argv, db):
+                if parse_integer(word) not in self.databases:
+                    return Denial("database", word)
         if not self.has_all_keys:
             for position, (key, need) in enumerate(keys):
                 if not self.keys[need].fit(key):
@@ -187,8 +198,8 @@ class Rights:
     # ---- quickly
 
     def passes(self, argv: list[bytes]) -> bool:
-        """Whether a command is certainly allowed, and needs no preparation either. Hot. If the answer is no, ask
-        `denial`."""
+        """Whether a command is certainly allowed in every database, and needs no preparation either. Hot. If the answer
+        is no, ask `denial`."""
         check = self._checks.get(argv[0])
         return (self._prepare(argv[0]) if check is None else check)(argv)
 
@@ -206,7 +217,7 @@ class Rights:
             return _never
         if row.subcommands or row.name in _PUBLISHING | _SUBSCRIBING | _SORTING or "movablekeys" in row.flags:
             return self._is_allowed
-        scopes = [scope for scope in self._scopes if scope.allows(row, None) is True]
+        scopes = [scope for scope in self._scopes if scope.databases is None and scope.allows(row, None) is True]
         if any(scope.has_all_keys or not row.keys[0] for scope in scopes):
             return _always
         needs = {_need(spec["flags"]) for spec in row.key_specs}
@@ -229,20 +240,20 @@ class Rights:
 
     # ---- completely
 
-    def denial(self, argv: list[bytes]) -> Denial | None:
+    def denial(self, argv: list[bytes], db: int | None = None) -> Denial | None:
         """Why the user may not send this command, or the one in a RAFT.ONCE. None: the user may, or there is no such
-        command."""
+        command. `db`: the selected database. None: it may be any."""
         row, parent = self._find(argv[0]), None
         if row is not None and row.subcommands and len(argv) > 1:
             row, parent = row.subcommand(argv[1]), row
         if row is None:
             return None
-        if row.name == "raft.once" and len(argv) > 3 and (inner := self.denial(argv[3:])) is not None:
+        if row.name == "raft.once" and len(argv) > 3 and (inner := self.denial(argv[3:], db)) is not None:
             return inner
         found = keys_of(row, argv) if row.takes(len(argv)) else None
         keys = list(_with_needs(found or ()))
         keys += [(key, WRITE) for key in _overlooked(row.name, argv)]
-        denials = [scope.denial(row, parent, argv, keys) for scope in self._scopes]
+        denials = [scope.denial(row, parent, argv, keys, db) for scope in self._scopes]
         if None not in denials:
             return max((each for each in denials if each is not None), key=_rank)
         if row.name in _SORTING and (option := _option_for_other_keys(argv)):
@@ -261,12 +272,30 @@ class Rights:
         return next((Denial("key", prefix) for prefix in denied), None)
 
     def may_hear_of_keys(self, prefix: bytes) -> bool:
-        """Whether the user may read all keys that begin with `prefix`."""
-        return any(scope.has_all_keys or scope.keys[READ].cover(prefix) for scope in self._scopes)
+        """Whether the user may read all keys that begin with `prefix`, in all databases."""
+        return any(scope.databases is None and scope.keys[READ].cover(prefix) for scope in self._scopes)
 
     def may_hear(self, channel: bytes, *, is_pattern: bool) -> bool:
         """Whether the user may have a subscription to this channel, or to this pattern."""
         return any(scope.may_hear(channel, is_pattern=is_pattern) for scope in self._scopes)
+
+
+def _databases_of(row: Command, argv: list[bytes], db: int | None) -> list[bytes]:
+    """Return the numbers of the databases that a command uses. A star stands for all."""
+    if row.name in ("select", "swapdb"):
+        return argv[1:]
+    if row.name in _IN_ALL_DATABASES:
+        return [b"*"]
+    if row.name in _IN_DATABASE_0:
+        return [b"0"]
+    if row.kind in (LOCAL, ADMIN):
+        has_data = row.name in ("watch", "clusterscan")
+    else:
+        has_data = not row.is_system and (row.group != "scripting" or row.name in SCRIPTS)
+    selected = [b"*" if db is None else b"%d" % db] if has_data else []
+    if row.name == "copy":
+        return selected + [value for option, value in pairwise(argv[3:]) if option.lower() == b"db"]
+    return selected + argv[2:] if row.name == "move" else selected
 
 
 def _rank(denial: Denial) -> tuple[int, int]:

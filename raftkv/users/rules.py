@@ -1,7 +1,7 @@
 """Users, and the rules that say what they may do. The syntax is that of Redis's ACL (Redis documentation, "ACL").
 
-A user has selectors. Each selector names commands, keys and channels. A user may send a command if at least one
-selector allows the whole command. The first selector holds the rules that stand outside of parentheses::
+A user has selectors. Each selector names commands, keys, channels and databases. A user may send a command if at least
+one selector allows the whole command. The first selector holds the rules that stand outside of parentheses::
 
     on #2cf24d... ~app:* &news:* -@all +@read (~log:* -@all +append)
                   \\_________________________/ \\___________________/
@@ -58,10 +58,12 @@ TEXT_BYTES_MAX: Final = 16 * 1024
 
 _is_hash: Final = re.compile(rb"[0-9a-f]{64}").fullmatch
 _is_slow_hash: Final = re.compile(rb"scrypt:1[0-7]:[0-9a-f]{32}:[0-9a-f]{64}").fullmatch
+_is_number: Final = re.compile(rb"-?[0-9]{1,18}").fullmatch
 _has_spaces: Final = re.compile(rb"[\0\t-\r ]").search
 
 UNKNOWN: Final = "Unknown command or category name in ACL"
 SYNTAX: Final = "Syntax error"
+NO_DATABASE: Final = "The provided database ID is out of range"
 NO_FIRST_ARGUMENT: Final = "Allowing first-arg of a subcommand is not supported"
 NOT_A_HASH: Final = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
 NO_SUCH_PASSWORD: Final = "The password you are trying to remove from the user does not exist"
@@ -110,12 +112,14 @@ class Selector(msgspec.Struct, frozen=True):
     begins_with_all: this base.
     keys: (pattern, READ or WRITE or BOTH). `ALL_KEYS`: every key.
     channels: patterns. `ALL_CHANNELS`: every channel.
+    databases: their numbers, in order. None: every database.
     """
 
     begins_with_all: bool = False
     commands: tuple[bytes, ...] = ()
     keys: tuple[tuple[bytes, int], ...] = ()
     channels: tuple[bytes, ...] = ()
+    databases: tuple[int, ...] | None = None
 
     @property
     def allows_everything(self) -> bool:
@@ -124,6 +128,7 @@ class Selector(msgspec.Struct, frozen=True):
             and not any(rule.startswith(b"-") for rule in self.commands)
             and self.keys == ALL_KEYS
             and self.channels == ALL_CHANNELS
+            and self.databases is None
         )
 
     def changed(self, rules: Iterable[bytes], find: Find | None) -> Selector:
@@ -161,6 +166,12 @@ class Selector(msgspec.Struct, frozen=True):
                 return replace(self, channels=ALL_CHANNELS)
             case b"resetchannels":
                 return replace(self, channels=())
+            case b"alldbs":
+                return replace(self, databases=None)
+            case b"resetdbs":
+                return replace(self, databases=())
+            case word if word.startswith(b"db="):
+                return replace(self, databases=_checked_databases(rule))
         raise BadRule(rule, SYNTAX)
 
     def _keys_with(self, rules: Iterable[bytes]) -> tuple[tuple[bytes, int], ...]:
@@ -217,12 +228,19 @@ class Selector(msgspec.Struct, frozen=True):
     def channel_text(self) -> bytes:
         return b" ".join(b"&" + pattern for pattern in self.channels)
 
+    def database_text(self) -> bytes:
+        """Empty for all databases, so that members which know no such rules can read the text."""
+        if self.databases is None:
+            return b""
+        return b"db=" + b",".join(b"%d" % number for number in self.databases) if self.databases else b"resetdbs"
+
     def text(self) -> bytes:
         """Return the rules that make this selector out of a new one."""
         channels = self.channel_text()
         if self.channels != ALL_CHANNELS:
             channels = b"resetchannels " + channels
-        return b" ".join(part.strip() for part in (self.key_text(), channels, self.command_text()) if part)
+        parts = self.key_text(), channels, self.database_text(), self.command_text()
+        return b" ".join(part.strip() for part in parts if part)
 
 
 def _parents_of(target: bytes) -> list[bytes]:
@@ -244,6 +262,22 @@ def _checked_pattern(rule: bytes, pattern: bytes) -> bytes:
     if len(pattern) > PATTERN_BYTES_MAX or may_be_slow(pattern):
         raise BadRule(rule, TOO_SLOW)
     return pattern
+
+
+def _checked_databases(rule: bytes) -> tuple[int, ...]:
+    """Return the numbers in ``db=0,1``."""
+    words = rule[3:].split(b",")
+    if not all(map(_is_number, words)):
+        raise BadRule(rule, SYNTAX)
+    numbers = sorted(set(map(int, words)))
+    if numbers[0] < 0 or numbers[-1] >= 2**31:
+        raise BadRule(rule, NO_DATABASE)
+    return tuple(numbers)
+
+
+def limits_databases(texts: Iterable[bytes]) -> bool:
+    """Whether one of these texts of users has a rule for databases."""
+    return any(b" db=" in text or b" resetdbs" in text for text in texts)
 
 
 def _checked_target(rule: bytes, find: Find | None) -> bytes:

@@ -29,6 +29,7 @@ def test_a_whole_cluster() -> None:
     follower = {"HELLO": HELLO, "RAFT.STATUS": status(2, leader=1)}
     with member(leader) as first, member(follower) as second:
         code, output = run(first, second)
+        assert run(first, "--at", second) == (code, output)
     assert code == 0
     assert row(output, first) == [first, "1", "leader", "3", "1", "41", "40", "42", "42", "1h02m"]
     assert row(output, second)[2] == "follower"

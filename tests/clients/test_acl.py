@@ -695,3 +695,96 @@ def test_the_rules_of_a_user_are_read_when_somebody_needs_them(cluster: Cluster)
     assert isinstance(other.ask("get app:1"), Error)
     assert client.ask("acl deluser app") == 1
     assert list(accounts._used) == [b"default"]
+
+
+# ---- databases
+
+NO_DATABASE = Error("NOPERM No permissions to access database")
+NOT_IN_SCRIPT = "ERR ACL failure in script: No permissions to access database"
+
+
+def test_rules_for_databases(client: Client) -> None:
+    for rules, shown in (("db=3,1,03", b" db=1,3"), ("DB=2", b" db=2"), ("resetdbs", b" resetdbs"), ("alldbs", b"")):
+        assert client.ask(f"acl setuser u {rules}") == OK
+        assert client.ask("acl list")[1] == b"user u off resetchannels%b -@all" % shown
+    assert client.ask("acl setuser u db=1 (db=2 +get)") == OK
+    described = client.ask("acl getuser u")
+    assert (described[-4:-2], described[-1][0][-2:]) == ([b"databases", b"db=1"], [b"databases", b"db=2"])
+    for rule in ("db=", "db=x", "db=1,"):
+        assert client.ask(f"acl setuser u {rule}").text.endswith(f"'{rule}': Syntax error")
+    for rule in ("db=-1", "db=99999999999"):
+        assert client.ask(f"acl setuser u {rule}").text.endswith("The provided database ID is out of range")
+
+
+def test_a_user_reaches_no_other_database(make_cluster: MakeCluster) -> None:
+    client = logged_in(make_cluster(voters=3, newest=True), "~* &* +@all db=1,2", at=2)
+    in_0 = ["get a", "set a 1", "dirtyget a", "keys *", "scan 0", "dbsize", "flushdb", "watch a", "blpop a 1"]
+    in_0 += ["memory usage a", "move a 1", "copy a b db 1", "eval return 0", "raft.once 1 1 del a", "clusterscan 0"]
+    assert [client.ask(line) for line in in_0] == client.pipeline(*in_0) == [NO_DATABASE] * len(in_0)
+    assert client.pipeline("ping", "publish a b", "select 1", "set a 1") == [Simple("PONG"), 0, OK, OK]
+    from_1 = ["select 0", "move a 0", "copy a b db 0", "copy a b db 2 DB 0", "swapdb 0 1", "swapdb 1 0", "flushall"]
+    from_1 += ["monitor", "sync", "raft.snapshot read 1 0 1", "cluster getkeysinslot 1 1", "raft.once 1 1 move a 0"]
+    assert [client.ask(line) for line in from_1] == [NO_DATABASE] * len(from_1)
+    assert client.ask("client tracking on bcast") == NO_KEY
+    assert client.pipeline("copy a b db 2", "move a 2", "swapdb 1 2", "dbsize", "flushdb") == [1, 1, OK, 2, OK]
+    assert client.ask("acl log 1")[0][3] == b"key"
+    assert client.ask("acl dryrun app select 3") == b"This user has no permissions to access the '3' database"
+
+
+def test_each_selector_has_its_own_databases(cluster: Cluster) -> None:
+    client = logged_in(cluster, "+select (db=1 ~* +set) (db=2 ~* +get)")
+    replies = client.pipeline("select 1", "set a 1", "get a", "select 2", "set a 1", "get a")
+    assert replies == [OK, OK, NO_DATABASE, OK, NO_DATABASE, None]
+
+
+def test_a_transaction_is_checked_in_the_databases_that_it_selects(cluster: Cluster) -> None:
+    client = logged_in(cluster, "~* +@all db=1,99")
+    # There is no database 99, so SET would write in database 0.
+    assert client.pipeline("multi", "select 99", "set a 1", "discard")[2] == NO_DATABASE
+    assert client.pipeline("multi", "select 1", "set a 1", "exec")[3] == [OK, OK]
+    assert client.pipeline("multi", "select 0", "discard")[1] == NO_DATABASE
+    client.pipeline("multi", "set a 2")
+    assert cluster.connect().ask("acl setuser app db=2") == OK
+    assert client.ask("exec").text.endswith("no permissions to access the '1' database")
+
+
+def test_a_script_reaches_no_other_database(cluster: Cluster) -> None:
+    client = logged_in(cluster, "~* +@all db=1,2 (+select)")
+    assert client.ask("select 1") == OK
+    for calls in ("'select',0) redis.call('get','a'", "'move','a',0", "'swapdb',0,1", "'flushall'"):
+        assert client.call(b"EVAL", f"redis.call({calls})".encode(), b"0").text.startswith(NOT_IN_SCRIPT)
+    assert client.call(b"EVAL", b"redis.call('select',2) return redis.call('incr','a')", b"0") == 1
+
+
+def test_a_waiting_client_that_loses_its_database_is_closed(cluster: Cluster) -> None:
+    client = logged_in(cluster, "~* +@all db=0")
+    client.send([b"BLPOP", b"a", b"0"])
+    assert cluster.connect().ask("acl setuser app db=0,1") == OK
+    assert not client.connection.closed
+    assert cluster.connect().ask("acl setuser app db=1") == OK
+    assert client.is_closed
+
+
+def test_rules_for_databases_wait_until_all_members_know_them(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    old = make_cluster(voters=3)
+    for rules in ("db=1", "resetdbs", "(db=1)"):
+        assert "needs version 11" in old.connect(at=2).ask(f"acl setuser u {rules}").text
+    assert old.connect().ask("acl setuser u alldbs") == OK
+
+    file = tmp_path / "users.acl"
+    file.write_text("user default on nopass ~* &* +@all db=1\n")
+    for newest in (False, True):
+        cluster = make_cluster(voters=3, newest=newest, client_users_file=str(file))
+        cluster.advance(2000)
+        assert cluster.connect().ask("get a") == NO_DATABASE
+        assert bool(cluster.replicas[1].system_machine.users.texts) is newest
+
+
+def test_entries_of_the_log_have_numbers_and_dates(cluster: Cluster) -> None:
+    client = logged_in(cluster, "+acl")
+    client.pipeline("get a", "set a 1")
+    cluster.advance(100)
+    client.ask("get a")
+    again, once = (dict(zip(entry[::2], entry[1::2], strict=True)) for entry in client.ask("acl log"))
+    assert (again[b"entry-id"], once[b"entry-id"]) == (0, 1)
+    assert again[b"timestamp-last-updated"] - again[b"timestamp-created"] == 100

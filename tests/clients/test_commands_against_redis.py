@@ -86,7 +86,6 @@ client list id 0
 client list id
 client list foo
 client list type
-client list type normal id 3
 client reply foo
 client reply
 client unblock
@@ -243,8 +242,12 @@ CONTAINERS = ("client", "command", "config")
 REFUSED = frozenset(row.name.encode() for row in cluster.command.rows if row.handler is cluster.refused)
 """Subcommands that raftkv always refuses. Only their names and arities are compared."""
 
-NEWER = frozenset({b"client|no-touch", b"client|setinfo"})
-"""Subcommands of later Redis versions. raftkv has them because client libraries send them to every server."""
+NEWER = frozenset(each.name.encode() for row in ROWS for each in (row, *row.subcommands) if each.since > "7.1")
+"""Commands of later versions of Redis and Valkey."""
+
+NAMES_IN_REDIS = [
+    row.name.encode() for row in ROWS if not row.name.startswith(("raft.", "sentinel")) and row.since < "7.1"
+]
 
 MISSING = frozenset({b"module|load", b"module|loadex", b"module|unload", b"memory|malloc-stats"})
 """Subcommands that raftkv does not have."""
@@ -288,18 +291,18 @@ def shared(rows: Any) -> dict[bytes, Any]:
 
 
 def plain(value: Any) -> Any:
-    """Sort sets, and remove the texts that each server writes in its own words."""
+    """Sort sets. Remove newer arguments, and the texts that each server writes in its own words."""
     if isinstance(value, SetReply):
         return SetReply(sorted(map(plain, value.items), key=repr))
     if isinstance(value, list):
-        return [plain(each) for each in value]
+        return [plain(each) for each in value if not isinstance(each, dict) or each.get(b"since", b"") < b"7.1"]
     if isinstance(value, dict):
         return {name: plain(each) for name, each in value.items() if name not in OWN_WORDS}
     return value
 
 
 def test_command_info_of_every_own_command(redis_port: int, make_cluster: Callable[..., Cluster]) -> None:
-    names = [row.name.encode() for row in ROWS if not row.name.startswith(("raft.", "sentinel"))]
+    names = NAMES_IN_REDIS
     ours = make_cluster().connect(resp3=True)
     with RespConnection(redis_port, protocol=3) as theirs:
         their_rows = shared(theirs.call(b"COMMAND", b"INFO", *names))
@@ -311,7 +314,7 @@ def test_command_info_of_every_own_command(redis_port: int, make_cluster: Callab
 
 
 def test_command_docs_of_every_own_command(redis_port: int, make_cluster: Callable[..., Cluster]) -> None:
-    names = [row.name.encode() for row in ROWS if not row.name.startswith(("raft.", "sentinel"))]
+    names = NAMES_IN_REDIS
     ours = make_cluster().connect(resp3=True)
     with RespConnection(redis_port, protocol=3) as theirs:
         their_docs = theirs.call(b"COMMAND", b"DOCS", *names)

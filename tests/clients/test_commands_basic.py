@@ -117,7 +117,7 @@ def test_hello_chooses_the_protocol_and_tells_about_the_server(client: Client) -
     greeting = client.ask("hello 3 setname me")
     assert greeting == {
         b"server": b"redis",
-        b"version": b"7.0.15",
+        b"version": b"7.4.0",
         b"proto": 3,
         b"id": client.connection.id,
         b"mode": b"standalone",
@@ -125,7 +125,7 @@ def test_hello_chooses_the_protocol_and_tells_about_the_server(client: Client) -
         b"modules": [],
     }
     assert client.ask("client getname") == b"me"
-    assert client.ask("hello 2")[:6] == [b"server", b"redis", b"version", b"7.0.15", b"proto", 2]
+    assert client.ask("hello 2")[:6] == [b"server", b"redis", b"version", b"7.4.0", b"proto", 2]
 
 
 def test_hello_on_a_follower_says_replica(make_cluster: Callable[..., Cluster]) -> None:

@@ -165,3 +165,54 @@ def test_help_names_every_subcommand(client: Client) -> None:
     names = (name for name in client.ask("command list") if name.startswith(b"client|"))
     for name in names:
         assert name.decode().partition("|")[2].upper() in text
+
+
+@pytest.mark.parametrize(
+    ("filters", "names"),
+    [
+        ("maxage 2", "a b"),
+        ("idle 2", "a"),
+        ("name b", "b"),
+        ("not-name b skipme yes", "a"),
+        ("lib-name lib lib-ver 1", "a"),
+        ("not-lib-name lib not-lib-ver 1", "b me"),
+        ("db 3", "b"),
+        ("not-db 3 capa r", "a"),
+        ("flags x", "b"),
+        ("not-flags x not-capa r", "me"),
+        ("ip 10.0.0.1 user default laddr 127.0.0.1:7001 not-type pubsub", "a b me"),
+        ("not-ip 10.0.0.1", ""),
+        ("id 1 2 not-addr 10.0.0.1:50000", "b"),
+        ("not-id 1 2", "me"),
+    ],
+)
+def test_list_and_kill_have_the_same_filters(cluster: Cluster, filters: str, names: str) -> None:
+    first, second = cluster.connect(), cluster.connect()
+    first.pipeline("client setname a", "client setinfo lib-name lib", "client setinfo lib-ver 1")
+    assert first.ask("client capa unknown REDIRECT") == OK
+    cluster.advance(2500, 500)
+    second.pipeline("client setname b", "select 3", "multi")
+    asker = cluster.connect()
+    asker.ask("client setname me")
+    lines = asker.ask(f"client list {filters}").decode().splitlines()
+    assert [line.split()[4].removeprefix("name=") for line in lines] == names.split()
+    assert asker.ask(f"client kill {filters}") == len(set(names.split()) - {"me"})
+    assert [first.connection.closed, second.connection.closed] == ["a" in names, "b" in names]
+
+
+@pytest.mark.parametrize(
+    ("filters", "error"),
+    [
+        ("maxage 0", "maxage should be greater than 0"),
+        ("idle x", "idle is not an integer or out of range"),
+        ("db 16", "DB number should be between 0 and 15"),
+        ("not-db x", "NOT-DB is not an integer or out of range"),
+        ("flags Z", "Unknown flags found in the provided filter: Z"),
+        ("not-user x", "No such user 'x'"),
+        ("not-id 0", "client-id should be greater than 0"),
+        ("not-idle 1", "syntax error"),
+        ("db 0 name", "syntax error"),
+    ],
+)
+def test_wrong_filters(client: Client, filters: str, error: str) -> None:
+    assert client.ask(f"client list {filters}") == client.ask(f"client kill {filters}") == Error(f"ERR {error}")

@@ -354,3 +354,68 @@ def test_a_walk_refused_inside_a_transaction_does_not_block_others(
     other.send([b"CLUSTER", b"COUNTKEYSINSLOT", b"%d" % SLOT])
     cluster.advance(100)
     assert other.receive() == 35
+
+
+# ---- commands that are newer than Redis 7.0
+
+
+def test_all_members_have_the_same_shard_id(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster(voters=3, client_routing="redirect")
+    [shard_id] = {cluster.connect(at=member).ask("cluster myshardid") for member in (1, 2, 3)}
+    assert len(shard_id) == 40
+
+
+def test_no_slot_moves(make_cluster: Callable[..., Cluster]) -> None:
+    client = make_cluster(client_routing="redirect").connect()
+    assert client.pipeline("cluster getslotmigrations", "cluster migration status all") == [[], []]
+    assert client.ask("cluster migration cancel id x") == 0
+    assert client.ask("cluster cancelslotmigrations") == Error("ERR No migrations ongoing")
+    assert client.ask("cluster migration status x") == Error("ERR unknown argument")
+    for line in ("migration import 1 2", "migrateslots slotsrange 1 2 node x"):
+        assert client.ask(f"cluster {line}").text.startswith("ERR slots cannot move here")
+
+
+@pytest.mark.parametrize("member", [1, 2])
+def test_clusterscan_finds_each_key(make_cluster: Callable[..., Cluster], member: int) -> None:
+    cluster = make_cluster(voters=3, client_routing="redirect")
+    keys = [b"{%b}%d" % (tag, number) for tag in (b"a", b"b") for number in range(30)]
+    cluster.connect().call(b"MSET", *(word for key in keys for word in (key, b"1")))
+    client = cluster.connect(at=member)
+    if member == 2:
+        assert client.ask("clusterscan 0") == Error("MOVED 0 127.0.0.1:7001")
+        client.ask("readonly")
+
+    def walk(options: str) -> set[bytes]:
+        cursor, found = client.ask(f"clusterscan 0 {options}")
+        while cursor != b"0":
+            assert hash_slot(cursor) == 0
+            cursor, more = client.ask(f"clusterscan {cursor.decode()} {options}")
+            found += more
+        return set(found)
+
+    assert walk("count 7") == set(keys)
+    assert walk(f"slot {hash_slot(b'a')}") == set(keys[:30])
+    assert walk("match *29 type string") == {b"{a}29", b"{b}29"}
+    assert client.ask("clusterscan 5") == Error("ERR Invalid cursor")
+    assert client.ask("clusterscan 0 count 0") == Error("ERR syntax error")
+    assert client.ask("clusterscan 0 slot 16384") == Error("ERR Invalid or out of range slot")
+
+
+def test_slot_stats(make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_keys, "SLICE_KEYS", 2)
+    client = make_cluster(client_routing="redirect").connect(resp3=True)
+    a, b = hash_slot(b"a"), hash_slot(b"b")
+    client.ask("mset a 1 {a}2 1 b 1")
+    counts = [[a, {b"key-count": 2}], [b, {b"key-count": 1}], [0, {b"key-count": 0}]]
+    assert client.ask("cluster slot-stats orderby key-count limit 3") == counts
+    assert [slot for slot, _ in client.ask("cluster slot-stats orderby key-count asc")] == list(range(16))
+    assert client.ask("cluster slot-stats orderby cpu-usec") == Error("ERR Unrecognized sort metric for ORDERBY.")
+    assert client.ask("cluster slot-stats orderby key-count asc desc") == cluster_keys.REPEATED
+    assert client.ask("cluster slot-stats slotsrange 2 1").text.startswith("ERR Start slot number 2 is greater")
+
+    assert client.pipeline("config set cluster-slot-stats-enabled yes", "get b") == [OK, b"1"]
+    [(slot, figures)] = client.ask("cluster slot-stats orderby network-bytes-in limit 1")
+    assert (slot, figures[b"network-bytes-in"], figures[b"network-bytes-out"]) == (b, 20, 7)
+    client.ask("config resetstat")
+    idle = {b"key-count": 1, b"cpu-usec": 0, b"network-bytes-in": 0, b"network-bytes-out": 0}
+    assert client.ask(f"cluster slot-stats slotsrange {b} {b}") == [[b, idle]]

@@ -431,3 +431,16 @@ def test_info_describes_the_current_and_the_last_snapshot(three: Cluster) -> Non
     taker.fail(OSError("no space"))
     assert fields()[b"rdb_bgsave_in_progress"] == b"0"
     assert fields()[b"rdb_last_bgsave_status"] == b"err"
+
+
+def test_waitaof_counts_the_members_that_have_synced(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster(voters=3)
+    client = cluster.connect()
+    assert client.pipeline("set a 1", "waitaof 1 2 0")[1] == [1, 2]
+    cluster.cut_off.add(3)
+    assert client.pipeline("set a 2", "waitaof 0 2 100")[1] == [1, 1]
+    assert client.ask("waitaof 2 0 0").text == "ERR value is out of range, value must between 0 and 1"
+    assert client.ask("waitaof 0 -1 0").text == "ERR value is out of range, must be positive"
+    unsynced = make_cluster(storage_fsync="off").connect()
+    assert unsynced.ask("waitaof 0 0 0") == [0, 0]
+    assert "storage.fsync is off" in unsynced.ask("waitaof 1 0 0").text

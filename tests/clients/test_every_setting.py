@@ -11,7 +11,7 @@ import pytest
 from raftkv.clients.commands.config_names import NAMES
 from raftkv.commands.replies import OK
 from raftkv.redis.engine import key_use
-from raftkv.settings import BUFFER_LIMIT_PATTERN, BY_NAME, EVENTS_PATTERN, MEMORY_PATTERN, SETTINGS
+from raftkv.settings import BUFFER_LIMIT_PATTERN, BY_NAME, EVENTS_PATTERN, MEMORY_PATTERN, SETTINGS, VERSION_PATTERN
 from tests.support.cluster import Cluster
 
 TEXTS = {
@@ -19,6 +19,7 @@ TEXTS = {
     MEMORY_PATTERN: ("1", "1%", "100%", "9" * 18, "0", "0%"),
     BUFFER_LIMIT_PATTERN: ("1 1 0", f"{2**63 - 1} {2**63 - 1} {2**31 - 1}", "0 0 0"),
     EVENTS_PATTERN: ("A", "KEA", "Km", "KEAnm", ""),
+    VERSION_PATTERN: ("0.0.0", "999.999.999", ""),
 }
 """Pattern of a text -> values to try."""
 

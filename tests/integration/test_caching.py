@@ -9,7 +9,6 @@ import pytest
 import redis
 from redis.backoff import ConstantBackoff
 from redis.cache import CacheConfig
-from redis.connection import CacheProxyConnection
 from redis.retry import Retry
 
 from tests.integration.cluster import Cluster, wait_until
@@ -17,8 +16,7 @@ from tests.integration.cluster import Cluster, wait_until
 pytestmark = pytest.mark.processes
 
 
-def test_caches_at_every_member_follow_all_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(CacheProxyConnection, "MIN_ALLOWED_VERSION", "7.0.0")  # redis-py asks for Redis 7.4
+def test_caches_at_every_member_follow_all_changes(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         leader = cluster.wait_leader()
         members = list(cluster)

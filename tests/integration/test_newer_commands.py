@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 import redis
 import valkey
-from redis.commands.core import DataPersistOptions, HashDataPersistOptions
+from redis.commands.core import DataPersistOptions, HashDataPersistOptions, HotkeysMetricsTypes
 
 from raftkv.commands.replies import OK
-from tests.integration.cluster import Member
+from tests.integration.cluster import Cluster, Member
 from tests.support.redis_server import RespConnection
 
 pytestmark = pytest.mark.processes
@@ -142,3 +142,26 @@ def test_the_native_map_cache_of_redisson(valkey_py: Any) -> None:
         assert expire("hpexpire", 1) == [1]
         assert listener.get_message(timeout=30)["data"] == "cache"
     valkey_py.config_set("notify-keyspace-events", "")
+
+
+def test_both_libraries_wait_for_disks_and_filter_clients(redis_py: Any, valkey_py: Any) -> None:
+    for client in (redis_py, valkey_py):
+        assert client.info("server")["redis_version"] == "7.4.0"
+        client.set("a", 1)
+        assert client.waitaof(1, 2, 0) == [1, 2]
+        assert client.client_kill_filter(maxage=1_000_000) == 0
+        assert client.client_info()["watch"] in (0, "0")
+
+
+def test_redis_py_finds_hot_keys(redis_py: Any) -> None:
+    assert redis_py.hotkeys_start([HotkeysMetricsTypes.CPU, HotkeysMetricsTypes.NET], count=1, duration=60)
+    redis_py.get("hot")
+    assert redis_py.hotkeys_stop()
+    [shown] = redis_py.hotkeys_get()
+    assert shown["by-net-bytes"][0] == "hot"
+    assert redis_py.hotkeys_reset()
+
+
+def test_valkey_py_finds_one_shard(redirecting: Cluster) -> None:
+    with valkey.ValkeyCluster("127.0.0.1", redirecting.wait_leader().port) as client:
+        assert len(set(client.cluster_myshardid(target_nodes=client.ALL_NODES).values())) == 1

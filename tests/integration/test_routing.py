@@ -156,6 +156,7 @@ def test_redis_py_cluster(redirecting: Cluster, protocol: int) -> None:
         assert client.cluster_countkeysinslot(client.keyslot("{a}x")) == 2
         assert client.cluster_info()["cluster_state"] == "ok"
         assert len(client.cluster_nodes()) == 3
+        assert len(set(client.cluster_myshardid(target_nodes=RedisCluster.ALL_NODES).values())) == 1
         with client.pipeline() as pipeline:
             assert pipeline.set("c", 1).get("c").incr("d").execute()[:2] == [True, b"1"]
 

@@ -12,7 +12,7 @@ import pytest
 
 from raftkv.commands.replies import Error
 from raftkv.machine.eviction import EvictionSettings
-from raftkv.machine.internal_commands import EVICT, MALFORMED, evict_command
+from raftkv.machine.internal_commands import EVICT, MALFORMED, evict_command, exec_command
 from raftkv.redis import eviction
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
 from raftkv.redis.eviction import KeyEvictor
@@ -67,6 +67,20 @@ def test_the_policy_decides_which_key_is_deleted_first(policy: str, first: bytes
     assert make_room(client) == 1
     assert set(before) - set(names(client)) == {first}
     assert client.machine.info()["Stats"]["evicted_keys"] == "1"
+
+
+@pytest.mark.parametrize(("policy", "first"), [("allkeys-lrm", b"a"), ("volatile-lrm", b"b")])
+def test_lrm_deletes_what_was_written_longest_ago(policy: str, first: bytes) -> None:
+    client = client_with(policy)
+    for words in ([b"c", b"1"], [b"a", b"1"], [b"b", b"1", b"EX", b"99"], [b"c", b"2", b"EX", b"99"]):
+        client.advance(1000)
+        client.call(b"SET", *words)
+    client.advance(1000)
+    client.call(b"GET", first)
+    client.call(*exec_command([[b"GET", first], [b"DEL", b"other"]], {}, []))
+    client.machine.evictor.on_reads_elsewhere([crc32(first)])
+    assert make_room(client) == 1
+    assert first not in names(client)
 
 
 def test_random_policies_delete_any_key() -> None:

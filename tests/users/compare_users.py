@@ -26,7 +26,8 @@ from raftkv.users.rules import CATEGORIES, BadRule, Unclosed, User, user_of
 from tests.support.redis_server import RespConnection, start_redis_server
 
 TABLE: Final = {**COMMANDS, **LOCAL_COMMANDS}
-LEFT_OUT: Final = ("raft.", "sentinel", "client|no-touch", "client|setinfo", *ONLY_HERE)
+NEWER: Final = [each.name for row in TABLE.values() for each in (row, *row.subcommands) if each.since > "7.1"]
+LEFT_OUT: Final = ("raft.", "sentinel", *NEWER, *ONLY_HERE)
 KEYS: Final = (b"a", b"a1", b"r1", b"w", b"w1", b"b", b"", b"*")
 PATTERNS: Final = (b"a", b"a*", b"r?", b"w*", b"[ab]", b"*1", b"\\a", b"", b"b*b", b"x y")
 WORDS: Final = (

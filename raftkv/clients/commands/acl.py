@@ -19,6 +19,7 @@ from raftkv.commands.refusals import Refused, wrong_words
 from raftkv.commands.replies import OK, Error, Reply, SetReply, printable, wrong_arity
 from raftkv.machine.internal_commands import CHANGED_MEANWHILE, users_command
 from raftkv.member import clock, passwords, users_file
+from raftkv.member.shared_settings import NOT_UPGRADED
 from raftkv.redis.commands.arguments import integer
 from raftkv.users.rules import (
     CATEGORIES,
@@ -28,6 +29,7 @@ from raftkv.users.rules import (
     Selector,
     Unclosed,
     has_spaces,
+    limits_databases,
     user_of,
     with_all_channels,
 )
@@ -103,6 +105,8 @@ class ChangingUsers(InternalRequest):
             # The first change only gives the cluster the users that this member knows from its file. From then on, a
             # new `client.requirepass` counts as a change of users, too, so this one cannot bring back an old password.
             changes = server.shared.users_of_file if server.shared.may_found_users else {}
+        if limits_databases(changes.values()) and not server.shared.is_upgraded:
+            raise Refused(Error(f"ERR a rule for databases {NOT_UPGRADED}"))
         argv = users_command(self._base, changes, replaces_all=self._replaces_all and self._base > 0)
         self._index = None
         self._tries += 1
@@ -271,6 +275,7 @@ def _described(selector: Selector) -> dict[bytes, Reply]:
         b"commands": selector.command_text(),
         b"keys": selector.key_text(),
         b"channels": selector.channel_text(),
+        **({} if selector.databases is None else {b"databases": selector.database_text()}),
     }
 
 
@@ -326,7 +331,7 @@ def dry_run(client: ClientState, argv: list[bytes]) -> Reply:
         return Error(f"ERR Command '{printable(command[0])}' not found")
     if not row.takes(len(command)):
         return wrong_arity(row.name)
-    denial = None if account.rights is None else account.rights.denial(command)
+    denial = None if account.rights is None else account.rights.denial(command, client.db)
     return OK if denial is None or denial.reason == "option" else denial.explanation.encode()
 
 
@@ -340,10 +345,12 @@ def log(client: ClientState, argv: list[bytes]) -> Reply:
         return OK
     count = integer(argv[2]) if len(argv) == 3 else LOG_SHOWN
     now_ms = client.server.now_ms()
-    return [_shown(entry, now_ms) for entry in list(accounts.acl_log)[: max(0, count)]]
+    ahead_ms = client.server.date_us() // 1000 - now_ms
+    return [_shown(entry, now_ms, ahead_ms) for entry in list(accounts.acl_log)[: max(0, count)]]
 
 
-def _shown(entry: AclLogEntry, now_ms: int) -> Reply:
+def _shown(entry: AclLogEntry, now_ms: int, ahead_ms: int) -> Reply:
+    """`ahead_ms`: how much the date is ahead of the running time."""
     return {
         b"count": entry.count,
         b"reason": entry.denial.reason.encode(),
@@ -352,6 +359,9 @@ def _shown(entry: AclLogEntry, now_ms: int) -> Reply:
         b"username": entry.user,
         b"age-seconds": (now_ms - entry.time_ms) / 1000,
         b"client-info": entry.client,
+        b"entry-id": entry.id,
+        b"timestamp-created": entry.created_ms + ahead_ms,
+        b"timestamp-last-updated": entry.time_ms + ahead_ms,
     }
 
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftkv.clients.cluster_view import redis_version
 from raftkv.clients.member import ClientState
 from raftkv.clients.rows import LocalRows
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, wrong_words
 from raftkv.commands.replies import OK, Error, Reply, Simple, Verbatim, wrong_arity
-from raftkv.commands.rows import REDIS_VERSION, help_reply
+from raftkv.commands.rows import help_reply
 from raftkv.member import clock
 
 command: Final = LocalRows("connection", acl="connection")
@@ -85,7 +86,8 @@ def lolwut(client: ClientState, argv: list[bytes]) -> Reply:
     status = client.server.replica.status()
     rafts = [_raft(member, member == status.leader_id) for member in sorted(status.membership.all_voters)]
     rows = ["   ".join(parts).rstrip() for parts in zip(*rafts, strict=True)]
-    text = "\n".join([*rows, "", f"One of them has the flag, all have the log. Redis ver. {REDIS_VERSION}", ""])
+    version = redis_version(client.server)
+    text = "\n".join([*rows, "", f"One of them has the flag, all have the log. Redis ver. {version}", ""])
     return Verbatim(text.encode())
 
 

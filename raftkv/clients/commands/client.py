@@ -36,14 +36,11 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 @command("client|list", -2, "admin noscript loading stale")
 def list_(client: ClientState, argv: list[bytes]) -> Reply:
     clients = client.server.clients
-    chosen = list(clients.values())
-    if len(argv) == 4 and argv[2].lower() == b"type":
-        chosen = list(filter(kill.of_type(argv[3]), chosen))
-    elif len(argv) > 3 and argv[2].lower() == b"id":
+    if len(argv) > 3 and argv[2].lower() == b"id" and kill.FILTERS.isdisjoint(map(bytes.lower, argv[3:])):
         ids = [integer(text, Error("ERR Invalid client ID")) for text in argv[3:]]
         chosen = [clients[number] for number in ids if number in clients]
-    elif len(argv) != 2:
-        return SYNTAX
+    else:
+        chosen = kill.matching(client, argv[2:], skips_me=False)
     return Verbatim(b"".join(map(line, chosen)))
 
 
@@ -69,6 +66,14 @@ def set_info(client: ClientState, argv: list[bytes]) -> Reply:
         return Error(f"ERR {printable(argv[2])} cannot contain spaces, newlines or special characters.")
     name, version = client.library
     client.library = (argv[3], version) if attribute == b"lib-name" else (name, argv[3])
+    return OK
+
+
+@command("client|capa", -3, "noscript loading stale")
+def capabilities(client: ClientState, argv: list[bytes]) -> Reply:
+    """Only noted for CLIENT LIST: `client.routing` decides whether a member redirects."""
+    if b"redirect" in map(bytes.lower, argv[2:]):
+        client.capabilities = b"r"
     return OK
 
 

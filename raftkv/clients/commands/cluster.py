@@ -1,4 +1,4 @@
-"""CLUSTER, READONLY, READWRITE and ASKING: what clients of Redis Cluster need to find the leader.
+"""CLUSTER, CLUSTERSCAN, READONLY, READWRITE and ASKING: what clients of Redis Cluster need.
 
 With `client.routing = "redirect"`, clients see a cluster with one shard. The leader has all slots, and the other
 members are its replicas. After a failover, clients learn of the new leader by -MOVED, or ask for the slots again. The
@@ -12,11 +12,15 @@ are then refused, as by a Redis without a cluster.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
+
+import hiredis
 
 from raftkv.clients.cluster_view import (
     PeerView,
+    forty_digits,
     host_and_port,
     is_cluster,
     known_peers,
@@ -24,18 +28,24 @@ from raftkv.clients.cluster_view import (
     own_view,
     when_led,
 )
-from raftkv.clients.commands.cluster_keys import count_keys_in_slot, get_keys_in_slot
+from raftkv.clients.commands.cluster_keys import count_keys_in_slot, get_keys_in_slot, slot_in, slot_stats
 from raftkv.clients.member import ClientState, ServingMember
-from raftkv.clients.no_reply import NoReply
+from raftkv.clients.no_reply import ForMachine, NoReply
 from raftkv.clients.rows import LocalRows
+from raftkv.commands.command import READ
 from raftkv.commands.keys import SLOTS, hash_slot
-from raftkv.commands.replies import OK, Error, Reply, Verbatim, printable
+from raftkv.commands.replies import OK, Encoded, Error, Reply, Verbatim, printable, wrong_arity
+from raftkv.redis.commands.arguments import integer, option_pairs
 
 command: Final = LocalRows("cluster")
 
 
 NO_CLUSTER: Final = Error("ERR This instance has cluster support disabled")
 NOT_A_MASTER: Final = Error("ERR The specified node is not a master")
+NO_MOVES: Final = Error("ERR slots cannot move here: the cluster is one group, and each of its members has all slots")
+
+_SCAN_CURSOR: Final = re.compile(rb"0|0-\{[^}]+\}-([0-9]{1,20})")
+_SCAN_COUNT_MAX: Final = 10_000
 
 
 def nodes(server: ServingMember, leader_id: int | None) -> list[PeerView]:
@@ -134,6 +144,11 @@ def my_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return node_id(client.server, client.server.settings.node.id)
 
 
+@command("cluster|myshardid", 2, "stale")
+def my_shard_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return forty_digits(f"{client.server.cluster_id} shard").encode()
+
+
 @command("cluster|keyslot", 3, "stale")
 def key_slot(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return hash_slot(argv[2])
@@ -160,6 +175,66 @@ def refused(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return Error(f"ERR CLUSTER {word} is not possible here: all slots go with the leader, and Raft says who that is")
 
 
+@command("cluster|migrateslots", -4, "admin stale no_async_loading")
+def migrate_slots(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return NO_MOVES
+
+
+@command("cluster|getslotmigrations", 2, "admin stale no_async_loading")
+def get_slot_migrations(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return []
+
+
+@command("cluster|cancelslotmigrations", 2, "admin stale no_async_loading")
+def cancel_slot_migrations(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return Error("ERR No migrations ongoing")
+
+
+@command("cluster|migration", -4, "admin stale no_async_loading")
+def migration(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    action, length = argv[2].lower(), {b"all": 4, b"id": 5}.get(argv[3].lower())
+    if action == b"import":
+        return NO_MOVES
+    if action not in (b"status", b"cancel") or length is None:
+        return Error("ERR unknown argument")
+    if len(argv) != length:
+        return wrong_arity("cluster|migration")
+    return [] if action == b"status" else 0
+
+
+@command("clusterscan", -2, "readonly", acl="keyspace", keys="not_key", in_transaction="refused")
+def cluster_scan(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    """SCAN, with a hash tag in the cursor. The leader has all slots, so the tag is always one of slot 0."""
+    if not is_cluster(client.server):
+        return NO_CLUSTER
+    cursor = _SCAN_CURSOR.fullmatch(argv[1])
+    if cursor is None:
+        return Error("ERR Invalid cursor")
+    scan, slot = [b"SCAN", cursor[1] or b"0"], None
+    for option, value in option_pairs(argv[2:], b"MATCH", b"COUNT", b"TYPE", b"SLOT"):
+        if option != b"SLOT":
+            scan += [option, b"%d" % min(integer(value), _SCAN_COUNT_MAX) if option == b"COUNT" else value]
+        elif slot is None:
+            slot = slot_in(value)
+        else:
+            return Error("ERR SLOT option can only be specified once")
+    if b"scan" not in client.server.replica.machine.commands:
+        return [b"0", []]
+
+    def translate(reply: Reply) -> Reply:
+        page: Any = reply
+        if isinstance(reply, Encoded):
+            reader = hiredis.Reader()
+            reader.feed(reply.data)
+            page = reader.gets()
+        if not isinstance(page, list):
+            return reply
+        keys = [key for key in page[1] if slot is None or hash_slot(key) == slot]
+        return [b"0" if page[0] == b"0" else b"0-{06S}-" + page[0], keys]
+
+    return ForMachine(READ, scan, translate, client.server.replica.steps_of(scan, client.db))
+
+
 @command("readonly", 1, "loading stale fast", acl="connection")
 def readonly(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.readonly = is_cluster(client.server)
@@ -184,4 +259,5 @@ def no_cluster(client: ClientState) -> Error | None:
 
 command("cluster|countkeysinslot", 3, "stale")(count_keys_in_slot)
 command("cluster|getkeysinslot", 4, "stale")(get_keys_in_slot)
+command("cluster|slot-stats", -4, "stale")(slot_stats)
 command.container("cluster", guard=no_cluster)

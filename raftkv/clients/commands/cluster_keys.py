@@ -1,4 +1,4 @@
-"""CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT: the keys of a slot, from this member's memory.
+"""CLUSTER COUNTKEYSINSLOT, GETKEYSINSLOT and SLOT-STATS: the keys of slots, from this member's memory.
 
 Redis keeps an index by slot, which every write pays for. Here the keys are looked for when somebody asks, which is
 rare. A walk over all keys takes one slice of some milliseconds in each tick, and a member does one walk at a time. So
@@ -11,13 +11,17 @@ wait thirty times as long for the index to be made.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
 from raftkv.clients.member import MUST_NOT_WAIT, ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
+from raftkv.clients.parts.usage import BYTES_IN, BYTES_OUT, TIME_NS
 from raftkv.commands.keys import SLOTS, hash_slot
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import SYNTAX, Refused, wrong_words
+from raftkv.commands.replies import Error, LazyItems, Reply
 from raftkv.redis.commands.arguments import integer
 from raftkv.redis.engine.database import Database
 from raftkv.redis.machine import RedisMachine
@@ -27,6 +31,25 @@ SLICE_KEYS: Final = 8192
 
 INVALID_SLOT: Final = Error("ERR Invalid slot")
 INVALID_SLOT_OR_COUNT: Final = Error("ERR Invalid slot or number of keys")
+REPEATED: Final = Error("ERR Multiple filters of the same type are disallowed.")
+
+_MEASURED: Final = {
+    b"cpu-usec": (TIME_NS, 1000),
+    b"network-bytes-in": (BYTES_IN, 1),
+    b"network-bytes-out": (BYTES_OUT, 1),
+}
+"""Field of SLOT-STATS -> its position in `Usage.slots`, and its unit there."""
+
+ORDERED_SLOTS: Final = 16
+"""How many slots ORDERBY shows without LIMIT."""
+
+
+def slot_in(word: bytes) -> int:
+    """Raises Refused."""
+    slot = parse_integer(word)
+    if slot is None or not 0 <= slot < SLOTS:
+        raise Refused(Error("ERR Invalid or out of range slot"))
+    return slot
 
 
 def count_keys_in_slot(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
@@ -45,11 +68,59 @@ def get_keys_in_slot(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return walk.begin(lambda: list(walk.found))
 
 
-class KeyWalk:
-    """Looks for the keys of `slot`, at most `limit` of them. None: all."""
+def slot_stats(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    walk, server = KeyWalk(client, None, None), client.server
+    fields = [b"key-count", *(_MEASURED if server.settings.log.slot_stats else ())]
+    mode, metric = argv[2].lower(), argv[3].lower()
+    if mode == b"slotsrange" and len(argv) == 5:
+        first, last = slot_in(argv[3]), slot_in(argv[4])
+        if first > last:
+            return Error(f"ERR Start slot number {first} is greater than end slot number {last}")
+        slots, limit, sign = range(first, last + 1), SLOTS, 0
+    elif mode != b"orderby":
+        return wrong_words("CLUSTER", argv[1])
+    elif metric not in fields:
+        return Error("ERR Unrecognized sort metric for ORDERBY.")
+    else:
+        slots, (limit, sign) = range(SLOTS), _read_order(argv[4:])
 
-    def __init__(self, client: ClientState, slot: int, limit: int | None) -> None:
+    def figure(slot: int, field: bytes) -> int:
+        if field not in _MEASURED:
+            return walk.counts[slot]
+        position, unit = _MEASURED[field]
+        return server.usage.slots[slot][position] // unit if slot in server.usage.slots else 0
+
+    def answer() -> Reply:
+        shown = sorted(slots, key=lambda slot: sign * figure(slot, metric))[:limit] if sign else slots
+        return LazyItems(len(shown), lambda: ([slot, {each: figure(slot, each) for each in fields}] for slot in shown))
+
+    return walk.begin(answer)
+
+
+def _read_order(words: list[bytes]) -> tuple[int, int]:
+    """Return the LIMIT, and 1 for ASC or -1 for DESC. Raises Refused."""
+    limit = sign = 0
+    left = iter(words)
+    for word in map(bytes.lower, left):
+        if word in (b"asc", b"desc"):
+            is_repeated, sign = sign, 1 if word == b"asc" else -1
+        elif word == b"limit" and (text := next(left, None)) is not None:
+            is_repeated, limit = limit, parse_integer(text) or 0
+            if not 1 <= limit <= SLOTS:
+                raise Refused(Error(f"ERR Limit has to lie in between 1 and {SLOTS} (maximum number of slots)."))
+        else:
+            raise Refused(SYNTAX)
+        if is_repeated:
+            raise Refused(REPEATED)
+    return limit or ORDERED_SLOTS, sign or -1
+
+
+class KeyWalk:
+    """Looks for the keys of `slot`, at most `limit` of them. None: all. Without a slot, counts the keys of each one."""
+
+    def __init__(self, client: ClientState, slot: int | None, limit: int | None) -> None:
         self.client = client
+        self.counts: Counter[int] = Counter()
         self.found: list[bytes] = []
         self._slot = slot
         self._limit = limit
@@ -84,6 +155,9 @@ class KeyWalk:
 
     def _look_at(self, database: Database, keys: list[bytes]) -> None:
         slot = self._slot
+        if slot is None:
+            self.counts.update(hash_slot(key) for key in keys if database.peek_stored(key) is not None)
+            return
         for key in keys:
             if hash_slot(key) == slot and database.peek_stored(key) is not None:
                 if len(self.found) == self._limit:

@@ -30,7 +30,7 @@ from raftkv.errors import ConfigError
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import configure_command, setting_word, settings_command
 from raftkv.member.passwords import hashed, is_hash
-from raftkv.member.shared_settings import PASSWORD
+from raftkv.member.shared_settings import NOT_UPGRADED, PASSWORD
 from raftkv.redis import change_stream
 from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE
 from raftkv.settings import BY_NAME
@@ -110,10 +110,18 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if not client.server.cluster_id:  # the member belongs to no cluster yet, so there is nobody to share with
         change.here |= change.shared
         change.shared = {}
+    for name, _ in chosen:
+        if _is_new(name.setting, change.shared.get(name.setting, "")) and not client.server.shared.is_upgraded:
+            return _failed(name, f"this value {NOT_UPGRADED}")
     if change.shared or change.of_machine:
         return Configuring(client, change).begin()
     change.make_here(client.server)
     return OK
+
+
+def _is_new(setting: str, value: str) -> bool:
+    """Whether members of raftkv 0.2.0 would ignore this value of a shared setting."""
+    return value.endswith("-lrm") if setting == "redis.eviction_policy" else setting == "redis.version" and bool(value)
 
 
 def _chosen(server: ServingMember, argv: list[bytes]) -> list[tuple[Name, str]] | Error:
@@ -238,6 +246,7 @@ def _text(word: bytes) -> str:
 def reset_statistics(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.server.stats.reset()
     client.server.meter.reset()
+    client.server.usage.slots.clear()
     client.server.links.traffic.reset()
     return OK
 

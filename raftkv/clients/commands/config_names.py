@@ -77,6 +77,10 @@ def _old_name(name: str, setting: str, text: str) -> Name:
     return Name(name, lambda settings: _show_setting(BY_NAME[setting])(settings).split()[place], setting, text.format)
 
 
+def _log_length(text: str) -> int:
+    return min(whole_number(text, 0), SLOW_COMMANDS_MAX)
+
+
 def _show_constant(value: str) -> Callable[[Settings], str]:
     return lambda _: value
 
@@ -128,8 +132,15 @@ _REDIS_NAMES: Final = (
         "log.level",
         one_of(_LOG_LEVELS),
     ),
-    _alias("slowlog-log-slower-than", "log.slow_us_min", lambda text: whole_number(text, -1)),
-    _alias("slowlog-max-len", "log.slow_commands_max", lambda text: min(whole_number(text, 0), SLOW_COMMANDS_MAX)),
+    _alias("slowlog-log-slower-than", "log.slow_us_min"),
+    _alias("slowlog-max-len", "log.slow_commands_max", _log_length),
+    _alias("commandlog-execution-slower-than", "log.slow_us_min"),
+    _alias("commandlog-slow-execution-max-len", "log.slow_commands_max", _log_length),
+    _alias("commandlog-request-larger-than", "log.large_request_bytes"),
+    _alias("commandlog-large-request-max-len", "log.large_requests_max", _log_length),
+    _alias("commandlog-reply-larger-than", "log.large_reply_bytes"),
+    _alias("commandlog-large-reply-max-len", "log.large_replies_max", _log_length),
+    _alias("cluster-slot-stats-enabled", "log.slot_stats"),
     _alias("latency-monitor-threshold", "log.latency_ms_min", lambda text: whole_number(text, 0)),
     APPENDFSYNC,
     Name("cluster-enabled", lambda settings: "yes" if settings.client.routing == "redirect" else "no"),

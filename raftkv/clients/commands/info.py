@@ -15,7 +15,15 @@ from functools import cache
 from typing import Final
 
 from raftkv import compiled
-from raftkv.clients.cluster_view import forty_digits, host_and_port, is_cluster, leader_address, mode, peers
+from raftkv.clients.cluster_view import (
+    forty_digits,
+    host_and_port,
+    is_cluster,
+    leader_address,
+    mode,
+    peers,
+    redis_version,
+)
 from raftkv.clients.commands.snapshots import last_save
 from raftkv.clients.commands.unused_names import PERCENTILES, value_of
 from raftkv.clients.member import ClientState, ServingMember
@@ -23,7 +31,6 @@ from raftkv.clients.parts.limits import clients_max
 from raftkv.clients.parts.publishing.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.clients.rows import LocalRows
 from raftkv.commands.replies import Reply, Verbatim
-from raftkv.commands.rows import REDIS_VERSION
 from raftkv.group.status import GroupStatus
 from raftkv.member.memory import PROGRAM, available_bytes, resident_bytes
 
@@ -85,7 +92,7 @@ def _server(server: ServingMember) -> Fields:
     system = os.uname()
     uptime_s = (server.now_ms() - server.started_ms) // 1000
     return {
-        "redis_version": REDIS_VERSION,
+        "redis_version": redis_version(server),
         "redis_mode": mode(server),
         "raftkv_version": raftkv_version(),
         "raftkv_compiled": compiled.STATUS,

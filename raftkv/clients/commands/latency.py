@@ -1,4 +1,4 @@
-"""SLOWLOG and LATENCY: what has taken long on this member."""
+"""SLOWLOG, COMMANDLOG and LATENCY: what has taken long on this member, or was large."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from typing import Final
 
 from raftkv.clients.member import ClientState
-from raftkv.clients.parts.latency import COMMAND, Samples
+from raftkv.clients.parts.latency import COMMAND, CommandLog, Samples
 from raftkv.clients.rows import LocalRows
-from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import wrong_words
+from raftkv.commands.refusals import Refused, wrong_words
 from raftkv.commands.replies import OK, Error, LazyItems, MapReply, Reply, Verbatim
 from raftkv.machine.meter import COMMIT, DISK_SYNC, ELECTION, READ_ROUND, SNAPSHOT_SLICE
+from raftkv.redis.commands.arguments import at_least
 
 command: Final = LocalRows("server")
 
@@ -19,31 +19,50 @@ command: Final = LocalRows("server")
 BAD_COUNT: Final = Error("ERR count should be greater than or equal to -1")
 SLOWLOG_COUNT: Final = 10
 
-# SLOWLOG
+# SLOWLOG and COMMANDLOG
 
 
 @command("slowlog|get", -2, "admin loading stale")
 def slowlog_get(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
-        return wrong_words("SLOWLOG", b"GET")
-    count = parse_integer(argv[2]) if len(argv) > 2 else SLOWLOG_COUNT
-    if count is None or count < -1:
-        return BAD_COUNT
-    entries = list(client.server.latency.slow_log)
+        return wrong_words("SLOWLOG", argv[1])
+    return _entries(client.server.latency.slow_log, at_least(-1, argv[2], BAD_COUNT) if argv[2:] else SLOWLOG_COUNT)
+
+
+@command("commandlog|get", 4, "admin loading stale")
+def commandlog_get(client: ClientState, argv: list[bytes]) -> Reply:
+    """A user who may not read all keys sees only the names of the commands."""
+    count = at_least(-1, argv[2], BAD_COUNT)
+    return _entries(_log_of(client, argv[3:]), count, None if client.account.may_see(b"") else 1)
+
+
+def _entries(log: CommandLog, count: int, words_max: int | None = None) -> Reply:
     return [
-        [each.id, each.unix_s, each.duration_us, list(each.words), each.address.encode(), each.name]
-        for each in (entries if count == -1 else entries[:count])
+        [each.id, each.unix_s, each.amount, list(each.words[:words_max]), each.address.encode(), each.name]
+        for each in list(log.entries)[: None if count == -1 else count]
     ]
 
 
+def _log_of(client: ClientState, kind: list[bytes]) -> CommandLog:
+    """`kind`: the last word of COMMANDLOG. SLOWLOG has none. Raises Refused."""
+    slow, usage = client.server.latency.slow_log, client.server.usage
+    logs = {b"slow": slow, b"large-request": usage.large_requests, b"large-reply": usage.large_replies}
+    log = logs.get(kind[0].lower()) if kind else slow
+    if log is None:
+        raise Refused(Error("ERR type should be one of the following: slow, large-request, large-reply"))
+    return log
+
+
 @command("slowlog|len", 2, "admin loading stale")
-def slowlog_len(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return len(client.server.latency.slow_log)
+@command("commandlog|len", 3, "admin loading stale")
+def log_length(client: ClientState, argv: list[bytes]) -> Reply:
+    return len(_log_of(client, argv[2:]).entries)
 
 
 @command("slowlog|reset", 2, "admin loading stale")
-def slowlog_reset(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    client.server.latency.slow_log.clear()
+@command("commandlog|reset", 3, "admin loading stale")
+def reset_log(client: ClientState, argv: list[bytes]) -> Reply:
+    _log_of(client, argv[2:]).entries.clear()
     return OK
 
 
@@ -174,4 +193,5 @@ def doctor(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 
 
 command.container("slowlog")
+command.container("commandlog")
 command.container("latency")

@@ -9,14 +9,13 @@ from collections.abc import Callable
 from typing import Final
 
 from raftkv.clients.access import note_refusal
-from raftkv.clients.cluster_view import mode
+from raftkv.clients.cluster_view import mode, redis_version
 from raftkv.clients.member import MUST_NOT_WAIT, ClientState
 from raftkv.clients.no_reply import NO_REPLY, NoReply
 from raftkv.clients.rows import LocalRows
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import OK, Error, Reply, Simple, printable
-from raftkv.commands.rows import REDIS_VERSION
 from raftkv.users.rights import Denial
 from raftkv.users.rules import DEFAULT_USER
 
@@ -144,7 +143,7 @@ def _greeting(client: ClientState) -> Reply:
     leads = client.server.replica.leads
     return {
         b"server": b"redis",
-        b"version": REDIS_VERSION.encode(),
+        b"version": redis_version(client.server).encode(),
         b"proto": 3 if client.resp3 else 2,
         b"id": client.id,
         b"mode": mode(client.server).encode(),

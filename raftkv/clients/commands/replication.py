@@ -1,4 +1,4 @@
-"""ROLE and WAIT: Redis's commands about replication, answered from the positions in the log. An offset is an index.
+"""ROLE, WAIT and WAITAOF: Redis's commands about replication, answered from the log. An offset is an index.
 
 As in Redis, WAIT counts the members beside the leader. A write that was acknowledged is on a majority of disks already,
 so that many members (minus one) are there at once. WAIT for more members asks whether every single one of them has the
@@ -7,7 +7,7 @@ write on its disk. Only the leader knows that, so a follower asks it.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftkv.clients.cluster_view import host_and_port, known_peers, leader_address
@@ -18,13 +18,14 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.request import MATCHES, OwnResponder
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.redis.commands.arguments import integer
+from raftkv.redis.commands.arguments import at_least, integer
 from raftkv.wire.resp_encode import encode
 
 command: Final = LocalRows("server")
 
 
 ASK_AGAIN_MS_MAX: Final = 500
+NOT_SYNCED: Final = Error("ERR WAITAOF cannot be used: this member does not wait for its disk (storage.fsync is off)")
 
 
 @command("role", 1, "noscript loading stale fast", acl="admin dangerous")
@@ -44,7 +45,22 @@ def role(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 
 @command("wait", 3, "noscript", group="generic", acl="connection")
 def wait(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
-    wanted, timeout_ms = integer(argv[1]), timeout_ms_in(argv[2])
+    return _wait(client, integer(argv[1]), timeout_ms_in(argv[2]), lambda count: count)
+
+
+@command("waitaof", 4, "noscript", group="generic", acl="connection")
+def wait_for_disks(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    """The first number counts the copy that WAIT leaves out. It is always there: a majority has synced each write."""
+    local = integer(argv[1])
+    if local not in (0, 1):
+        return Error("ERR value is out of range, value must between 0 and 1")
+    wanted, timeout_ms = at_least(0, argv[2]), timeout_ms_in(argv[3])
+    if client.server.settings.storage.fsync != "always":
+        return NOT_SYNCED if local or wanted else [0, 0]
+    return _wait(client, wanted, timeout_ms, lambda count: [1, count])
+
+
+def _wait(client: ClientState, wanted: int, timeout_ms: int, answer: Callable[[int], Reply]) -> Reply | NoReply:
     server = client.server
     copies = Copies(client)
     due_ms = server.now_ms() + timeout_ms if timeout_ms else None
@@ -53,11 +69,11 @@ def wait(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         count = copies.count()
         is_late = server.is_stopping or not client.may_wait or (due_ms is not None and server.now_ms() >= due_ms)
         if count >= wanted or is_late:
-            return count
+            return answer(count)
         copies.ask()
         return NO_REPLY
 
-    return client.answer_when(poll, timeout_reply=copies.count)
+    return client.answer_when(poll, timeout_reply=lambda: answer(copies.count()))
 
 
 class Copies(OwnResponder):

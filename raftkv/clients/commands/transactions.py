@@ -29,7 +29,7 @@ TOO_MANY_WATCHED: Final = Error(
 def multi(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     if client.transaction is not None:
         return NESTED
-    client.transaction = Transaction(client.account.rights)
+    client.transaction = Transaction(client.account.rights, client.db)
     return OK
 
 

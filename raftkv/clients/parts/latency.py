@@ -5,9 +5,9 @@ The `Meter` calls this file only when a command or an event has taken longer tha
 
 from __future__ import annotations
 
+import itertools
 from collections import deque
-from collections.abc import Iterator, Mapping
-from itertools import islice
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 import msgspec
@@ -37,19 +37,36 @@ SEARCHED_MAX: Final = 100_000
 millisecond or two."""
 
 
-class SlowCommand(msgspec.Struct, frozen=True):
-    """An entry of SLOWLOG.
+class LoggedCommand(msgspec.Struct, frozen=True):
+    """An entry of SLOWLOG or COMMANDLOG.
 
+    amount: microseconds, or bytes.
     words: the beginning of the command.
     address, name: of the client. They are empty if it is connected to another member.
     """
 
     id: int
     unix_s: int
-    duration_us: int
+    amount: int
     words: list[bytes]
     address: str
     name: bytes
+
+
+class CommandLog:
+    """The last commands that were slow or large. entries: the newest first."""
+
+    def __init__(self, member: Member) -> None:
+        self.entries: deque[LoggedCommand] = deque()
+        self._member = member
+        self._ids = itertools.count()
+
+    def keep(self, length: int) -> None:
+        self.entries = deque(itertools.islice(self.entries, length), length)
+
+    def add(self, amount: int, argv: list[bytes], address: str, name: bytes) -> None:
+        unix_s = self._member.date_us() // 1_000_000
+        self.entries.appendleft(LoggedCommand(next(self._ids), unix_s, amount, list(_shown(argv)), address, name))
 
 
 class Samples(msgspec.Struct):
@@ -60,16 +77,18 @@ class Samples(msgspec.Struct):
 
 
 class Latency(Part[Client]):
-    """slow_log: the last slow commands that this member has carried out, the newest first.
+    """slow_log: the last slow commands that this member has carried out.
     samples: by the name of their event. Only events that have taken long at least once are there."""
 
     def __init__(self, member: Member, clients: Mapping[int, Client], commands: Mapping[bytes, Command]) -> None:
         super().__init__(member)
-        self.slow_log: deque[SlowCommand] = deque()
+        self.slow_log = CommandLog(member)
+        self.on_each: Callable[[list[bytes], int], None] | None = None
+        """Who wants to hear of every command and its nanoseconds. Call `on_settings` after a change."""
+
         self.samples: dict[str, Samples] = {}
         self._clients = clients
         self._commands = commands
-        self._last_id = -1
         self._searched = (0, 0)
         """The last pass of the event loop in which a client was searched, and how much was looked at."""
 
@@ -81,12 +100,14 @@ class Latency(Part[Client]):
         settings, meter = self.member.settings.log, self.member.meter
         meter.long_event_ns_min = settings.latency_ms_min * 1_000_000 or NEVER_NS
         slow_ns_min = settings.slow_us_min * 1000 if settings.slow_us_min >= 0 else NEVER_NS
-        meter.slow_ns_min = min(slow_ns_min, meter.long_event_ns_min)
+        meter.slow_ns_min = 0 if self.on_each else min(slow_ns_min, meter.long_event_ns_min)
         self.watch(0 <= settings.slow_us_min < LOOKED_AT_US)
-        self.slow_log = deque(islice(self.slow_log, settings.slow_commands_max), settings.slow_commands_max)
+        self.slow_log.keep(settings.slow_commands_max)
 
     def on_slow(self, argv: list[bytes], duration_ns: int) -> None:
         """A command has taken long. Called while the machine may still be in the middle of a log entry."""
+        if self.on_each is not None:
+            self.on_each(argv, duration_ns)
         self.on_long_event(COMMAND, duration_ns)
         limit_us = self.member.settings.log.slow_us_min
         if limit_us < 0 or duration_ns < limit_us * 1000:
@@ -94,12 +115,7 @@ class Latency(Part[Client]):
         row = self._commands.get(argv[0].lower())
         if row is not None and "skip_slowlog" in row.flags:
             return
-        self._last_id += 1
-        address, name = self._client_of(argv)
-        unix_s = self.member.date_us() // 1_000_000
-        self.slow_log.appendleft(
-            SlowCommand(self._last_id, unix_s, duration_ns // 1000, list(_shown(argv)), address, name)
-        )
+        self.slow_log.add(duration_ns // 1000, argv, *self._client_of(argv))
 
     def _client_of(self, argv: list[bytes]) -> tuple[str, bytes]:
         """Return the address and the name of the client that waits for this command. They are empty if it is connected

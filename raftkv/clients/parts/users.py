@@ -15,6 +15,7 @@ from __future__ import annotations
 import hmac
 from collections import deque
 from collections.abc import Callable, Container, Mapping
+from itertools import count
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -74,10 +75,10 @@ class Account(msgspec.Struct, eq=False):
         self.is_deleted = True
         self.use(User().text(), find)
 
-    def refusal(self, argv: list[bytes]) -> Error | None:
+    def refusal(self, argv: list[bytes], db: int = 0) -> Error | None:
         """Why this user may not send a command. None: the user may. Ask again for a command that has waited, because
         the rules may have changed."""
-        denial = None if self.rights is None else self.rights.denial(argv)
+        denial = None if self.rights is None else self.rights.denial(argv, db)
         return None if denial is None else denial.error
 
     def limited(self, argv: list[bytes]) -> list[bytes]:
@@ -89,18 +90,23 @@ class Account(msgspec.Struct, eq=False):
             return [*argv[:3], *self.limited(argv[3:])]
         return limited_command(self.limits, argv) if name.decode("latin-1") in SCRIPTS else argv
 
-    def still_allows(self, argv: list[bytes]) -> bool:
+    def still_allows(self, argv: list[bytes], db: int) -> bool:
         """Whether a command for the machine, which was prepared by older rules, fits the present ones, too. A script
         has taken the rights of its user along (`limited`), so these must not have changed."""
         rights = self.rights
         if rights is None:
             return True
-        for prepared in prepared_in(argv):
+        commands, databases = prepared_in(argv, db)
+        for position, prepared in enumerate(commands):
             is_numbered = prepared[0].lower() == b"raft.once"
             sent = [*prepared[:3], *as_sent(prepared[3:])] if is_numbered else as_sent(prepared)
-            if rights.denial(sent) is not None or self.limited(sent) != prepared:
+            if rights.denial(sent, databases.get(position, 0)) is not None or self.limited(sent) != prepared:
                 return False
         return True
+
+    def may_see(self, prefix: bytes) -> bool:
+        """Whether figures may show this user the keys that begin with `prefix`."""
+        return self.rights is None or self.rights.may_hear_of_keys(prefix)
 
     @property
     def admits_all(self) -> bool:
@@ -112,6 +118,7 @@ class AccountHolder(TrackingClient, Protocol):
     account: Account
     authenticated: bool
     can_take_fast_path: bool
+    db: int
     waiting: WaitingClient | None
 
     @property
@@ -128,7 +135,8 @@ class AclLogEntry:
         self.context = context
         self.user = user[:_OBJECT_BYTES_MAX]
         self.count = 0
-        self.time_ms = now_ms
+        self.id = 0
+        self.created_ms = self.time_ms = now_ms
         self.client = b""
 
     def is_like(self, other: AclLogEntry) -> bool:
@@ -166,6 +174,7 @@ class Users(Part[AccountHolder]):
         self.acl_log: deque[AclLogEntry] = deque(maxlen=LOG_MAX)
         """What ACL LOG shows, newest first."""
 
+        self._entry_ids = count()
         self._read_file()
         self.on_settings()
         shared.on_password_changed = self.on_password_changed
@@ -228,7 +237,10 @@ class Users(Part[AccountHolder]):
         clients = getattr(request.responder, "clients", None) or [request.responder]
         accounts: set[Account | None] = {getattr(client, "account", None) for client in clients}
         return all(
-            account.still_allows(argv) for account in accounts if account is not None for argv in request.commands
+            account.still_allows(argv, request.databases.get(position, 0))
+            for account in accounts
+            if account is not None
+            for position, argv in enumerate(request.commands)
         )
 
     def _look_at_clients(self, changed: set[Account]) -> None:
@@ -250,7 +262,7 @@ class Users(Part[AccountHolder]):
             return True
         if client in self._monitors and rights.denial([b"monitor"]) is not None:
             return False
-        if client.waiting is not None and rights.denial(client.waiting.argv) is not None:
+        if client.waiting is not None and rights.denial(client.waiting.argv, client.db) is not None:
             return False
         if client.tracking is not None and not all(map(rights.may_hear_of_keys, client.tracking.prefixes)):
             return False
@@ -295,6 +307,8 @@ class Users(Part[AccountHolder]):
                 del self.acl_log[position]
                 new = old
                 break
+        if not new.count:
+            new.id = next(self._entry_ids)
         new.count += 1
         if not new.client or now_ms > new.time_ms:  # a client may be refused a thousand times in a pipeline
             new.time_ms, new.client = now_ms, describe()

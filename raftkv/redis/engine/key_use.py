@@ -1,4 +1,4 @@
-"""Notes the use of keys on one member: when each key was used last (LRU), or how often it is used (LFU).
+"""Notes the use of keys on one member: when each key was used or written last (LRU, LRM), or how often (LFU).
 
 Names are not stored. There is a table of numbers, and the CRC-32 of a key tells its place::
 

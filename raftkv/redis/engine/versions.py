@@ -39,4 +39,7 @@ NEW_OPTIONS_SINCE: Final = 11
 CHANGE_STREAM_SINCE: Final = 11
 """A stream can record the changes of keys (`notify-stream`)."""
 
+REDIS_7_4_SINCE: Final = 11
+"""Members have all commands of Redis 7.4. They also know rules of users for databases, and the policies "lrm"."""
+
 NEWEST: Final = 11

@@ -152,6 +152,7 @@ NO_RIGHTS: Final = {
         "ERR The user executing the script can't access at least one of the keys mentioned in the command arguments"
     ),
     "channel": Error("ERR The user executing the script can't publish to the channel mentioned in the command"),
+    "database": Error("ERR ACL failure in script: No permissions to access database"),
 }
 """Reason of a denial -> error."""
 

@@ -176,7 +176,7 @@ class Caller:
         return self._denial(argv) is None
 
     def _denial(self, argv: list[bytes]) -> Denial | None:
-        return None if self.rights is None else self.rights.denial(argv)
+        return None if self.rights is None else self.rights.denial(argv, self.database.number)
 
 
 @has_compiled
