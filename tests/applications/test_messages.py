@@ -155,8 +155,7 @@ class ByFaststream(InAsyncio):
             broker.subscriber(stream=sub)(handle)
         async with broker:
             await broker.start()
-            while not self.over.is_set():
-                await asyncio.sleep(0.1)
+            await asyncio.to_thread(self.over.wait)
 
 
 class ByChannels(InAsyncio):

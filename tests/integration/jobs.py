@@ -241,16 +241,15 @@ def do_harm(cluster: Cluster, random: Random, pause_s: float = 3.0) -> None:
     fault = random.random()
     if fault < 0.5:
         victim.kill()
-        time.sleep(random.random())
-        victim.start()
+        mend, least_s = victim.start, 0.0
     elif fault < 0.7 and cluster.partitions is not None:
         cluster.partitions.split([victim.id], [member.id for member in cluster if member is not victim])
-        time.sleep(1 + random.random())
-        cluster.partitions.heal()
+        mend, least_s = cluster.partitions.heal, 1.0
     else:
         victim.pause()
-        time.sleep(0.5 + random.random())
-        victim.resume()
+        mend, least_s = victim.resume, 0.5
+    time.sleep(least_s + random.random())
+    mend()
     time.sleep(pause_s * random.random())
     cluster.wait_linked(timeout_s=300)  # on a busy machine, a member that starts may get no processor for a long time
 

@@ -25,6 +25,7 @@ from redis.retry import Retry
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.peers.raftkv import Raftkv
 from benchmarks.processes import stop_all
+from tests.support.waiting import wait_until
 
 NOT_DONE = ("CLUSTERDOWN", "TRYAGAIN", "MOVED", "Error 111 connecting")
 
@@ -57,10 +58,16 @@ class Writer(threading.Thread):
                 self.acknowledged[number] = length
 
 
+def wait_for_writes(writers: list[Writer], count: int) -> None:
+    """Wait until each writer has `count` more acknowledged writes."""
+    goals = {writer: len(writer.acknowledged) + count for writer in writers}
+    wait_until("the writers go on", lambda: all(len(each.acknowledged) >= goal for each, goal in goals.items()), 120)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("old", type=Path, help="a checkout of the previous version")
-    parser.add_argument("--seconds", type=float, default=5, help="how long to write between two restarts")
+    parser.add_argument("--writes", type=int, default=1000, help="of each writer between two restarts")
     parser.add_argument("--kills", type=int, default=0, help="how often to kill the leader after each restart")
     options = parser.parse_args()
     scratch = Path(tempfile.mkdtemp(prefix="raftkv-upgrade-"))
@@ -71,7 +78,7 @@ def main() -> None:
         for writer in writers:
             writer.start()
         for process in cluster.processes:
-            time.sleep(options.seconds)
+            wait_for_writes(writers, options.writes)
             process.stop()
             process.working_directory = CHECKOUT
             process.start()
@@ -79,10 +86,10 @@ def main() -> None:
             for _ in range(options.kills):
                 leader = cluster.processes[cluster.wait_for_leader()]
                 leader.kill()
-                time.sleep(1)
+                wait_for_writes(writers, 1)
                 leader.start()
                 cluster.wait_whole()
-        time.sleep(options.seconds)
+        wait_for_writes(writers, options.writes)
         for writer in writers:
             writer.is_ending = True
         for writer in writers:

@@ -55,7 +55,7 @@ async def test_plain_functions_and_coroutines(autojump_clock: trio.testing.MockC
 
     def run(effect: Effect, effect_id: str) -> Any:
         async def later() -> None:
-            await trio.sleep(0.1)
+            await trio.testing.wait_all_tasks_blocked()
             done.append(effect_id)
 
         if effect.name == "later":
@@ -116,7 +116,7 @@ async def test_no_more_at_a_time_than_allowed(most: int, autojump_clock: trio.te
     async def run(effect: Effect, effect_id: str) -> None:
         running[0] += 1
         running[1] = max(running)
-        await trio.sleep(0.01)
+        await trio.testing.wait_all_tasks_blocked()
         running[0] -= 1
 
     scene = Scene(run, concurrent_max=most)
@@ -126,7 +126,7 @@ async def test_no_more_at_a_time_than_allowed(most: int, autojump_clock: trio.te
 
 async def test_too_many_plain_ones_are_dropped_and_counted(autojump_clock: trio.testing.MockClock) -> None:
     async def run(effect: Effect, effect_id: str) -> None:
-        await trio.sleep(0.01)
+        await trio.testing.wait_all_tasks_blocked()
 
     scene = Scene(run, waiting_max=2)
     ended = await scene.carry_out("a", "b", "c")
@@ -159,7 +159,7 @@ async def test_a_deposed_leader_begins_no_plain_effect_any_more(autojump_clock: 
     async def run(effect: Effect, effect_id: str) -> None:
         begun.append(effect_id)
         scene.desk.leading, scene.desk.leadership = False, 2
-        await trio.sleep(0.01)
+        await trio.testing.wait_all_tasks_blocked()
 
     scene = Scene(run, concurrent_max=1)
     ended = dict(await scene.carry_out("a", "b", "c"))

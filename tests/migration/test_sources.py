@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
-import trio
 
 from raftkv.client.connection import background_tasks
 from raftkv.errors import CommandError
@@ -19,7 +18,7 @@ from raftkv.migration.loading import Report
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
 from tests.migration.test_loading import MachineCarrier
 from tests.support.redis_server import RespConnection, start_redis_sentinel, start_redis_server
-from tests.support.waiting import PAUSE_S, TIMEOUT_S, let_run_until
+from tests.support.waiting import let_run_until
 
 pytestmark = pytest.mark.redis
 
@@ -41,13 +40,13 @@ def chain(length: int) -> Iterator[list[int]]:
 
 async def same_offset(*ports: int) -> int:
     """Wait until these servers have the same commands, and return their offset. It is 0 before they are connected."""
-    with trio.fail_after(TIMEOUT_S):
-        while True:
-            offsets = {await newest_offset(address(port)) for port in ports}
-            offset = offsets.pop()
-            if offset and not offsets:
-                return offset
-            await trio.sleep(PAUSE_S)
+
+    async def common_offset() -> int:
+        offsets = {await newest_offset(address(port)) for port in ports}
+        return offsets.pop() if len(offsets) == 1 else 0
+
+    offset: int = await let_run_until("the servers have the same offset", common_offset)
+    return offset
 
 
 def write(port: int, *lines: str) -> None:

@@ -13,6 +13,7 @@ import trio
 
 from raftkv.member.logs import library_log
 from raftkv.net.listeners import accept_clients
+from tests.support.waiting import let_run_until
 
 
 class Door(socket.socket):
@@ -56,9 +57,9 @@ async def let_in(door: Door, clients: int) -> list[str]:
         nursery.start_soon(accept_clients, listening, add, accepting, lambda: 0, library_log(1))
         for _ in range(3):
             await trio.testing.wait_all_tasks_blocked()
-            await trio.sleep(0)
+            await trio.lowlevel.checkpoint()
         immediately = list(admitted)
-        await trio.sleep(1)
+        await let_run_until("all clients are let in", lambda: len(admitted) >= clients)
         accepting.cancel()
     assert sorted(admitted) == sorted("{}:{}".format(*client.getsockname()) for client in knocking)
     for client in knocking:

@@ -12,9 +12,10 @@ import os
 import signal
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 from typing import Any, Final, Self
+
+from tests.support.waiting import wait_until
 
 WAIT_S: Final = 30.0
 FLAGS: Final = ("--headless=new", "--no-sandbox", "--disable-gpu", "--hide-scrollbars", "--remote-debugging-pipe")
@@ -90,13 +91,11 @@ class Browser:
 
     def wait(self, script: str) -> Any:
         """Wait until a JavaScript expression is true, and return its value."""
-        patient_until = time.monotonic() + WAIT_S
-        while not (value := self.run(script)):
-            assert time.monotonic() < patient_until, (
-                f"{script} is still {value!r}: {self.run('document.body.innerText')}"
-            )
-            time.sleep(0.05)
-        return value
+        try:
+            return wait_until(script, lambda: self.run(script), WAIT_S)
+        except AssertionError as error:
+            error.add_note(f"the page shows: {self.run('document.body.innerText')}")
+            raise
 
     def save_picture(self, path: Path) -> None:
         """Save the whole page as a PNG file."""

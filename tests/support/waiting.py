@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable
 from inspect import isawaitable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import trio
 
@@ -29,12 +29,12 @@ def wait_until(what: str, probe: Callable[..., T | None], timeout_s: float = TIM
         time.sleep(PAUSE_S)
 
 
-async def let_run_until(what: str, probe: Callable[[], object | Awaitable[object]]) -> None:
+async def let_run_until(what: str, probe: Callable[[], object | Awaitable[object]]) -> Any:
     """The same for tests with trio, whose other tasks run meanwhile. The probe may be async."""
     with trio.move_on_after(TIMEOUT_S):
         while True:
             value = probe()
-            if await value if isawaitable(value) else value:
-                return
+            if value := await value if isawaitable(value) else value:
+                return value
             await trio.sleep(PAUSE_S)
     raise AssertionError(f"waited {TIMEOUT_S} s in vain until {what}")
