@@ -1,7 +1,8 @@
 """Starts raftkv several times faster than `python -m raftkv` does.
 
-A member needs most of its start to import raftkv, and the tests start hundreds of members. So a *template* process
-imports raftkv once. For each start it makes a copy of itself with `fork`, and the copy runs the module.
+A member needs most of its start to import raftkv and to build its command line, and the tests start hundreds of
+members. So a *template* process does this once. For each start it makes a copy of itself with `fork`, and the copy runs
+the module.
 
 Each process gets its string hashes from its template. Members with different hashes show when data depends on the order
 of a set. So there are several templates, each with a hash seed of its own.
@@ -14,6 +15,7 @@ of a set. So there are several templates, each with a hash seed of its own.
 from __future__ import annotations
 
 import atexit
+import gc
 import json
 import os
 import resource
@@ -171,11 +173,25 @@ def _run(request: dict[str, Any], output: int) -> None:
     runpy.run_module(module, run_name="__main__", alter_sys=True)
 
 
-def _main() -> None:
+def _prepare() -> None:
+    """Do the part of a start that is the same for all members."""
+
+    import typer.main
+
     import raftkv.cli.main
     import raftkv.redis.machine
     import raftkv.server.app  # noqa: F401
+    from raftkv.cli import commands, serve
 
+    # typer builds all commands at each call, and the check of each option at its first use.
+    typer.main.get_command = cache(typer.main.get_command)
+    typer.main.get_command(commands.app).make_context("raftkv", ["serve"])
+    serve.command().make_context("serve", [])
+    gc.freeze()  # a search for garbage would make each member copy all these objects
+
+
+def _main() -> None:
+    _prepare()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel forgets keepers that have ended
     received = _wait_for_request(socket.socket(fileno=int(sys.argv[1])))
     if received is not None:

@@ -11,7 +11,12 @@ import trio
 
 T = TypeVar("T")
 TIMEOUT_S = 20.0
-PAUSE_S = 0.01
+PAUSE_S_MIN, PAUSE_S_MAX = 0.01, 0.1
+
+
+def _pause_s(waited_s: float) -> float:
+    """A probe that asks three members takes 5 ms of processor time. So a long wait probes less often."""
+    return min(max(waited_s / 10, PAUSE_S_MIN), PAUSE_S_MAX)
 
 
 def wait_until(what: str, probe: Callable[..., T | None], timeout_s: float = TIMEOUT_S) -> T:
@@ -19,22 +24,24 @@ def wait_until(what: str, probe: Callable[..., T | None], timeout_s: float = TIM
 
     A probe may have parameters with defaults: in a loop, a lambda binds the variables of the loop with them.
     """
-    deadline = time.monotonic() + timeout_s
+    began = time.monotonic()
     while True:
         value = probe()
         if value:
             return value
-        if time.monotonic() > deadline:
+        waited_s = time.monotonic() - began
+        if waited_s > timeout_s:
             raise AssertionError(f"waited {timeout_s} s in vain until {what}")
-        time.sleep(PAUSE_S)
+        time.sleep(_pause_s(waited_s))
 
 
 async def let_run_until(what: str, probe: Callable[[], object | Awaitable[object]]) -> Any:
     """The same for tests with trio, whose other tasks run meanwhile. The probe may be async."""
+    began = trio.current_time()
     with trio.move_on_after(TIMEOUT_S):
         while True:
             value = probe()
             if value := await value if isawaitable(value) else value:
                 return value
-            await trio.sleep(PAUSE_S)
+            await trio.sleep(_pause_s(trio.current_time() - began))
     raise AssertionError(f"waited {TIMEOUT_S} s in vain until {what}")
