@@ -19,7 +19,8 @@ PYTEST = "$(VENV)/bin/python" -m pytest
 else
 VENV ?= $(CACHE)/venv-$(firstword $(shell pwd | cksum))
 DATA ?= $(CACHE)/data
-PYTEST = "$(VENV)/bin/python" -m pytest -p no:cacheprovider
+# Without a cache of bytecode, each process that a test starts would compile raftkv again.
+PYTEST = env PYTHONDONTWRITEBYTECODE= PYTHONPYCACHEPREFIX="$(CACHE)/bytecode" "$(VENV)/bin/python" -m pytest -p no:cacheprovider
 export MYPY_CACHE_DIR := $(CACHE)/mypy
 export RUFF_CACHE_DIR := $(CACHE)/ruff
 export HYPOTHESIS_STORAGE_DIRECTORY := $(CACHE)/hypothesis
@@ -81,8 +82,8 @@ sanitize: env ## look for memory errors in the compiled functions
 		LD_PRELOAD=$$(cc -print-file-name=libasan.so) ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc \
 		PYTHONPATH="$$directory" $(PYTEST) tests/test_compiled.py tests/wire
 
-try-pythons: env ## install a wheel with the oldest and the newest Python at hand, and compare their states
-	@.ci/try-pythons "$(VENV)"
+try-pythons: ## install a wheel with the oldest and the newest Python at hand, and compare their states
+	@.ci/try-pythons "$(PYTHON)"
 
 try-lowest: env ## use raftkv with the lowest versions of its dependencies that pyproject.toml allows
 	@.ci/try-lowest "$(VENV)"
