@@ -62,11 +62,12 @@ def test_odd_values_do_no_harm() -> None:
     originals = [*OLD_FORMS.values(), *map(stream, (15, 19, 21))]
     for index in range(1, INPUTS):
         whole = random_stream(chance) if index % 10 == 0 else tampered(chance.choice(originals), chance)
-        machine, copy = RedisMachine(), RedisMachine()
+        machine = RedisMachine()
         if write(machine, index, [b"RESTORE", b"k", b"0", whole]) != OK:
             continue
         kind = type_name(machine.keyspace.databases[0].values[b"k"])
         accepted[kind] += 1
+        copy = RedisMachine()
         copy.restore(machine.snapshot())
         reads = [line.encode().split() for line in (*READS[kind], "DUMP k", "MEMORY USAGE k")]
         for line in ("EXISTS k", *chance.sample(WRITES[kind], 3)):
