@@ -104,8 +104,8 @@ def test_one_grows_to_five_shrinks_to_three_and_every_member_is_replaced(lone: C
             del lone.members[old]
             follow(load, lone)
         tell_gap("every member replaced", load, since)
-        lone.wait_equal()
-        assert sorted(present(lone)[0].status()["voters"]) == [6, 7, 8]  # type: ignore[index]
+    lone.wait_equal()  # while clients write, members are equal only by chance
+    assert sorted(present(lone)[0].status()["voters"]) == [6, 7, 8]  # type: ignore[index]
     assert load.acknowledged > 100
     with leader(lone).client() as client:
         load.verify(client)

@@ -11,7 +11,7 @@ import trio
 
 T = TypeVar("T")
 TIMEOUT_S = 20.0
-PAUSE_S_MIN, PAUSE_S_MAX = 0.01, 0.1
+PAUSE_S_MIN, PAUSE_S_MAX = 0.01, 0.05
 
 
 def _pause_s(waited_s: float) -> float:
