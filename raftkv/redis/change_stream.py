@@ -129,6 +129,12 @@ def use_setting(keyspace: Keyspace, setting: StreamSetting) -> None:
 # Entries
 
 
+def count(keyspace: Keyspace, steps: int) -> None:
+    """Count work for the stream. It can end a script, and put off later commands. It must not count for a transaction,
+    whose last commands would then be refused after the first ones were carried out."""
+    (keyspace.budget if keyspace.is_scripting else keyspace.entry_budget).add(steps)
+
+
 def concerns_stream(keyspace: Keyspace, notifier: Notifier) -> bool:
     """Whether the present command may have an event for the stream. This is quicker than to name its events, and counts
     as its work."""
@@ -137,7 +143,7 @@ def concerns_stream(keyspace: Keyspace, notifier: Notifier) -> bool:
     for _, key in notifier.touched:
         key_bytes += len(key)
         found = found or fits(key)
-    keyspace.budget.add(key_steps * len(notifier.touched) + key_bytes * len(patterns) // NEW_BYTES_IN_STEP)
+    count(keyspace, key_steps * len(notifier.touched) + key_bytes * len(patterns) // NEW_BYTES_IN_STEP)
     return found
 
 
@@ -201,7 +207,7 @@ def keeping_stream(handler: Handler) -> Handler:
                     place(each, name, value, deadline_ms, replace=True)
         steps = record(keyspace)
         _add(keyspace, name, [[b"event", event, b"key", b"", b"db", b"%d" % number] for number in numbers])
-        keyspace.budget.add(steps + _ENTRY_STEPS * len(numbers))
+        count(keyspace, steps + _ENTRY_STEPS * len(numbers))
         return reply
 
     return carry_out

@@ -29,7 +29,7 @@ from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
 from raftkv.commands.rows import Row
 from raftkv.errors import ONE_MEMBER_ALONE
-from raftkv.redis.change_stream import WHOLE_DATABASES, concerns_stream, keeping_stream, record
+from raftkv.redis.change_stream import WHOLE_DATABASES, concerns_stream, count, keeping_stream, record
 from raftkv.redis.commands import hash_expiry
 from raftkv.redis.commands.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
 from raftkv.redis.engine.database import Database, Handler, Keyspace
@@ -103,7 +103,7 @@ def _hand_out(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None
         if concerns_stream(keyspace, notifier):
             events = events or _events(notifier, keyspace, argv)
             notifier.unrecorded += [each[1:] for each in events if each[0] != _NEW]
-        keyspace.budget.add(record(keyspace))
+        count(keyspace, record(keyspace))
     notifier.touched.clear()
 
 

@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, Phase, given, seed, settings
 from raftkv.commands.replies import OK, Error
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.machine.interface import PUT_OFF, changes_of
-from raftkv.machine.internal_commands import configure_command, evict_command, watch_command
+from raftkv.machine.internal_commands import configure_command, evict_command, exec_command, watch_command
 from raftkv.redis import notifications
 from raftkv.redis.change_stream import WHOLE_DATABASES
 from raftkv.redis.engine import database
@@ -151,6 +151,12 @@ def test_entries_count_as_work(client: MachineClient) -> None:
     long_key = b"k" * (256 * ENTRY_STEPS_MAX // 8)
     replies = client.machine.handle_write(context(2), [[b"INCR", long_key]] * 6)
     assert replies == [1, 2, 3, 4, PUT_OFF, PUT_OFF]
+
+
+def test_entries_do_not_cut_a_transaction(client: MachineClient) -> None:
+    client.call(*configure_command({"notify_stream": b"changes" + b" x*" * 32}))
+    transaction = exec_command([[b"INCR", b"k" * 20_000_000], [b"SUNIONSTORE", b"a", b"b"]], {}, [])
+    assert client.machine.handle_write(context(9), [transaction, [b"INCR", b"a"]]) == [[1, 0], PUT_OFF]
 
 
 def test_a_script_ends_when_its_entries_are_too_much_work(client: MachineClient) -> None:

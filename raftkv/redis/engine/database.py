@@ -106,6 +106,7 @@ class Keyspace:
     stream_setting: which events a stream records. Call `on_stream_setting` when it has changed.
     entry: the entry that is being carried out, or None while reads are answered.
     budget: how much work the commands may still do.
+    entry_budget: the same for the whole entry, also while a transaction or a script has a budget of its own.
     script_seed: the seed for random numbers of the last script in this entry. Each script has another one.
     scripts: the scripts and function libraries that clients have loaded.
     use: when or how often keys were used on this member. None: the eviction policy does not ask. It is not a part of
@@ -124,6 +125,7 @@ class Keyspace:
         "databases",
         "date_ahead_ms",
         "entry",
+        "entry_budget",
         "has_field_deadlines",
         "host",
         "is_merging",
@@ -166,7 +168,7 @@ class Keyspace:
         self.is_scripting = False
         self._reading_random = Random(0)
         self.entry: Context | None = None
-        self.budget = self.reading_budget = Budget()
+        self.budget = self.entry_budget = self.reading_budget = Budget()
         self.watches = Watches(databases)
         self.databases = [Database(self, number) for number in range(databases)]
 
@@ -193,7 +195,7 @@ class Keyspace:
     def advance(self, entry: Context) -> None:
         """Begin an entry: set the log time, and remove some of the keys and fields whose deadline has passed."""
         if self.entry is None or entry.index != self.entry.index:  # one entry may come in several parts
-            self.budget = unlimited() if entry.version == 1 else Budget()
+            self.budget = self.entry_budget = unlimited() if entry.version == 1 else Budget()
             if entry.version >= PUT_OFF_SINCE:
                 self.budget.put_off_after = ENTRY_STEPS_MAX
             self.reading_budget = Budget()
