@@ -723,7 +723,11 @@ cdef Py_ssize_t _add_entries(db, list commands, Py_ssize_t start, list replies) 
         return 0
     thresholds = keyspace.thresholds
     if argv[2] != b"*":
-        _, trimming, wanted, at = _options_of_xadd(argv, thresholds.stream_node_max_entries)
+        _, trimming, wanted, at, sender = _options_of_xadd(
+            argv, thresholds.stream_node_max_entries, keyspace.entry.version
+        )
+        if sender is not None or (trimming is not None and trimming.references):
+            return 0
     fresh, last = stream._fresh, stream.last_id
     if wanted is not None or length < at + 3 or (length - at) & 1 == 0 or stream._thresholds is not thresholds:
         return 0

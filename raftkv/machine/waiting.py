@@ -48,6 +48,11 @@ class Waiting:
         """Whether the command of this waiting client could be carried out in the present state."""
         return False
 
+    def due_ms(self, waiter: Waiter) -> int | None:
+        """Return the running time from which an entry would serve this client, though nothing else changes. None: time
+        alone does not serve it."""
+        return None
+
     def can_answer(self, command: list[bytes], database: int, *, leads: bool = True) -> bool:
         """Whether a client that has just sent this command need not wait, as far as the present state tells. The answer
         may also be an error, for example because a key has the wrong type. A client that waits already is not told of

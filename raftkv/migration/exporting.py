@@ -18,6 +18,7 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldWriter, encoded_length, encoded_string
+from raftkv.redis.rdb.streams import simplify
 from raftkv.redis.rdb.write import write_value
 from raftkv.redis.snapshot import (
     STRING_TYPE,
@@ -126,7 +127,10 @@ class _RdbWriter:
                 self._streams[place] = pieces
             else:
                 writer = FieldWriter(self._date_ahead_ms)
-                type_number = write_value(writer, value_from(record.type_name, pieces))
+                value = value_from(record.type_name, pieces)
+                if isinstance(value, Stream):
+                    simplify(value, self._date_ahead_ms)
+                type_number = write_value(writer, value)
                 self._put_key(*place, record.deadline_ms, type_number, *writer.parts)
             return
         if place not in self._large:

@@ -171,7 +171,8 @@ The compact forms are missing, because Redis uses them only for small values."""
 
 
 def _parts_of_stream(name: bytes, stream: Stream) -> Iterator[Words]:
-    """Yield commands as Redis writes them into its AOF file. Entries that are pending but deleted are lost."""
+    """Yield commands as Redis writes them into its AOF file. Entries that are pending but deleted are lost, and so are
+    the messages that the stream remembers of its producers."""
     for _, _, entries in stream.nodes():
         for entry_id, fields in entries:
             yield [b"XADD", name, stream_id_text(entry_id), *fields]
@@ -179,6 +180,9 @@ def _parts_of_stream(name: bytes, stream: Stream) -> Iterator[Words]:
         yield from _parts_of_group(name, group_name, group)
     counters = [b"ENTRIESADDED", b"%d" % stream.entries_added, b"MAXDELETEDID", stream_id_text(stream.max_deleted_id)]
     yield [b"XSETID", name, stream_id_text(stream.last_id), *counters]
+    if (producers := stream.producers) is not None:
+        settings = [b"IDMP-DURATION", b"%d" % producers.duration_s, b"IDMP-MAXSIZE", b"%d" % producers.size_max]
+        yield [b"XCFGSET", name, *settings]
 
 
 def _parts_of_group(stream_name: bytes, name: bytes, group: ConsumerGroup) -> Iterator[Words]:
@@ -187,7 +191,12 @@ def _parts_of_group(stream_name: bytes, name: bytes, group: ConsumerGroup) -> It
     yield [b"XGROUP", b"CREATE", stream_name, name, stream_id_text(group.last_id), b"MKSTREAM", *counter]
     for consumer in group.consumers:
         yield [b"XGROUP", b"CREATECONSUMER", stream_name, name, consumer]
+    for entry_id, pending in group.without_consumer():
+        options = [b"RETRYCOUNT", b"%d" % pending.deliveries, b"FORCE"]
+        yield [b"XNACK", stream_name, name, b"FAIL", b"IDS", b"1", stream_id_text(entry_id), *options]
     for entry_id, pending in group.pending.items():
+        if pending.consumer is None:
+            continue
         options = [b"TIME", b"%d" % pending.delivered_ms, b"RETRYCOUNT", b"%d" % pending.deliveries]
         yield [
             *(b"XCLAIM", stream_name, name, pending.consumer, b"0", stream_id_text(entry_id)),

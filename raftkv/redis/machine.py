@@ -32,7 +32,7 @@ from raftkv.machine.waiting import Waiting
 from raftkv.redis import change_stream, lookups, transactions
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.blocking import wait_of
-from raftkv.redis.commands.streams import later_reads
+from raftkv.redis.commands.stream_reading import later_reads
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.lazy_free import free_some
 from raftkv.redis.engine.limits import BATCH_STEPS_MAX, Budget
@@ -258,6 +258,10 @@ class WaitingForKeys(Waiting):
     def can_serve(self, waiter: Waiter) -> bool:
         wait = wait_of(waiter.command)
         return wait is not None and first_ready_key(self._machine.keyspace, waiter.database, wait) is not None
+
+    def due_ms(self, waiter: Waiter) -> int | None:
+        wait, databases = wait_of(waiter.command), self._machine.keyspace.databases
+        return None if wait is None or waiter.database >= len(databases) else wait.due_ms(databases[waiter.database])
 
     def can_answer(self, command: list[bytes], database: int, *, leads: bool = True) -> bool:  # noqa: ARG002
         wait = wait_of(command)

@@ -16,7 +16,7 @@ from raftkv.commands.replies import OK, Error, KeyedReplies, LazyItems, Reply, s
 from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import configure_command
 from raftkv.redis.commands import costs, stream_groups
-from raftkv.redis.commands.streams import parse_id
+from raftkv.redis.commands.stream_ids import parse_id
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.machine import RedisMachine
@@ -357,7 +357,7 @@ def test_ids_with_the_same_hash_are_no_more_work(client: MachineClient, monkeypa
     assert Counted.times < 50 * len(ids)
     monkeypatch.setattr(Counted, "times", 0)
     stream: Any = client.machine.keyspace.databases[0].peek(b"s")
-    assert stream.delete(map(Counted, [*ids, *ids])) == len(ids)
+    assert len(stream.delete(map(Counted, [*ids, *ids]))) == len(ids)
     assert Counted.times < 50 * len(ids)
 
 

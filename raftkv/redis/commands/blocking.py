@@ -23,8 +23,8 @@ from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import lists, zsets
 from raftkv.redis.commands.arguments import remembering
-from raftkv.redis.commands.stream_groups import XREADGROUP_ARITY, read_as_group
-from raftkv.redis.commands.streams import ReadOptions, read_options
+from raftkv.redis.commands.stream_delivery import XREADGROUP_ARITY, claim_due_ms, read_as_group
+from raftkv.redis.commands.stream_reading import ReadOptions, read_options
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.engine.versions import SECOND_RELEASE
@@ -84,6 +84,10 @@ class Wait(ABC):
         """Whether an ordinary write would have a reply other than `nothing`: an element, or the error for a key of
         another type."""
         return any(db.peek(name) is not None for name in self.keys)
+
+    def due_ms(self, db: Database) -> int | None:  # noqa: ARG002
+        """Return the time from which a key is ready, though nothing changes. None: time alone makes none ready."""
+        return None
 
     @abstractmethod
     def take(self, db: Database, name: bytes) -> Reply:
@@ -182,8 +186,8 @@ class _Scored(Wait):
 
 
 class _GroupEntries(Wait):
-    """Entries of streams that a consumer group has not seen yet. A stream is also ready if it or its group is gone: the
-    client then gets an error."""
+    """Entries of streams that a consumer group has not seen yet, and with CLAIM those that have been pending long
+    enough. A stream is also ready if it or its group is gone: the client then gets an error."""
 
     value_type = Stream
 
@@ -193,13 +197,29 @@ class _GroupEntries(Wait):
 
     @property
     def kind(self) -> bytes:
-        """Each group gets all entries, so only clients of the same group compete."""
-        return b"stream " + (self._options.group or b"")
+        """Each group gets all entries, so only clients of the same group compete. What one of them may claim may be too
+        young for another one."""
+        claim_ms = self._options.claim_ms
+        return (b"stream " if claim_ms is None else b"claim %d " % claim_ms) + (self._options.group or b"")
 
     def is_ready(self, db: Database, name: bytes) -> bool:
         stream = db.peek(name)
         group = stream.groups.get(self._options.group or b"") if isinstance(stream, Stream) else None
-        return not isinstance(stream, Stream) or group is None or stream.has_news_for(group)
+        if not isinstance(stream, Stream) or group is None or stream.has_news_for(group):
+            return True
+        claim_ms = self._options.claim_ms
+        due_ms = None if claim_ms is None else claim_due_ms(stream, group, claim_ms)
+        return due_ms is not None and due_ms <= db.keyspace.log_time_ms
+
+    def due_ms(self, db: Database) -> int | None:
+        if self._options.claim_ms is None:
+            return None
+        times = [
+            claim_due_ms(stream, stream.groups[self._options.group], self._options.claim_ms)
+            for stream in map(db.peek, self.keys)
+            if isinstance(stream, Stream) and self._options.group in stream.groups
+        ]
+        return min([each for each in times if each is not None], default=None)
 
     def may_be_answered(self, db: Database) -> bool:
         reads_again = any(text != b">" for text in self._options.ids)

@@ -427,13 +427,17 @@ def listing_steps(db: Database, argv: list[bytes]) -> int:
 
 def stream_read(db: Database, argv: list[bytes]) -> Cost:
     """The cost of XREAD and XREADGROUP."""
-    at, count, group_name = 1, INT64_MAX, b""
+    at, count, group_name, claims = 1, INT64_MAX, b"", False
     while at < len(argv) and (word := argv[at].upper()) != b"STREAMS":
         if word == b"GROUP" and at + 1 < len(argv):
             group_name = argv[at + 1]
         if word == b"COUNT":
             count = _number_at(argv, at + 1)
             count = count if count > 0 else INT64_MAX
+        elif word in (b"MAXCOUNT", b"CLAIM") and db.keyspace.has_new_options:
+            claims = claims or word == b"CLAIM"
+            if word == b"MAXCOUNT" and count == INT64_MAX:
+                count = max(1, _number_at(argv, at + 1))
         at += _OPTION_WORDS.get(word, 1)
     names = argv[at + 1 :]
     del names[len(names) // 2 :]
@@ -441,6 +445,8 @@ def stream_read(db: Database, argv: list[bytes]) -> Cost:
     if argv[0].upper() == b"XREADGROUP":  # a group may still know deleted entries
         sizes = {name: size + _pending(db, name, group_name) for name, size in sizes.items()}
     sizes = {name: min(count, size) + 1 for name, size in sizes.items()}
+    if claims:
+        sizes = {name: size + _claiming(db, name, group_name, count) // _ENTRY_STEPS for name, size in sizes.items()}
     steps = sum([sizes[name] for name in names])
     return Cost(_ENTRY_STEPS * steps, _ENTRY_STEPS * (steps - sum(sizes.values())))
 
@@ -453,7 +459,7 @@ def stream_info(db: Database, argv: list[bytes]) -> Cost:
     if stream is not None and what == b"CONSUMERS":
         return Cost(_consumers(stream, argv))
     if len(argv) <= 3:
-        return Cost()
+        return Cost(0 if stream is None or stream.producers is None else len(stream.producers))
     return Cost(_members(db, argv[2]) if stream is None else len(stream))
 
 
@@ -472,9 +478,22 @@ def stream_autoclaim(db: Database, argv: list[bytes]) -> Cost:
 
 
 def stream_claim(db: Database, argv: list[bytes]) -> Cost:  # noqa: ARG001
-    """The cost of XCLAIM. Each ID may be in another node, and the whole node has to be read."""
+    """The cost of XCLAIM and XNACK. Each ID may be in another node, and the whole node has to be read."""
     steps = _NODE_STEPS * max(0, len(argv) - 5)
     return Cost(steps, steps)
+
+
+def _claiming(db: Database, name: bytes, group_name: bytes, count: int) -> int:
+    """The steps of CLAIM to find the oldest pending entries, and to read them."""
+    stream, pending = _stream(db, [name], 0), _pending(db, name, group_name)
+    return (
+        0 if stream is None else pending // _ORDERED_IN_STEP + finding_steps(stream, min(pending, count + PASSED_MAX))
+    )
+
+
+def finding_steps(stream: Stream, count: int) -> int:
+    """Return the steps to find this many entries, which may be anywhere in a stream."""
+    return _ENTRY_STEPS * count + _NODE_STEPS * min(count, stream.node_count)
 
 
 def _pending(db: Database, name: bytes, group_name: bytes) -> int:
@@ -498,6 +517,13 @@ _OPTION_WORDS: Final = {b"GROUP": 3, b"COUNT": 2, b"BLOCK": 2}
 
 _ENTRY_STEPS: Final = 2
 """The steps to deliver an entry to a consumer."""
+
+_ORDERED_IN_STEP: Final = 500
+"""Among how many pending entries the oldest one is found in one step."""
+
+PASSED_MAX: Final = 100
+"""CLAIM passes over pending entries that were deleted. If it meets more than this many, it removes them as XAUTOCLAIM
+does. Otherwise each call would have to look at all of them again."""
 
 _NODE_STEPS: Final = 40
 """The steps to read a node of a stream."""

@@ -1,4 +1,4 @@
-"""Commands on the consumer groups of streams: XGROUP, XREADGROUP, XACK, XPENDING, XCLAIM, XAUTOCLAIM, and XINFO.
+"""Commands on the consumer groups of streams: XGROUP, XACK, XNACK, XPENDING, XCLAIM, XAUTOCLAIM, and XINFO.
 
 As in Redis, these commands do not count as changes of the key for WATCH, except for XGROUP CREATE with MKSTREAM.
 """
@@ -6,7 +6,7 @@ As in Redis, these commands do not count as changes of the key for WATCH, except
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from itertools import islice
+from itertools import islice, repeat
 from operator import itemgetter
 from typing import Final, TypeVar
 
@@ -17,20 +17,19 @@ from raftkv.commands.replies import (
     NULL_ARRAY,
     OK,
     Error,
-    KeyedReplies,
     LazyItems,
     Reply,
-    as_replies,
     printable,
     stream_id_text,
 )
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer
-from raftkv.redis.commands.streams import ReadOptions, parse_id, parse_interval, range_reply, read_options
+from raftkv.redis.commands.stream_ids import counted_ids, parse_id, parse_interval
+from raftkv.redis.commands.stream_reading import range_reply
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import SECOND_RELEASE
+from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, SECOND_RELEASE
 from raftkv.redis.types.stream import ID_MAX, Stream
 from raftkv.redis.types.stream_groups import Consumer, ConsumerGroup, Pending, PendingTable
 
@@ -40,10 +39,8 @@ _KEY_MISSING: Final = Error(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option"
     " to create an empty stream automatically."
 )
-_DOLLAR_IN_GROUP: Final = Error(
-    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by"
-    " specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set."
-)
+_BAD_COUNT: Final = Error("ERR numids must be a positive integer")
+_TOO_FEW_IDS: Final = Error("ERR number of IDs doesn't match numids")
 _ATTEMPTS_FOR_EACH: Final = 10
 """XAUTOCLAIM looks at this many pending entries for each one that it may return."""
 
@@ -60,7 +57,7 @@ _first: Final = itemgetter(0)
 T = TypeVar("T", Stream, ConsumerGroup)
 
 
-def _found_group(
+def found_group(
     db: Database, name: bytes, group_name: bytes, suffix: str = "", *, only_reads: bool = False
 ) -> tuple[Stream, ConsumerGroup]:
     """Return a group and its stream. Raises Refused if it does not exist. With `only_reads`, the group must not be
@@ -73,7 +70,7 @@ def _found_group(
     return stream, group
 
 
-def _active_consumer(db: Database, key: bytes, group: ConsumerGroup, name: bytes) -> Consumer:
+def active_consumer(db: Database, key: bytes, group: ConsumerGroup, name: bytes) -> Consumer:
     """Return a consumer that asks for entries of the stream `key` now. It is made if it is new."""
     now_ms = db.keyspace.log_time_ms
     if name not in group.consumers:
@@ -82,6 +79,11 @@ def _active_consumer(db: Database, key: bytes, group: ConsumerGroup, name: bytes
     consumer = group.own_consumer(name)
     consumer.seen_ms = now_ms
     return consumer
+
+
+def once_more(db: Database, deliveries: int) -> int:
+    """Return the number of deliveries after another one. It stays at the highest number, which XNACK FATAL sets."""
+    return deliveries if deliveries == INT64_MAX and not db.keyspace.is_before(NEW_OPTIONS_SINCE) else deliveries + 1
 
 
 # XGROUP
@@ -172,7 +174,7 @@ def create_consumer(db: Database, argv: list[bytes]) -> Reply:
     group = _group_of(_stream_of_group(db, argv), argv)
     if argv[4] in group.consumers:
         return 0
-    _active_consumer(db, argv[2], group, argv[4])
+    active_consumer(db, argv[2], group, argv[4])
     return 1
 
 
@@ -183,81 +185,6 @@ def delete_consumer(db: Database, argv: list[bytes]) -> Reply:
         return 0
     db.tell(argv[2], b"xgroup-delconsumer")
     return group.remove_consumer(argv[4])
-
-
-# XREADGROUP
-
-XREADGROUP_ARITY: Final = -7
-
-
-@command(
-    "xreadgroup",
-    XREADGROUP_ARITY,
-    "write blocking",
-    keys="RO access half after STREAMS from 4",
-    cost=costs.stream_read,
-    wait_ms=lambda argv: read_options(argv).timeout_ms,
-)
-def xreadgroup(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
-    """XREADGROUP. This never waits: with BLOCK, `blocking.py` calls `read_as_group` when there are entries."""
-    return read_as_group(db, read_options(argv, in_script=in_script))
-
-
-def read_as_group(db: Database, options: ReadOptions) -> Reply:
-    assert options.group is not None
-    starts: list[int | None] = []
-    for name, text in zip(options.names, options.ids, strict=True):
-        db.fetch_as(name, Stream)
-        _found_group(db, name, options.group, " in XREADGROUP with GROUP option")
-        if text == b"$":
-            return _DOLLAR_IN_GROUP
-        start = ID_MAX if text == b">" else parse_id(text)  # as in Redis, both mean the same
-        starts.append(None if start == ID_MAX else start)
-    found: list[tuple[bytes, Reply]] = []
-    count = min(options.count_max or INT64_MAX, DELIVERED_MAX)
-    for name, after in zip(options.names, starts, strict=True):
-        stream, group = _found_group(db, name, options.group)
-        if after is not None:
-            _active_consumer(db, name, group, options.consumer)
-            found.append((name, _deliver_again(db, stream, group, options.consumer, after, count)))
-        elif stream.has_news_for(group):
-            _active_consumer(db, name, group, options.consumer)
-            entries = _deliver(db, stream, group, options.consumer, count, no_ack=options.no_ack)
-            found.append((name, entries))
-    return KeyedReplies(found) if found else NULL_ARRAY
-
-
-def _deliver(db: Database, stream: Stream, group: ConsumerGroup, consumer: bytes, count: int, *, no_ack: bool) -> Reply:
-    """Deliver entries that the group has not seen yet."""
-    entries = list(islice(stream.entries(group.last_id + 1, ID_MAX), count))
-    ids = [entry[0] for entry in entries]
-    if group.entries_read is not None and not stream.may_lack_entries_after(ids[0]):
-        group.entries_read += len(ids)
-    else:
-        for entry_id in ids:
-            if group.entries_read is None and stream.first_id < entry_id != stream.last_id:
-                continue  # `entries_up_to` only knows the number for the first and the last entry of a stream
-            if group.entries_read is not None and not stream.may_lack_entries_after(entry_id):
-                group.entries_read += 1
-            elif stream.entries_added:
-                group.entries_read = stream.entries_up_to(entry_id)
-    group.last_id = ids[-1]
-    if not no_ack:
-        group.deliver_new(ids, consumer, db.keyspace.log_time_ms)
-    return as_replies(entries)
-
-
-def _deliver_again(
-    db: Database, stream: Stream, group: ConsumerGroup, consumer: bytes, after: int, count: int
-) -> Reply:
-    """Deliver entries again that this consumer has not acknowledged. An entry that was deleted has no fields."""
-    now_ms, entries = db.keyspace.log_time_ms, list[Reply]()
-    delivered = list(islice(group.consumers[consumer].pending.items(after + 1), count))
-    for (entry_id, pending), fields in zip(delivered, stream.find_each(map(_first, delivered)), strict=True):
-        if fields is not None:
-            group.deliver(entry_id, consumer, now_ms, pending.deliveries + 1)
-        entries.append([stream_id_text(entry_id), fields if fields is not None else NULL_ARRAY])  # type: ignore[list-item]
-    return entries
 
 
 # Pending entries
@@ -272,11 +199,47 @@ def xack(db: Database, argv: list[bytes]) -> Reply:
     return sum(list(map(group.acknowledge, list(map(parse_id, argv[3:])))))
 
 
+@command("xnack", -7, "write fast", keys="RW update", cost=costs.stream_claim, version=11, in_redis=False)
+def xnack(db: Database, argv: list[bytes]) -> Reply:
+    db.fetch_as(argv[1], Stream)
+    stream, group = found_group(db, argv[1], argv[2])
+    mode = argv[3].upper()
+    if mode not in (b"SILENT", b"FAIL", b"FATAL"):
+        return Error("ERR mode must be SILENT, FAIL, or FATAL")
+    texts, deliveries, force, at = [], INT64_MAX if mode == b"FATAL" else None, False, 4
+    while at < len(argv):
+        word, more = argv[at].upper(), len(argv) - 1 - at
+        if word == b"IDS" and more:
+            texts = counted_ids(argv, at, _BAD_COUNT, _TOO_FEW_IDS)
+            at += 1 + len(texts)
+        elif word == b"RETRYCOUNT" and more:
+            at += 1
+            deliveries = integer(argv[at])
+            if deliveries < 0:
+                return Error("ERR Invalid RETRYCOUNT value, must be >= 0")
+        elif word == b"FORCE":
+            force = True
+        else:
+            return Error(f"ERR Unrecognized XNACK option '{printable(argv[at])}'")
+        at += 1
+    if not texts:
+        return Error("ERR syntax error, expected IDS keyword")
+    ids, given_back = list(map(parse_id, texts)), 0
+    for entry_id, fields in zip(ids, stream.find_all(ids) if force else repeat(None), strict=False):
+        pending = group.pending.get(entry_id)
+        if pending is not None or fields is not None:
+            counted = 0 if pending is None else max(0, pending.deliveries - (mode == b"SILENT"))
+            group.give_back(entry_id, counted if deliveries is None else deliveries)
+            given_back += 1
+    db.serve_waiting(argv[1])
+    return given_back
+
+
 @command("xpending", -3, "readonly", keys="RO access", cost=costs.stream_pending)
 def xpending(db: Database, argv: list[bytes]) -> Reply:
     words, idle_ms_min = argv[3:], 0
     if not words:
-        return _summary(_found_group(db, argv[1], argv[2], only_reads=True)[1])
+        return _summary(found_group(db, argv[1], argv[2], only_reads=True)[1])
     if not 3 <= len(words) <= 6:
         return SYNTAX
     if words[0].upper() == b"IDLE":
@@ -286,7 +249,7 @@ def xpending(db: Database, argv: list[bytes]) -> Reply:
         return SYNTAX
     count = max(0, integer(words[2]))
     low, high = parse_interval(words[0], words[1])
-    _, group = _found_group(db, argv[1], argv[2], only_reads=True)
+    _, group = found_group(db, argv[1], argv[2], only_reads=True)
     table = group.pending
     if len(words) > 3:
         consumer = group.consumers.get(words[3])
@@ -299,7 +262,8 @@ def xpending(db: Database, argv: list[bytes]) -> Reply:
             break
         idle_ms = now_ms - pending.delivered_ms
         if idle_ms >= idle_ms_min or not idle_ms_min:
-            found.append([stream_id_text(entry_id), pending.consumer, max(0, idle_ms), pending.deliveries])
+            shown_ms = -1 if pending.consumer is None else max(0, idle_ms)
+            found.append([stream_id_text(entry_id), pending.consumer or b"", shown_ms, pending.deliveries])
     return found
 
 
@@ -321,7 +285,7 @@ def _summary(group: ConsumerGroup) -> Reply:
 def xclaim(db: Database, argv: list[bytes]) -> Reply:
     name, group_name, consumer_name = argv[1:4]
     db.fetch_as(name, Stream)
-    stream, group = _found_group(db, name, group_name)
+    stream, group = found_group(db, name, group_name)
     idle_ms_min = integer(argv[4], Error("ERR Invalid min-idle-time argument for XCLAIM"))
     ids: list[int] = []
     for text in argv[5:]:
@@ -355,18 +319,16 @@ def xclaim(db: Database, argv: list[bytes]) -> Reply:
     if delivered_ms > now_ms or delivered_ms + db.keyspace.date_ahead_ms < 0:
         delivered_ms = now_ms
     claimed: list[Reply] = []
-    # `find_each` is quick if the IDs ascend. No dict of IDs: a client can choose them so that all have the same hash.
-    places = sorted(range(len(ids)), key=ids.__getitem__)
-    found = dict(zip(places, stream.find_each([ids[place] for place in places]), strict=True))
-    for place, entry_id in enumerate(ids):
-        pending, fields = group.pending.get(entry_id), found[place]
+    for entry_id, fields in zip(ids, stream.find_all(ids), strict=True):
+        pending = group.pending.get(entry_id)
         if fields is None:
             group.acknowledge(entry_id)
         elif pending is None and not force:
             continue
         elif pending is None or now_ms - pending.delivered_ms >= idle_ms_min:
-            counted = deliveries if deliveries >= 0 else (pending.deliveries if pending else 1) + (not just_ids)
-            _active_consumer(db, name, group, consumer_name)
+            before = pending.deliveries if pending else 1
+            counted = deliveries if deliveries >= 0 else before if just_ids else once_more(db, before)
+            active_consumer(db, name, group, consumer_name)
             group.deliver(entry_id, consumer_name, delivered_ms, counted)
             claimed.append(stream_id_text(entry_id) if just_ids else (entry_id, fields))
     return claimed
@@ -391,7 +353,7 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
             return SYNTAX
         at += 1
     db.fetch_as(name, Stream)
-    stream, group = _found_group(db, name, group_name)
+    stream, group = found_group(db, name, group_name)
     now_ms = db.keyspace.log_time_ms
     claimed: list[Reply] = []
     deleted: list[Reply] = []
@@ -404,8 +366,9 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
             group.acknowledge(entry_id)
             deleted.append(stream_id_text(entry_id))
         elif pending.delivered_ms <= newest_ms:
-            _active_consumer(db, name, group, consumer_name)
-            group.deliver(entry_id, consumer_name, now_ms, pending.deliveries + (not just_ids))
+            active_consumer(db, name, group, consumer_name)
+            counted = pending.deliveries if just_ids else once_more(db, pending.deliveries)
+            group.deliver(entry_id, consumer_name, now_ms, counted)
             claimed.append(stream_id_text(entry_id) if just_ids else (entry_id, fields))
         else:
             continue
@@ -438,6 +401,16 @@ def info_stream(db: Database, argv: list[bytes]) -> Reply:
         b"entries-added": stream.entries_added,
         b"recorded-first-entry-id": stream_id_text(stream.first_id),
     }
+    if (producers := stream.producers) is not None:
+        tracked = [len(messages) for _, messages in producers.each(db.keyspace.log_time_ms)]
+        told |= {
+            b"idmp-duration": producers.duration_s,
+            b"idmp-maxsize": producers.size_max,
+            b"pids-tracked": len(tracked),
+            b"iids-tracked": sum(tracked),
+            b"iids-added": producers.added,
+            b"iids-duplicates": producers.duplicates,
+        }
     if len(argv) == 3:
         told[b"groups"] = len(stream.groups)
         told[b"first-entry"] = next(stream.entries(0, ID_MAX), None)
@@ -492,7 +465,7 @@ def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int) -
         b"lag": _lag(stream, group),
         b"pel-count": len(group.pending),
         b"pending": [
-            [stream_id_text(at), each.consumer, each.delivered_ms + ahead_ms, each.deliveries]
+            [stream_id_text(at), each.consumer or b"", each.date_ms(ahead_ms), each.deliveries]
             for at, each in pending(group.pending)
         ],
         b"consumers": _listed(

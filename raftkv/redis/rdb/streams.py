@@ -17,8 +17,7 @@ write types 21, 26 and 27.
         name, number of its newest entries, and for each: its own name, ID
     two counters                                                                                 since type 26
 
-raftkv has no XNACK. It gives such entries to a consumer without a name, as XPENDING of Redis shows them. So XAUTOCLAIM
-finds them. It does not know producers, and skips them.
+raftkv writes type 19 too, unless the stream has producers or entries without a consumer. Then it writes type 27.
 
 The listpack of a node has the fields of its first entry once, at the beginning, and then all entries::
 
@@ -35,6 +34,7 @@ Some versions of Redis have written wrong numbers. So a reader counts the entrie
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Final
 
@@ -44,14 +44,12 @@ from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
 from raftkv.redis.types.stream import SEQUENCE_BITS, SEQUENCE_MAX, Entry, Node, Stream, packed_node, relative_id
 from raftkv.redis.types.stream_groups import Consumer, ConsumerGroup, Pending
+from raftkv.redis.types.stream_producers import DURATION_S_MAX, SIZE_MAX, Producers
 
 _DELETED, _SAME_FIELDS = 1, 2
 _ID_BYTES: Final = 16
 _NOT_KNOWN: Final = 2**64 - 1
 """The number of entries read, if nobody can tell it."""
-
-_NOBODY: Final = b""
-"""The consumer to whom entries belong that XNACK has taken from theirs."""
 
 
 # Write
@@ -59,6 +57,7 @@ _NOBODY: Final = b""
 
 def write_stream(writer: FieldWriter, stream: Stream) -> int:
     """Write a stream. Return the number of its type."""
+    is_new = stream.producers is not None or any(any(group.without_consumer()) for group in stream.groups.values())
     writer.put_length(stream.node_count)
     for first, names, entries in stream.nodes():
         writer.put_string(first.to_bytes(_ID_BYTES, "big"))
@@ -71,8 +70,21 @@ def write_stream(writer: FieldWriter, stream: Stream) -> int:
     writer.put_length(len(stream.groups))
     for name, group in sorted(stream.groups.items()):
         writer.put_string(name)
-        _write_group(writer, group)
-    return type_numbers.STREAM_2
+        _write_group(writer, group, is_new=is_new)
+    if not is_new:
+        return type_numbers.STREAM_2
+    _write_producers(writer, Producers() if stream.producers is None else stream.producers)
+    return type_numbers.STREAM_5
+
+
+def simplify(stream: Stream, date_ahead_ms: int) -> None:
+    """Change a stream so that Redis 7.0 can read it. It forgets its producers. Entries without a consumer go to one
+    without a name, as XPENDING shows them, and are as old as can be. So XAUTOCLAIM finds them."""
+    stream.producers = None
+    for group in stream.groups.values():
+        for entry_id, pending in list(group.without_consumer()):
+            group.consumers.setdefault(b"", Consumer(-date_ahead_ms))
+            group.deliver(entry_id, b"", -date_ahead_ms, pending.deliveries)
 
 
 def _put_id(writer: FieldWriter, entry_id: int) -> None:
@@ -96,20 +108,46 @@ def _listpack_of(first: int, names: list[bytes], entries: list[Entry]) -> bytes:
     return listpack.pack(words)
 
 
-def _write_group(writer: FieldWriter, group: ConsumerGroup) -> None:
+def _write_group(writer: FieldWriter, group: ConsumerGroup, *, is_new: bool) -> None:
     _put_id(writer, group.last_id)
     writer.put_length(_NOT_KNOWN if group.entries_read is None else group.entries_read)
     writer.put_length(len(group.pending))
     for entry_id, pending in group.pending.items():
         writer.parts.append(entry_id.to_bytes(_ID_BYTES, "big"))
-        writer.put_date(pending.delivered_ms)
+        if pending.consumer is None:
+            writer.parts.append(bytes(8))
+        else:
+            writer.put_date(pending.delivered_ms)
         writer.put_length(pending.deliveries)
     writer.put_length(len(group.consumers))
     for name, consumer in sorted(group.consumers.items()):
         writer.put_string(name)
         writer.put_date(consumer.seen_ms)
-        writer.put_length(len(consumer.pending))
-        writer.parts += [item[0].to_bytes(_ID_BYTES, "big") for item in consumer.pending.items()]
+        if is_new:
+            writer.put_date(consumer.seen_ms)
+        _put_ids(writer, consumer.pending.items())
+    if is_new:
+        _put_ids(writer, group.without_consumer())
+
+
+def _put_ids(writer: FieldWriter, items: Iterable[tuple[int, Pending]]) -> None:
+    ids = [item[0].to_bytes(_ID_BYTES, "big") for item in items]
+    writer.put_length(len(ids))
+    writer.parts += ids
+
+
+def _write_producers(writer: FieldWriter, producers: Producers) -> None:
+    each = list(producers.each())
+    for number in (producers.duration_s, producers.size_max, len(each)):
+        writer.put_length(number)
+    for producer, messages in each:
+        writer.put_string(producer)
+        writer.put_length(len(messages))
+        for name, entry_id in messages:
+            writer.put_string(name)
+            _put_id(writer, entry_id)
+    writer.put_length(producers.added)
+    writer.put_length(producers.duplicates)
 
 
 # Read
@@ -152,21 +190,24 @@ def read_stream(reader: FieldReader, type_number: int) -> Stream:
             raise Malformed("a group comes twice")
         stream.groups[name] = _group_from(reader, stream, type_number)
     if type_number >= type_numbers.STREAM_4:
-        _skip_producers(reader)
+        stream.producers = _producers_from(reader)
     return stream
 
 
-def _skip_producers(reader: FieldReader) -> None:
-    """Skip what makes it certain that a producer adds each entry once."""
-    for _ in range(2):
-        reader.length()
+def _producers_from(reader: FieldReader) -> Producers | None:
+    """Read the producers. None: the stream has never had any, and has the usual settings."""
+    unused = Producers()
+    producers = unused.with_settings(reader.length(), reader.length())
+    if not (1 <= producers.duration_s <= DURATION_S_MAX and 1 <= producers.size_max <= SIZE_MAX):
+        raise Malformed("a setting for producers is impossible")
     for _ in range(reader.count()):
-        reader.string()
+        producer = reader.string()
         for _ in range(reader.count()):
-            reader.string()
-            _id(reader)
-    for _ in range(2):
-        reader.number()
+            name, entry_id = reader.string(), _id(reader)
+            came_ms = min(entry_id >> SEQUENCE_BITS, INT64_MAX // 2) - reader.date_ahead_ms  # only the ID tells it
+            producers.put(producer, name, entry_id, came_ms)
+    producers.added, producers.duplicates = _counter(reader), _counter(reader)
+    return None if producers is unused and not (producers.added or len(producers)) else producers
 
 
 def _id(reader: FieldReader) -> int:
@@ -263,25 +304,23 @@ def _group_from(reader: FieldReader, stream: Stream, type_number: int) -> Consum
             reader.date()
         if name in group.consumers:
             raise Malformed("a consumer comes twice")
-        group.consumers[name] = Consumer(seen_ms)
-        _read_pending(reader, group, name, waiting)
+        consumer = group.consumers[name] = Consumer(seen_ms)
+        for entry_id, delivered_ms, deliveries in _read_pending(reader, waiting):
+            pending = Pending(name, delivered_ms, deliveries)
+            consumer.pending.put(entry_id, pending)
+            group.pending.put(entry_id, pending)
     if type_number >= type_numbers.STREAM_5:
-        _read_pending(reader, group, _NOBODY, waiting)
+        for entry_id, _, deliveries in _read_pending(reader, waiting):
+            group.give_back(entry_id, deliveries)
     if waiting:
         raise Malformed("a pending entry belongs to no consumer")
     return group
 
 
-def _read_pending(
-    reader: FieldReader, group: ConsumerGroup, name: bytes, waiting: dict[bytes, tuple[int, int]]
-) -> None:
-    """Read which of the `waiting` entries belong to a consumer."""
+def _read_pending(reader: FieldReader, waiting: dict[bytes, tuple[int, int]]) -> Iterator[tuple[int, int, int]]:
+    """Read a list of IDs, and take these entries out of `waiting`. Yield the ID, time and deliveries of each."""
     for _ in range(reader.count()):
         id_bytes = reader.take(_ID_BYTES)
         if id_bytes not in waiting:
             raise Malformed("a consumer has an entry that is not pending")
-        entry_id, pending = int.from_bytes(id_bytes, "big"), Pending(name, *waiting.pop(id_bytes))
-        if name not in group.consumers:
-            group.consumers[name] = Consumer(pending.delivered_ms)
-        group.consumers[name].pending.put(entry_id, pending)
-        group.pending.put(entry_id, pending)
+        yield int.from_bytes(id_bytes, "big"), *waiting.pop(id_bytes)

@@ -39,6 +39,7 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.rdb import listpack
 from raftkv.redis.types.stream_groups import ConsumerGroup
+from raftkv.redis.types.stream_producers import Producers
 
 T = TypeVar("T")
 
@@ -267,7 +268,7 @@ class Tail:
 
     def forget(self, ids: list[int]) -> list[int]:
         """Remove entries, and return the IDs of those that were there. `ids` must ascend."""
-        stay = [not _has(ids, entry[0]) for entry in self.entries]
+        stay = [not has_id(ids, entry[0]) for entry in self.entries]
         gone = [entry[0] for entry, stays in zip(self.entries, stay, strict=True) if not stays]
         if gone:
             self._keep(list(compress(self.entries, stay)), list(compress(self._sizes, stay)))
@@ -285,7 +286,7 @@ class Tail:
         return copied
 
 
-def _has(ids: list[int], entry_id: int) -> bool:
+def has_id(ids: list[int], entry_id: int) -> bool:
     """Whether `entry_id` is one of `ids`, which ascend."""
     place = bisect_left(ids, entry_id)
     return place < len(ids) and ids[place] == entry_id
@@ -334,12 +335,14 @@ class Trimming(NamedTuple):
 
     by_nodes: delete whole nodes only, so that a few more entries than wanted may stay (``~``).
     limit: delete at most this many entries; 0: no limit.
+    references: DELREF or ACKED, if the pending entries of groups matter (`commands/stream_deleting.py`).
     """
 
     length: int = 0
     first_id: int | None = None
     by_nodes: bool = False
     limit: int = 0
+    references: bytes = b""
 
 
 class Stream(Collection):
@@ -351,6 +354,7 @@ class Stream(Collection):
     max_deleted_id: the highest ID that XDEL has deleted.
     entries_added: how many entries were ever added.
     groups: name -> consumer group.
+    producers: None until IDMP or XCFGSET is used.
     """
 
     __slots__ = (
@@ -367,6 +371,7 @@ class Stream(Collection):
         "last_id",
         "length",
         "max_deleted_id",
+        "producers",
     )
     type_name = "stream"
     ends_waiting = True
@@ -375,6 +380,7 @@ class Stream(Collection):
     def __init__(self) -> None:
         self.length = self.first_id = self.last_id = self.max_deleted_id = self.entries_added = 0
         self.groups: dict[bytes, ConsumerGroup] = {}
+        self.producers: Producers | None = None
         self._owner: object = None
         """The `owner` of those groups that no copy of this stream uses."""
 
@@ -393,9 +399,10 @@ class Stream(Collection):
         """The same for the first node."""
 
     def __len__(self) -> int:
-        """Return the number of entries, groups, consumers, and entries that consumers have not acknowledged yet. It
-        tells how much work the whole stream is. XLEN is `length`."""
-        return self.length + sum(1 + len(group.pending) + len(group.consumers) for group in self.groups.values())
+        """Return the number of entries, groups, consumers, and pending entries, and remembered messages. It tells how
+        much work the whole stream is. XLEN is `length`."""
+        in_groups = sum(1 + len(group.pending) + len(group.consumers) for group in self.groups.values())
+        return self.length + in_groups + (0 if self.producers is None else len(self.producers))
 
     def __bool__(self) -> bool:
         return True
@@ -452,11 +459,11 @@ class Stream(Collection):
             placed += tail.take(fresh[placed:], bytes_max, entries_max)
         self._tail = tail
 
-    def delete(self, ids: Iterable[int]) -> int:
-        """Delete entries. Return how many of them were there."""
+    def delete(self, ids: Iterable[int]) -> list[int]:
+        """Delete entries. Return the IDs of those that were there, in ascending order."""
         self._settle()
         # No set: a client can choose IDs that all have the same hash, and 100,000 of them would take minutes.
-        before, wanted = self.length, [entry_id for entry_id, _ in itertools.groupby(sorted(ids))]
+        gone, wanted = list[int](), [entry_id for entry_id, _ in itertools.groupby(sorted(ids))]
         while wanted:  # the newest ones first, together with all others of the same node
             tail, number = self._tail, len(self._nodes)
             if tail is None or wanted[-1] < tail.first:
@@ -468,18 +475,19 @@ class Stream(Collection):
             start = bisect_left(wanted, part.first)
             here = wanted[start:]
             del wanted[start:]
-            gone = self._delete_from_tail(here) if isinstance(part, Tail) else self._delete_from_node(number, here)
-            self.max_deleted_id = max(self.max_deleted_id, gone)
-        if self.length < before:
+            gone += self._delete_from_tail(here) if isinstance(part, Tail) else self._delete_from_node(number, here)
+        if gone:
+            gone.sort()
+            self.max_deleted_id = max(self.max_deleted_id, gone[-1])
             self._find_first_id()
-        return before - self.length
+        return gone
 
-    def _delete_from_tail(self, ids: list[int]) -> int:
-        """Delete entries, and return the highest ID that was there, or 0."""
+    def _delete_from_tail(self, ids: list[int]) -> list[int]:
+        """Delete entries, and return the IDs that were there."""
         assert self._tail is not None
         gone = self._tail.forget(ids)
         self._note_gone_from_tail(len(gone))
-        return max(gone, default=0)
+        return gone
 
     def _note_gone_from_tail(self, count: int) -> None:
         assert self._tail is not None
@@ -488,9 +496,9 @@ class Stream(Collection):
         if not self._tail.entries:
             self._tail = None
 
-    def _delete_from_node(self, number: int, ids: list[int]) -> int:
-        """Delete entries of a packed node, and return the highest ID that was there, or 0. They only become invisible:
-        to pack the node anew would take 20 times as long, and one XDEL may name entries of 50,000 nodes."""
+    def _delete_from_node(self, number: int, ids: list[int]) -> list[int]:
+        """Delete entries of a packed node, and return the IDs that were there. They only become invisible: to pack the
+        node anew would take 20 times as long, and one XDEL may name entries of 50,000 nodes."""
         node = self._nodes[number]
         packed, first_ms = _decode_ids(node.packed), node.first >> SEQUENCE_BITS
         found = {}
@@ -500,7 +508,7 @@ class Stream(Collection):
                 found[place] = entry_id
         if found:
             self._put_node(number, node.without(list(found)))
-        return max(found.values(), default=0)
+        return list(found.values())
 
     def _put_node(self, number: int, node: Node) -> None:
         """Put a node in the place of another one that has more entries."""
@@ -603,6 +611,20 @@ class Stream(Collection):
             place = bisect_left(entries, (entry_id,))
             yield entries[place][1] if place < len(entries) and entries[place][0] == entry_id else None
 
+    def find_all(self, ids: list[int]) -> list[list[bytes] | None]:
+        """Like `find_each`, for IDs in any order."""
+        places = sorted(range(len(ids)), key=ids.__getitem__)
+        found = dict(zip(places, self.find_each([ids[place] for place in places]), strict=True))
+        return [found[place] for place in range(len(ids))]
+
+    def ids_by_node(self) -> Iterator[list[int]]:
+        """Yield the IDs of each node. The stream must not change meanwhile."""
+        self._settle()
+        for entries in chain(
+            map(self._entries_of, range(len(self._nodes))), [self._tail.entries] if self._tail else ()
+        ):
+            yield [entry[0] for entry in entries]
+
     def count(self, low: int, high: int) -> int:
         """Return how many entries have IDs from `low` to `high`."""
         self._settle()
@@ -704,11 +726,12 @@ class Stream(Collection):
     def copy(self) -> Self:
         copied = self.copy_of_entries()
         copied.groups = self.groups.copy()
+        copied.producers = None if self.producers is None else self.producers.copy()
         self._owner, copied._owner = object(), object()
         return copied
 
     def copy_of_entries(self) -> Self:
-        """Return a copy without the groups. It costs next to nothing, however many consumers there are."""
+        """Return a copy without groups and producers. It costs next to nothing, however many there are."""
         self._settle()
         copied = type(self)()
         for name in ("length", "first_id", "last_id", "max_deleted_id", "entries_added"):
@@ -724,7 +747,8 @@ class Stream(Collection):
         self._settle()
         nodes = self._nodes if self._tail is None else [*self._nodes, self._tail.node()]
         ids = divmod(self.last_id, 2**64), divmod(self.max_deleted_id, 2**64)
-        yield _encode(_Head(*ids, self.entries_added, self.length, len(nodes)))
+        head = *ids, self.entries_added, self.length, len(nodes)
+        yield _encode(head if self.producers is None else (*head, True))
         for node in nodes:
             if node.hidden:  # depends on whether the node was packed when they were deleted
                 node = Tail.of(node).node()
@@ -739,6 +763,8 @@ class Stream(Collection):
                 )
             )
             yield node.packed
+        if self.producers is not None:
+            yield from self.producers.pieces()
         for name in sorted(self.groups):
             yield from self.groups[name].pieces(name)
 
@@ -762,6 +788,7 @@ class Stream(Collection):
                     next(rest),
                 )
             )
+        stream.producers = Producers.from_pieces(rest) if head.has_producers else None
         stream.groups = ConsumerGroup.from_pieces(rest)
         stream._find_first_id()
         return stream
@@ -784,6 +811,8 @@ class Stream(Collection):
         )
         if self._tail is not None:
             size += sum(block_bytes(fields) + sum(map(block_bytes, fields)) for _, fields in self._tail.entries)
+        if self.producers is not None:
+            size += self.producers.size_bytes()
         return size + sum(group.size_bytes() for group in self.groups.values())
 
 
@@ -810,13 +839,15 @@ _Id = tuple[int, int]
 
 
 class _Head(msgspec.Struct, array_like=True, gc=False):
-    """The first piece. `nodes`: how many follow, each in two pieces. Then come the groups."""
+    """The first piece. `nodes`: how many follow, each in two pieces. Then come the producers and the groups.
+    `has_producers` is left out if it is false: version 10 of the machine does not have it."""
 
     last_id: _Id
     max_deleted_id: _Id
     entries_added: int
     length: int
     nodes: int
+    has_producers: bool = False
 
 
 class _NodePiece(msgspec.Struct, array_like=True, gc=False):

@@ -1,7 +1,8 @@
 """Consumer groups of a stream: which entries were delivered to which consumer and are not acknowledged yet.
 
 An entry is *pending* from its delivery until XACK. The group has a table of all its pending entries, and each consumer
-has one of its own. Both hold the same `Pending` objects.
+has one of its own. Both hold the same `Pending` objects. An entry that XNACK has given back has no consumer, and is only
+in the table of the group.
 
 All times are running times (`Context.time_ms`).
 """
@@ -10,12 +11,14 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
-from itertools import islice
+from heapq import heapify, heappop, heapreplace
+from itertools import islice, repeat, takewhile
 from operator import itemgetter
 from typing import Any, Final, Self
 
 import msgspec
 
+from raftkv.commands.numbers import INT64_MIN
 from raftkv.redis.engine.lazy_free import free_later, free_parts_later
 from raftkv.redis.engine.sizes import block_bytes
 
@@ -36,11 +39,19 @@ _PENDING_BYTES: Final = 200
 
 
 class Pending(msgspec.Struct, frozen=True, gc=False):
-    """A pending entry. `deliveries`: how often it was delivered."""
+    """A pending entry. `deliveries`: how often it was delivered.
 
-    consumer: bytes
+    Without a consumer, `delivered_ms` is before all real times, and tells in which order the entries were given back.
+    So such an entry is always old enough to be claimed.
+    """
+
+    consumer: bytes | None
     delivered_ms: int
     deliveries: int
+
+    def date_ms(self, date_ahead_ms: int) -> int:
+        """Return the date of the delivery. As in Redis, it is 0 without a consumer."""
+        return 0 if self.consumer is None else self.delivered_ms + date_ahead_ms
 
 
 class PendingTable:
@@ -51,13 +62,16 @@ class PendingTable:
     reads it. A copy shares the parts; each of the two copies a part before it changes it.
     """
 
-    __slots__ = ("_firsts", "_length", "_parts", "_shared", "_unordered")
+    __slots__ = ("_firsts", "_length", "_oldest_ms", "_parts", "_shared", "_unordered")
 
     def __init__(self) -> None:
         self._firsts: list[int] = []
         """For each part, an ID that is not above its first one, and above all IDs of the part before."""
 
         self._parts: list[dict[int, Pending]] = []
+        self._oldest_ms: list[int] = []
+        """For each part, a time that is not after any of its deliveries. Only `oldest` makes it exact."""
+
         self._length = 0
         self._shared: set[int] = set()
         """Ids of the dicts that another table may also use."""
@@ -80,7 +94,7 @@ class PendingTable:
         number = bisect_right(self._firsts, entry_id) - 1
         if number < 0:
             if not self._parts:
-                self._firsts, self._parts = [entry_id], [{entry_id: pending}]
+                self._firsts, self._parts, self._oldest_ms = [entry_id], [{entry_id: pending}], [pending.delivered_ms]
                 self._length = 1
                 return
             number = 0
@@ -91,6 +105,8 @@ class PendingTable:
             if entry_id < next(reversed(part)):
                 self._unordered.add(id(part))
         part[entry_id] = pending
+        if pending.delivered_ms < self._oldest_ms[number]:  # noqa: PLR1730
+            self._oldest_ms[number] = pending.delivered_ms
         if len(part) > _PART_MAX:
             self._split(number)
 
@@ -98,10 +114,13 @@ class PendingTable:
         """Add entries with ascending IDs above all others. All of them are the same `pending`."""
         if self._parts and len(self._parts[-1]) + len(ids) <= _PART_MAX:
             self._own_part(len(self._parts) - 1).update(dict.fromkeys(ids, pending))
+            if pending.delivered_ms < self._oldest_ms[-1]:  # noqa: PLR1730
+                self._oldest_ms[-1] = pending.delivered_ms
         else:
             for at in range(0, len(ids), _PART_MAX):
                 part = ids[at : at + _PART_MAX]
                 self._firsts.append(part[0])
+                self._oldest_ms.append(pending.delivered_ms)
                 self._parts.append(dict.fromkeys(part, pending))
         self._length += len(ids)
 
@@ -112,6 +131,7 @@ class PendingTable:
         place = len(items) // 2 if half else len(items) - 1
         self._parts[number : number + 1] = [dict(items[:place]), dict(items[place:])]
         self._firsts.insert(number + 1, items[place][0])
+        self._oldest_ms.insert(number + 1, self._oldest_ms[number])
 
     def _ordered_part(self, number: int) -> dict[int, Pending]:
         """Return a part, in the order of IDs."""
@@ -131,7 +151,7 @@ class PendingTable:
         self._length -= 1
         if not part:
             self._unordered.discard(id(part))
-            del self._parts[number], self._firsts[number]
+            del self._parts[number], self._firsts[number], self._oldest_ms[number]
         return pending
 
     def without(self, consumer: bytes) -> PendingTable:
@@ -141,6 +161,7 @@ class PendingTable:
             part = {at: each for at, each in self._ordered_part(number).items() if each.consumer != consumer}
             if part:
                 kept._firsts.append(next(iter(part)))
+                kept._oldest_ms.append(self._oldest_ms[number])
                 kept._parts.append(part)
                 kept._length += len(part)
         return kept
@@ -163,6 +184,25 @@ class PendingTable:
             else:
                 yield from part.items()
 
+    def oldest(self) -> Iterator[tuple[int, Pending]]:
+        """Yield (ID, pending entry) in the order of the deliveries, and then of the IDs. The table must not change
+        meanwhile. A part is read only when it may have the next entry."""
+        heap: list[tuple[int, int, Any]] = list(zip(self._oldest_ms, range(len(self._parts)), repeat(None)))
+        heapify(heap)
+        while heap:
+            _, number, rest = heap[0]
+            part = self._parts[number]
+            if rest is None:
+                rest = sorted([(each.delivered_ms, at) for at, each in part.items()], reverse=True)
+                self._oldest_ms[number] = rest[-1][0]
+            else:
+                entry_id = rest.pop()[1]
+                yield entry_id, part[entry_id]
+            if rest:
+                heapreplace(heap, (rest[-1][0], number, rest))
+            else:
+                heappop(heap)
+
     @property
     def first_id(self) -> int:
         """The lowest ID. There must be one."""
@@ -179,6 +219,7 @@ class PendingTable:
                 self._ordered_part(number)
         copied = PendingTable()
         copied._firsts, copied._parts, copied._length = self._firsts.copy(), self._parts.copy(), self._length
+        copied._oldest_ms = self._oldest_ms.copy()
         self._shared = set(map(id, self._parts))
         copied._shared = self._shared.copy()
         return copied
@@ -203,16 +244,18 @@ class ConsumerGroup:
         deleted. It serves XINFO's `lag`.
     consumers: name -> consumer.
     pending: all entries that were delivered and not acknowledged.
+    given_back: how often an entry was ever given back.
     owner: see `Stream.own_group`.
     """
 
-    __slots__ = ("_owner", "consumers", "entries_read", "last_id", "owner", "pending")
+    __slots__ = ("_owner", "consumers", "entries_read", "given_back", "last_id", "owner", "pending")
 
     def __init__(self, last_id: int, entries_read: int | None) -> None:
         self.last_id = last_id
         self.entries_read = entries_read
         self.consumers: dict[bytes, Consumer] = {}
         self.pending = PendingTable()
+        self.given_back = 0
         self.owner: object = None
         self._owner: object = None
         """The `owner` of those consumers that no copy of this group uses."""
@@ -233,7 +276,7 @@ class ConsumerGroup:
     def deliver(self, entry_id: int, consumer: bytes, now_ms: int, deliveries: int = 1) -> None:
         """Make an entry pending for `consumer`, and for nobody else."""
         before = self.pending.get(entry_id)
-        if before is not None and before.consumer != consumer:
+        if before is not None and before.consumer != consumer and before.consumer is not None:
             self.own_consumer(before.consumer).pending.pop(entry_id)
         pending = Pending(consumer, now_ms, deliveries)
         self.pending.put(entry_id, pending)
@@ -254,8 +297,19 @@ class ConsumerGroup:
         pending = self.pending.pop(entry_id)
         if pending is None:
             return False
-        self.own_consumer(pending.consumer).pending.pop(entry_id)
+        if pending.consumer is not None:
+            self.own_consumer(pending.consumer).pending.pop(entry_id)
         return True
+
+    def give_back(self, entry_id: int, deliveries: int) -> None:
+        """Make an entry pending without a consumer."""
+        self.acknowledge(entry_id)
+        self.given_back += 1
+        self.pending.put(entry_id, Pending(None, INT64_MIN + self.given_back, deliveries))
+
+    def without_consumer(self) -> Iterator[tuple[int, Pending]]:
+        """Yield (ID, pending entry) for those without a consumer, in the order in which they were given back."""
+        return takewhile(lambda item: item[1].consumer is None, self.pending.oldest() if self.given_back else ())
 
     def remove_consumer(self, name: bytes) -> int:
         """Remove a consumer together with its pending entries. Return how many these were."""
@@ -271,7 +325,7 @@ class ConsumerGroup:
 
     def copy(self) -> ConsumerGroup:
         copied = ConsumerGroup(self.last_id, self.entries_read)
-        copied.pending = self.pending.copy()
+        copied.pending, copied.given_back = self.pending.copy(), self.given_back
         copied.consumers = self.consumers.copy()
         self._owner, copied._owner = object(), object()
         return copied
@@ -283,15 +337,17 @@ class ConsumerGroup:
     # Snapshots
 
     def pieces(self, name: bytes) -> Iterator[bytes]:
-        """Yield the group as pieces of a snapshot: itself, then each consumer with its pending entries."""
-        last_id = divmod(self.last_id, 2**64)
-        yield _encode(_GroupHead(name, last_id, self.entries_read, len(self.consumers)))
+        """Yield the group as pieces of a snapshot: itself, then each consumer with its pending entries. If entries
+        were ever given back, those without a consumer follow, and an empty piece."""
+        head = name, divmod(self.last_id, 2**64), self.entries_read, len(self.consumers)
+        yield _encode((*head, self.given_back) if self.given_back else head)
         for consumer_name in sorted(self.consumers):
             consumer = self.consumers[consumer_name]
             yield _encode(_ConsumerHead(consumer_name, consumer.seen_ms, len(consumer.pending)))
-            items = consumer.pending.items()
-            while part := list(islice(items, _PENDING_IN_PIECE)):
-                yield _encode([(*divmod(at, 2**64), each.delivered_ms, each.deliveries) for at, each in part])
+            yield from _pending_pieces(consumer.pending.items())
+        if self.given_back:
+            yield from _pending_pieces(self.without_consumer())
+            yield b""
 
     @classmethod
     def from_pieces(cls, pieces: Iterator[bytes]) -> dict[bytes, Self]:
@@ -305,10 +361,12 @@ class ConsumerGroup:
                 consumer_head = _decode_consumer(next(pieces))
                 consumer = group.consumers[consumer_head.name] = Consumer(consumer_head.seen_ms)
                 while len(consumer.pending) < consumer_head.pending:
-                    for time_ms, sequence, delivered_ms, deliveries in _decode_pending(next(pieces)):
-                        item = (time_ms << 64 | sequence, Pending(consumer_head.name, delivered_ms, deliveries))
+                    for item in _pending_from(next(pieces), consumer_head.name):
                         consumer.pending.put(*item)
                         pending.append(item)
+            group.given_back = head.given_back
+            while group.given_back and (more := next(pieces)):
+                pending += _pending_from(more, None)
             for entry_id, each in sorted(pending, key=lambda item: item[0]):
                 group.pending.put(entry_id, each)
         return groups
@@ -317,11 +375,23 @@ class ConsumerGroup:
 _PENDING_IN_PIECE: Final = 100
 
 
+def _pending_pieces(items: Iterator[tuple[int, Pending]]) -> Iterator[bytes]:
+    while part := list(islice(items, _PENDING_IN_PIECE)):
+        yield _encode([(*divmod(at, 2**64), each.delivered_ms, each.deliveries) for at, each in part])
+
+
+def _pending_from(piece: bytes, consumer: bytes | None) -> list[tuple[int, Pending]]:
+    return [(time_ms << 64 | sequence, Pending(consumer, *rest)) for time_ms, sequence, *rest in _decode_pending(piece)]
+
+
 class _GroupHead(msgspec.Struct, array_like=True, gc=False):
+    """`given_back` is left out if it is 0: version 10 of the machine does not have it."""
+
     name: bytes
     last_id: tuple[int, int]
     entries_read: int | None
     consumers: int
+    given_back: int = 0
 
 
 class _ConsumerHead(msgspec.Struct, array_like=True, gc=False):

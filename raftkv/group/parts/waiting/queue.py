@@ -1,6 +1,6 @@
 """The leader's half of `clients.py`: one queue with the waiting clients of all members.
 
-An entry names the clients that may be served by it (`Batch.waiters`). They are found in two ways:
+An entry names the clients that may be served by it (`Batch.waiters`). They are found in three ways:
 
 before    A command writes a key that clients wait for. The entry of this command names as many of them as it may add
           elements. This is the usual way, and takes one commit.
@@ -8,6 +8,8 @@ after     Perhaps a queue can go on now: a client has just begun to wait, or an 
           applied. The leader then asks the machine whether the first client can be served (`Waiting.can_serve`).
           If so, the next entry names some clients of this queue. This way finds everything that cannot be seen in the
           words of a command, such as the keys that a script writes, and keys that expire or are evicted.
+in time   The machine says that the first client can be served at a later time (`Waiting.due_ms`). The leader looks at
+          the queue again when this time has come.
 
 A client is in one entry at a time. Otherwise two entries might serve it. The clients behind it in the queue wait
 meanwhile, so that the first one in the queue stays the first one to be served.
@@ -155,6 +157,9 @@ class WaitingQueue(Part):
         self._silent: dict[_Queue, None] = {}
         """Queues that could go on if their members were heard."""
 
+        self._due_ms: dict[_Queue, int] = {}
+        """Queue -> the running time from which it can go on, as of the last look at it."""
+
     def _forget_member(self, member: int) -> None:
         if self._reporters.pop(member, None) is not None:
             for client in [client for client in self.clients.values() if client.member == member]:
@@ -233,6 +238,7 @@ class WaitingQueue(Part):
 
     def _remove(self, queue: _Queue) -> None:
         self._to_look_at.pop(queue, None)
+        self._due_ms.pop(queue, None)
         queues = self._queues[queue.key]
         queues.remove(queue)
         if not queues:
@@ -344,7 +350,9 @@ class WaitingQueue(Part):
                 self._look_at(self._others.pop(), chosen)
 
     def _look_at(self, queue: _Queue, chosen: dict[_Client, None]) -> None:
-        if not queue.clients or queue.clients[0].is_carried or not self._can_serve(queue.clients[0].waiter):
+        if not queue.clients or queue.clients[0].is_carried:
+            return
+        if not self._can_serve(queue.clients[0].waiter) and not self._is_due(queue):
             return
         before = len(chosen)
         self._take(queue, SERVED_AFTERWARDS_MAX, chosen)
@@ -360,6 +368,20 @@ class WaitingQueue(Part):
             self.group.report("can_serve", error)
             return False
 
+    def _is_due(self, queue: _Queue) -> bool:
+        """Note from when time alone lets a queue go on, and return whether this time has come."""
+        self._due_ms.pop(queue, None)
+        try:
+            due_ms = waiting_of(self._machine).due_ms(queue.clients[0].waiter) if queue.clients else None
+        except (Fatal, MemoryError):
+            raise
+        except Exception as error:
+            self.group.report("due_ms", error)
+            return False
+        if due_ms is not None:
+            self._due_ms[queue] = due_ms
+        return due_ms is not None and due_ms <= self._state.time.now_ms
+
     def on_applied(self, applied: Applied) -> None:
         while self._steps and self._steps[0].index <= applied.context.index:
             tickets = {ticket for ticket, _ in applied.context.served}
@@ -370,10 +392,10 @@ class WaitingQueue(Part):
                 client.is_carried = False
                 if client.waiter.ticket in tickets:
                     self._on_served(client)
-            for client in step.carried:
-                if client.waiter.ticket not in tickets:
-                    for queue in client.queues:  # they have nothing left, or this client would have got it
-                        self._to_look_at.pop(queue, None)
+            unserved = (client for client in step.carried if client.waiter.ticket not in tickets)
+            for queue in dict.fromkeys(queue for client in unserved for queue in client.queues):
+                self._to_look_at.pop(queue, None)  # it has nothing left, or this client would have got it
+                self._is_due(queue)
         if applied.context.removed and self.clients:  # last, because this may have happened after all serving
             self._look_again(applied.context.removed)
             self.wake()
@@ -391,7 +413,12 @@ class WaitingQueue(Part):
             self._to_look_at.update(dict.fromkeys(self._queues[key]))
 
     def on_tick(self, tick: Tick) -> None:
-        """Look again at the queues whose members were silent."""
+        """Look again at the queues whose members were silent, and at those whose time has come."""
+        now_ms = self._state.time.now_ms
+        for queue in [queue for queue, due_ms in self._due_ms.items() if due_ms <= now_ms]:
+            del self._due_ms[queue]
+            self._to_look_at[queue] = None
+            self.wake()
         if self._silent:
             self._to_look_at.update(self._silent)
             self._silent.clear()
