@@ -21,6 +21,13 @@ _CONDITIONS: Final = {
 
 _DEADLINES: Final = frozenset({b"EX", b"PX", b"EXAT", b"PXAT"})
 
+_XADD_OPTIONS: Final = {
+    **dict.fromkeys((b"NOMKSTREAM", b"KEEPREF", b"DELREF", b"ACKED"), 1),
+    **dict.fromkeys((b"MAXLEN", b"MINID", b"LIMIT", b"IDMPAUTO"), 2),
+    b"IDMP": 3,
+}
+"""Option -> how many words it takes, without ``~`` or ``=``."""
+
 
 def as_known(words: Words) -> tuple[list[Words], bool]:
     """Return commands that do the same together, and whether fields of a hash lose their times to live. If there are
@@ -39,7 +46,23 @@ def as_known(words: Words) -> tuple[list[Words], bool]:
             return [[b"HDEL", key, *fields]], False
         case [b"HPEXPIREAT" | b"HPERSIST" as name, *_]:
             return [], name == b"HPEXPIREAT"
+        case [b"XADD", *_]:
+            return _without_producer(words), False
+        case [b"XIDMPRECORD", *_]:
+            return [], False
     return [words], False
+
+
+def _without_producer(words: Words) -> list[Words]:
+    """Return an XADD without IDMP and IDMPAUTO, which do not go with the ID that the server has put in. The server also
+    sends repeated messages. They still have ``*``, and have added nothing."""
+    kept, at = words[:2], 2
+    while at < len(words) - 1 and (size := _XADD_OPTIONS.get(words[at].upper(), 0)):
+        if not words[at].upper().startswith(b"IDMP"):
+            size += words[at + 1] in (b"~", b"=")
+            kept += words[at : at + size]
+        at += size
+    return [] if len(kept) < at and words[at : at + 1] == [b"*"] else [kept + words[at:]]
 
 
 def _unconditional(options: Words) -> Words:

@@ -24,9 +24,10 @@ from raftkv.redis.differences import ENCODINGS_HERE, REENCODED, REENCODING, STOR
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.rdb.payload import value_of
-from raftkv.redis.rdb.type_numbers import HASH, LIST_QUICKLIST_2, SET, SET_INTSET, STREAM_2, ZSET_2, ZSET_LISTPACK
+from raftkv.redis.rdb.type_numbers import HASH, LIST_QUICKLIST_2, SET, SET_INTSET, STREAMS, ZSET_2, ZSET_LISTPACK
 from raftkv.redis.registry import ROWS
 from raftkv.redis.types.stream import Stream
+from raftkv.redis.types.stream_producers import Producers
 from tests.redis_machine.lines import (
     bitmaps,
     blocking,
@@ -155,7 +156,20 @@ def same_reply(argv: Argv, ours: Any, theirs: Any, sent_names: set[str] | frozen
         return True
     if name in (b"xinfo", b"xpending"):
         return _shown(_without_times(ours)) == _shown(_without_times(theirs))
+    if name == b"xreadgroup" and b"CLAIM" in argv:
+        return _shown(_claimed(ours)) == _shown(_claimed(theirs))
     return _shown(ours) == _shown(theirs)
+
+
+def _claimed(reply: Any) -> Any:
+    """Remove the idle times from a reply with CLAIM, and the order that follows from them."""
+    if isinstance(reply, dict):
+        return {name: _claimed(each) for name, each in reply.items()}
+    if not isinstance(reply, list):
+        return reply
+    if all(isinstance(each, list) and len(each) == 4 for each in reply):
+        return sorted([entry_id, fields, deliveries] for entry_id, fields, _, deliveries in reply)
+    return [_claimed(each) for each in reply]
 
 
 _TIMES = (b"idle", b"seen-time", b"radix-tree-nodes")
@@ -189,7 +203,7 @@ def _same_value(argv: Argv, ours: bytes, theirs: bytes, sent_names: set[str] | f
     types = {ours[0], theirs[0]}
     if types <= {ZSET_2, ZSET_LISTPACK} and argv[1] == geo.FAR:
         return True  # the comparison of ZRANGE finds a difference that is too large
-    if types == {STREAM_2}:
+    if types <= set(STREAMS):
         return bool(_stream_digest(ours) == _stream_digest(theirs))
     may_differ = [*_NOT_ONE_DUMP]
     if "restore" in sent_names:
@@ -213,13 +227,17 @@ def _stream_digest(payload: bytes) -> Any:
         name: (
             group.last_id,
             group.entries_read,
+            [at for at, _ in group.without_consumer()],
             [(at, each.consumer, each.deliveries) for at, each in group.pending.items()],
             {consumer: [at for at, _ in each.pending.items()] for consumer, each in sorted(group.consumers.items())},
         )
         for name, group in sorted(stream.groups.items())
     }
     numbers = (stream.length, stream.first_id, stream.last_id, stream.max_deleted_id, stream.entries_added)
-    return numbers, groups, [(first, entries) for first, _, entries in stream.nodes()]
+    producers = Producers() if stream.producers is None else stream.producers
+    sent = {producer: [entry_id for _, entry_id in messages] for producer, messages in producers.each()}
+    numbers += (producers.duration_s, producers.size_max, producers.added, producers.duplicates)
+    return numbers, groups, sent, [(first, entries) for first, _, entries in stream.nodes()]
 
 
 def _same_or_near(ours: Any, theirs: Any) -> bool:

@@ -31,7 +31,7 @@ def as_in_redis_7(server: Server, argv: Argv, ours: Any, theirs: Any) -> Any:
     if server.kind == "redis7":
         return theirs
     line = [word.lower() for word in argv]
-    theirs = _fields(theirs) if line[0] == b"xinfo" else _dump(line, theirs)
+    theirs = _fields(theirs, _lacking(ours)) if line[0] == b"xinfo" else _dump(line, theirs)
     theirs = _digits(line, ours, _object(line, ours, theirs))
     return _other_checks(line, ours, _error_texts(ours, theirs, server.kind), server.kind)
 
@@ -67,13 +67,18 @@ def _digits(line: Argv, ours: Any, theirs: Any) -> Any:
     return ours if ours in (*texts, *map(float, texts)) else theirs
 
 
-def _fields(theirs: Any) -> Any:
+def _lacking(ours: Any) -> frozenset[bytes]:
+    """Return the newer fields that our reply to XINFO does not have."""
+    return frozenset(name for name in NEWER_FIELDS if not isinstance(ours, list | dict) or name not in ours)
+
+
+def _fields(theirs: Any, lacking: frozenset[bytes]) -> Any:
     if isinstance(theirs, dict):
-        return {name: _fields(each) for name, each in theirs.items() if name not in NEWER_FIELDS}
+        return {name: _fields(each, lacking) for name, each in theirs.items() if name not in lacking}
     if not isinstance(theirs, list):
         return theirs
-    named = {at for at in range(0, len(theirs), 2) if isinstance(theirs[at], bytes) and theirs[at] in NEWER_FIELDS}
-    return [_fields(each) for at, each in enumerate(theirs) if at - at % 2 not in named]
+    named = {at for at in range(0, len(theirs), 2) if isinstance(theirs[at], bytes) and theirs[at] in lacking}
+    return [_fields(each, lacking) for at, each in enumerate(theirs) if at - at % 2 not in named]
 
 
 def _error_texts(ours: Any, theirs: Any, kind: str) -> Any:

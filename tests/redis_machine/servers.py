@@ -19,6 +19,8 @@ KINDS: Final = ("redis7", "redis8", "valkey")
 ONLY: Final[dict[str, str]] = {
     **{f"BITOP {word}": "redis8" for word in ("DIFF", "DIFF1", "ANDOR", "ONE")},
     "MSETEX": "redis8",
+    "XREAD +": "redis8 valkey",
+    "XREADGROUP +": "redis8 valkey",
 }
 """A command, or a command and one of its words -> the kinds of servers that get such lines. For example
 `"XREAD +": "redis8 valkey"`."""

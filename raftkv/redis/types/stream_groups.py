@@ -1,8 +1,8 @@
 """Consumer groups of a stream: which entries were delivered to which consumer and are not acknowledged yet.
 
 An entry is *pending* from its delivery until XACK. The group has a table of all its pending entries, and each consumer
-has one of its own. Both hold the same `Pending` objects. An entry that XNACK has given back has no consumer, and is only
-in the table of the group.
+has one of its own. Both hold the same `Pending` objects. An entry that XNACK has given back has no consumer, and is
+only in the table of the group.
 
 All times are running times (`Context.time_ms`).
 """
@@ -105,7 +105,7 @@ class PendingTable:
             if entry_id < next(reversed(part)):
                 self._unordered.add(id(part))
         part[entry_id] = pending
-        if pending.delivered_ms < self._oldest_ms[number]:  # noqa: PLR1730
+        if pending.delivered_ms < self._oldest_ms[number]:
             self._oldest_ms[number] = pending.delivered_ms
         if len(part) > _PART_MAX:
             self._split(number)
@@ -114,7 +114,7 @@ class PendingTable:
         """Add entries with ascending IDs above all others. All of them are the same `pending`."""
         if self._parts and len(self._parts[-1]) + len(ids) <= _PART_MAX:
             self._own_part(len(self._parts) - 1).update(dict.fromkeys(ids, pending))
-            if pending.delivered_ms < self._oldest_ms[-1]:  # noqa: PLR1730
+            if pending.delivered_ms < self._oldest_ms[-1]:
                 self._oldest_ms[-1] = pending.delivered_ms
         else:
             for at in range(0, len(ids), _PART_MAX):

@@ -56,6 +56,20 @@ claim_options = words(
     most=2,
 )
 many_entries = st.integers(1, 3).map(lambda number: b"x" * (1500 * number))
+references = st.sampled_from([[], [], [], [b"KEEPREF"], [b"DELREF"], [b"acked"], [b"ACKED"], [b"ACKED", b"DELREF"]])
+counted_ids = st.tuples(st.sampled_from([0] * 12 + [1, -1]), ids).map(
+    lambda drawn: [b"IDS", b"%d" % (len(drawn[1]) + drawn[0]), *drawn[1]]
+)
+claim = st.one_of(
+    st.tuples(st.just(b"CLAIM"), idle).map(list),
+    st.tuples(st.just(b"CLAIM"), st.just(b"999999999999"), st.just(b"COUNT"), small_integer_text).map(list),
+)
+"""COUNT is not for entries that were just delivered: which of them is the oldest depends on two clocks."""
+sender = words(
+    (b"IDMP", st.sampled_from([b"p", b"q", b""]), field), (b"IDMPAUTO", st.sampled_from([b"p", b""])), most=2
+)
+_AHEAD = b"redis.pcall('xadd', KEYS[1], '9000000000000-0', 'f', 'v') return redis.pcall(unpack(ARGV))"
+"""Runs a line on a stream whose last ID is in the future. There, ``*`` does not depend on the clock."""
 
 _GROUP_LINES = (
     line(
@@ -82,19 +96,51 @@ _GROUP_LINES = (
 )
 
 LINES: dict[str, st.SearchStrategy[Argv]] = {
-    "xadd": line("xadd", key, words(b"NOMKSTREAM", most=1), maybe_trimming, new_id, pairs),
+    "xadd": st.one_of(
+        line("xadd", key, words(b"NOMKSTREAM", most=1), maybe_trimming, new_id, pairs),
+        line("xadd", key, references, maybe_trimming, new_id, pairs),
+        line("eval", _AHEAD, b"1", b"b", b"xadd", b"b", sender, st.sampled_from([b"*"] * 9 + [b"1-*"]), b"f", field),
+    ),
+    "xcfgset": line(
+        "xcfgset",
+        any_key,
+        words((b"IDMP-MAXSIZE", small_integer_text), (b"IDMP-DURATION", st.sampled_from([b"0", b"99", b"100"])), b"x"),
+    ),
+    "xdelex": line("xdelex", key, references, counted_ids),
+    "xackdel": line("xackdel", key, group, references, counted_ids),
+    "xnack": line(
+        "xnack",
+        key,
+        group,
+        st.sampled_from([b"SILENT", b"FAIL", b"FATAL"] * 3 + [b"x"]),
+        counted_ids,
+        words(b"FORCE", (b"RETRYCOUNT", small_integer_text), most=2),
+    ),
     "xlen": line("xlen", key),
     "xrange": line("xrange", key, limit, limit, count),
     "xrevrange": line("xrevrange", key, limit, limit, count),
-    "xread": line("xread", count, st.one_of(streams, streams, streams, st.just([b"STREAMS", b"a"]))),
+    "xread": line(
+        "xread", count, st.one_of(streams, streams, st.sampled_from([[b"STREAMS", b"a"], [b"STREAMS", b"a", b"+"]]))
+    ),
     "xdel": line("xdel", key, ids),
-    "xtrim": line("xtrim", key, trimming, words((b"LIMIT", b"1"), (b"MINID", b"1"), b"foo", most=1)),
+    "xtrim": st.one_of(
+        line("xtrim", key, trimming, words((b"LIMIT", b"1"), (b"MINID", b"1"), b"foo", most=1)),
+        line("xtrim", key, trimming, references),
+    ),
     "xsetid": line(
         "xsetid", key, any_id, words((b"ENTRIESADDED", integer_text), (b"MAXDELETEDID", any_id), b"3", most=2)
     ),
     "xgroup": st.one_of(*_GROUP_LINES),
-    "xreadgroup": line(
-        "xreadgroup", b"GROUP", group, consumer, words(b"NOACK", (b"COUNT", small_integer_text), most=2), group_streams
+    "xreadgroup": st.one_of(
+        line(
+            "xreadgroup",
+            b"GROUP",
+            group,
+            consumer,
+            words(b"NOACK", (b"COUNT", small_integer_text), most=2),
+            group_streams,
+        ),
+        line("xreadgroup", b"GROUP", group, consumer, words(b"NOACK", most=1), claim, group_streams),
     ),
     "xack": line("xack", key, group, ids),
     "xpending": line(

@@ -84,7 +84,7 @@ def test_entries_without_a_consumer() -> None:
     """XNACK of Redis 8.8 takes them from their consumer. Others must still get them."""
     client = MachineClient()
     assert client.call(b"RESTORE", b"s", b"0", stream(27)) == OK
-    assert client.call(*b"XPENDING s g".split()) == [2, b"5-1", b"5-2", [[b"", b"1"], [b"ann", b"1"]]]
+    assert client.call(*b"XPENDING s g".split()) == [2, b"5-1", b"5-2", [[b"ann", b"1"]]]
     assert client.call(*b"XAUTOCLAIM s g ben 60000 0 JUSTID".split())[1] == [b"5-2"]
     assert client.call(*b"XACK s g 5-1 5-2".split()) == 2
 
