@@ -308,6 +308,15 @@ def test_members_of_an_older_version_do_not_know_the_size_of_nodes() -> None:
     assert machine.settings()["stream_node_max_entries"] == 100
 
 
+def test_trimming_ends_before_a_node_with_a_deleted_entry(client: MachineClient) -> None:
+    for number in range(1, 251):
+        ask(client, f"XADD s {number}-0 f v")
+    ask(client, "XDEL s 150")
+    assert ask(client, "XTRIM s MINID 101") == 100
+    assert ask(client, "XTRIM s MINID 101") == 0
+    assert ask(client, "XLEN s") == len(ask(client, "XRANGE s - +")) == 149  # type: ignore
+
+
 def test_a_command_delivers_a_limited_number_of_entries(client: MachineClient, monkeypatch: pytest.MonkeyPatch) -> None:
     """A million entries at once would stop all members for seconds."""
     monkeypatch.setattr(stream_groups, "DELIVERED_MAX", 20)

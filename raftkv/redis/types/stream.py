@@ -561,7 +561,8 @@ class Stream(Collection):
                 tail.forget_first(gone)
                 self._note_gone_from_tail(gone)
             elif gone < count:
-                self._put_node(whole, self._nodes[whole].without_first(gone))
+                if gone:
+                    self._put_node(whole, self._nodes[whole].without_first(gone))
             else:
                 self.length -= count
                 whole += 1
