@@ -525,7 +525,29 @@ DIFFERENCES: Final = (
         "each member carries out the command, and to deliver a million entries takes seconds",
     ),
     KeyDifference(
-        "XCLAIM",
+        "XREADGROUP with CLAIM",
+        "entries that were delivered in the same millisecond come in the order of their IDs. If it meets more than 100 "
+        "pending entries that were deleted, it removes them as XAUTOCLAIM does; a waiting client may then get null",
+        "otherwise each member would look at them again with each call",
+    ),
+    KeyDifference(
+        "XADD with ACKED",
+        "stops trimming after about 10,000 entries that are still pending. XTRIM does not",
+        "if a consumer acknowledges nothing, each XADD would walk through the whole stream",
+    ),
+    KeyDifference(
+        "XADD with IDMP or IDMPAUTO",
+        "forgets a message exactly after its time, and frees its memory during later such commands. IDMPAUTO does not "
+        "recognise messages in a stream that was restored from Redis, nor the other way round",
+        "all members must forget at the same moment, and IDMPAUTO uses another hash function",
+    ),
+    KeyDifference(
+        "XREAD and XREADGROUP with MAXSIZE",
+        "the size of an entry is estimated: its words, 7 bytes for each of them, and 32 more",
+        "members count before the reply is written",
+    ),
+    KeyDifference(
+        "XCLAIM, XNACK",
         "refused with more than 50,000 IDs",
         "each entry may be in another node of the stream, and each member has to read them all",
     ),
@@ -591,7 +613,8 @@ _STORED: Final = "scripts can store the reply, so it must be the same on members
 NEWER_DIFFERENCES: Final = (
     KeyDifference(
         "DUMP, FUNCTION DUMP",
-        "the payload has version 10 and the forms of Redis 7.0, also for streams and for the texts of scores",
+        "the payload has version 10 and the forms of Redis 7.0, also for streams and for the texts of scores. "
+        "Only what Redis 7.0 cannot have gets a newer form: fields that expire, IDMP, XNACK",
         "every server from Redis 7.0 on can restore it",
     ),
     KeyDifference(
@@ -607,7 +630,12 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "XINFO",
-        "lacks `inactive`, `active-time`, `nacked-count`, and the fields about idempotent producers",
+        "lacks `inactive`, `active-time` and `nacked-count`. Fields about producers come after IDMP or XCFGSET",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "XGROUP with ENTRIESREAD above the number of entries ever added",
+        "keeps the number; Redis 8 lowers it",
         _AS_IN_7,
     ),
     KeyDifference(

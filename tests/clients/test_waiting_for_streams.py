@@ -176,3 +176,53 @@ def test_waiting_reads_do_not_fill_the_memory(cluster: Cluster, monkeypatch: pyt
     assert cluster.connect().call(*line) == TOO_MANY_WAIT
     cluster.connect().ask("XADD s 1-1 a b")
     assert reader.receive() == [[b"s", [[b"1-1", [b"a", b"b"]]]]]
+
+
+def claimed(client: Client) -> list[bytes]:
+    [[_, entries]] = client.receive()
+    return [entry[0] for entry in entries]
+
+
+def test_clients_get_entries_that_become_old_enough(cluster: Cluster) -> None:
+    """The entry becomes pending while they wait, and nothing is written after that."""
+    producer = cluster.connect()
+    producer.ask("XGROUP CREATE s g 0 MKSTREAM")
+    first, patient, second, third = (
+        wait_for(cluster, f"XREADGROUP GROUP g {number} BLOCK 0 CLAIM {idle_ms} STREAMS s >")
+        for number, idle_ms in enumerate((500, 60_000, 500, 500))
+    )
+    producer.ask("XADD s 1-1 a b")
+    cluster.run()
+    assert claimed(first) == [b"1-1"]
+    for client in (second, third):
+        last_index = cluster.replicas[1].node.log.last_index
+        cluster.advance(350)
+        assert client.is_silent
+        assert cluster.replicas[1].node.log.last_index == last_index
+        cluster.advance(250)
+        assert claimed(client) == [b"1-1"]
+    assert patient.is_silent
+    assert producer.ask("XNACK s g FAIL IDS 1 1-1") == 1
+    cluster.run()
+    assert claimed(patient) == [b"1-1"]
+
+
+def test_acknowledged_and_deleted_entries_wake_nobody(cluster: Cluster) -> None:
+    producer = cluster.connect()
+    producer.pipeline("XADD s 1 a b", "XADD s 2 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g ann STREAMS s >")
+    session = producer.ask("RAFT.SESSION OPEN")
+    client = wait_for(cluster, f"RAFT.ONCE {session} 1 XREADGROUP GROUP g bob BLOCK 0 CLAIM 200 STREAMS s >")
+    producer.pipeline("XACK s g 1", "XDEL s 2")
+    cluster.advance(400)
+    assert client.is_silent
+    producer.call(b"EVAL", b"redis.call('XCLAIM', 's', 'g', 'ann', 0, 1, 'FORCE')", b"0")
+    cluster.advance(400)
+    assert claimed(client) == [b"1-0"]
+
+
+def test_a_waiting_read_keeps_its_limits(cluster: Cluster) -> None:
+    limited = wait_for(cluster, "XREAD BLOCK 0 MAXCOUNT 1 STREAMS s $")
+    newest = wait_for(cluster, "XREAD BLOCK 0 STREAMS s +")
+    cluster.connect().pipeline("MULTI", "XADD s 1 a b", "XADD s 2 a b", "EXEC")
+    cluster.run()
+    assert (claimed(limited), claimed(newest)) == ([b"1-0"], [b"2-0"])

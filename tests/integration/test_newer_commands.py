@@ -165,3 +165,29 @@ def test_redis_py_finds_hot_keys(redis_py: Any) -> None:
 def test_valkey_py_finds_one_shard(redirecting: Cluster) -> None:
     with valkey.ValkeyCluster("127.0.0.1", redirecting.wait_leader().port) as client:
         assert len(set(client.cluster_myshardid(target_nodes=client.ALL_NODES).values())) == 1
+
+
+def test_redis_py_works_off_a_stream(redis_py: Any) -> None:
+    first = redis_py.xadd("s", {"job": 1}, idmp=("producer", b"1"))
+    assert redis_py.xadd("s", {"job": 1}, idmp=("producer", b"1")) == first
+    assert redis_py.xcfgset("s", idmp_duration=60, idmp_maxsize=10)
+    second = redis_py.xadd("s", {"job": 2}, idmpauto="producer", maxlen=9, ref_policy="ACKED")
+    assert redis_py.xinfo_stream("s")["iids-duplicates"] == 1
+    assert second in str(redis_py.xread({"s": "+"}))
+    assert second not in str(redis_py.xread({"s": 0}, max_count=1, max_size=1000))
+    redis_py.xgroup_create("s", "g", 0)
+    redis_py.xreadgroup("g", "ann", {"s": ">"}, max_count=2)
+    assert redis_py.xnack("s", "g", "FAIL", second, retrycount=3) == 1
+    assert second in str(redis_py.xreadgroup("g", "bob", {"s": ">"}, claim_min_idle_time=60_000))
+    assert first in str(redis_py.xreadgroup("g", "bob", {"s": ">"}, count=1, block=0, claim_min_idle_time=200))
+    assert redis_py.xtrim("s", maxlen=0, approximate=False, ref_policy="ACKED") == 0
+    assert redis_py.xackdel("s", "g", first, ref_policy="ACKED") == [1]
+    assert redis_py.xdelex("s", first, second, ref_policy="DELREF") == [-1, 1]
+    assert redis_py.xpending("s", "g")["pending"] == 0
+
+
+def test_valkey_py_reads_the_newest_entry(valkey_py: Any) -> None:
+    """valkey-py 6.2 has no method for the newer commands of streams."""
+    valkey_py.xadd("s", {"job": 1})
+    newest = valkey_py.xadd("s", {"job": 2})
+    assert valkey_py.xread({"s": "+"}) == [["s", [(newest, {"job": "2"})]]]

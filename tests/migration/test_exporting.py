@@ -13,6 +13,7 @@ from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE
 from raftkv.migration import exporting
 from raftkv.migration.exporting import export
+from raftkv.redis.rdb.type_numbers import STREAM_2
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import FrameEncoder
 from tests.migration.files import store
@@ -80,6 +81,17 @@ def test_values_of_all_sizes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         command = b"GET" if name == b"sparse" else b"DUMP"
         assert carrier.call(0, command, name)[:] == source.call(command, name)[:], name
     assert carrier.call(9, "GET", "elsewhere") == b"1"
+
+
+def test_streams_get_the_form_of_redis_7(tmp_path: Path) -> None:
+    source, carrier = MachineClient(), MachineCarrier()
+    source.date_ahead_ms = carrier.client.date_ahead_ms = DATE_AHEAD_MS
+    entry_id = source.call(*b"XADD s IDMP p a * f v".split())
+    source.call(*b"XGROUP CREATE s g $".split())
+    source.call(*b"XNACK s g FAIL FORCE IDS 1".split(), entry_id)
+    assert load(carrier, store(tmp_path, exported(backup_of(source, tmp_path / "backup")))).is_complete
+    assert carrier.call(0, "DUMP", "s")[0] == STREAM_2
+    assert carrier.call(0, "XAUTOCLAIM", "s", "g", "ann", "9999999999", "0", "JUSTID")[1] == [entry_id]
 
 
 def test_a_backup_that_cannot_be_exported(tmp_path: Path) -> None:

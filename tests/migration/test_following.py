@@ -170,6 +170,10 @@ def test_too_many_commands_that_are_refused() -> None:
         ("HGETDEL h FIELDS 2 f g", ["HDEL h f g"], False),
         ("HPEXPIREAT h 5 NX FIELDS 1 f", [], True),
         ("HPERSIST h FIELDS 1 f", [], False),
+        ("XADD s IDMP p = MAXLEN = 8 5-1 IDMP v", ["XADD s MAXLEN = 8 5-1 IDMP v"], False),
+        ("XADD s ACKED idmpauto p * f v", [], False),
+        ("XADD s * IDMP v", ["XADD s * IDMP v"], False),
+        ("XIDMPRECORD s p a 5-1", [], False),
         ("INCR k", ["INCR k"], False),
     ],
 )

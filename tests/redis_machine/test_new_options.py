@@ -19,7 +19,8 @@ from raftkv.redis.scripting.calls import NOT_ALLOWED, UNKNOWN, WRONG_ARITY
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, MachineClient, arity, context, error, words
 from tests.support.cluster import Cluster
 
-DATA: Final = ("SET k a", "HSET h a 1", "ZADD z 1 a", "GEOADD g 1 1 bypolygon")
+DATA: Final = ("SET k a", "HSET h a 1", "ZADD z 1 a", "GEOADD g 1 1 bypolygon", "XADD s 1 f v", "XGROUP CREATE s g 0")
+INVALID_ID: Final = error("Invalid stream ID specified as stream command argument")
 
 NEW_OPTIONS: Final[dict[str, Error]] = {
     "SET k b IFEQ a": SYNTAX,
@@ -40,6 +41,16 @@ NEW_OPTIONS: Final[dict[str, Error]] = {
     "ZINTERSTORE d 1 z AGGREGATE count AGGREGATE SUM": SYNTAX,
     "GEOSEARCH g BYPOLYGON 3 0 0 3 0 3 4": SYNTAX,
     "GEOSEARCHSTORE d g BYPOLYGON 3 0 0 3 0 3 4": SYNTAX,
+    **dict.fromkeys(
+        ("XADD s ACKED * f v", "XADD s MAXLEN ~ 0 LIMIT 1 keepref * f v", "XADD s NOMKSTREAM IDMP p 1 * f v"),
+        INVALID_ID,
+    ),
+    "XADD s IDMPAUTO p 9 f v": INVALID_ID,
+    "XTRIM s MAXLEN 0 DELREF": SYNTAX,
+    "XREAD STREAMS s +": INVALID_ID,
+    "XREAD MAXSIZE 1 STREAMS s 0": SYNTAX,
+    "XREADGROUP GROUP g c CLAIM 0 STREAMS s >": SYNTAX,
+    "XREADGROUP GROUP g c MAXCOUNT 1 STREAMS s >": SYNTAX,
     "SCRIPT SHOW 1": error("unknown subcommand 'SHOW'. Try SCRIPT HELP."),
 }
 """A line with a new option or subcommand -> the reply of raftkv 0.2.0 after `DATA`."""
@@ -52,6 +63,9 @@ OLD_LINES: Final = (
     "ZINTERSTORE count 1 count",
     "GEOSEARCH g FROMMEMBER bypolygon BYRADIUS 1 m",
     "SCRIPT EXISTS show",
+    "XADD acked MAXLEN ~ 5 * idmp acked",
+    "XREADGROUP GROUP g claim STREAMS s >",
+    "XREAD STREAMS maxcount + 0 0",
 )
 """Correct lines in which the word of a new option means something else."""
 
@@ -119,6 +133,7 @@ def test_clients_are_refused_until_the_last_member_is_upgraded(upgrading: Cluste
     assert "this form of 'set' needs version" in client.ask(f"RAFT.ONCE {session} 1 SET k b IFEQ a").text
     assert "this form of 'set' needs version" in client.pipeline("MULTI", "DEL k", "SET k b IFEQ a", "EXEC")[-1].text
     assert client.ask("DELEX k IFEQ a").text.startswith("ERR unknown command"), "phpredis then runs its script"
+    assert "member 3 has version 10" in client.ask("XREADGROUP GROUP g c BLOCK 0 CLAIM 9 STREAMS s >").text
     assert [reply for reply in client.pipeline(*OLD_LINES) if isinstance(reply, Error)] == []
     upgrading.replicas[1].on_link_up(3, NEWEST)
     upgrading.advance(100)

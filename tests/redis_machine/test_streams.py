@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from raftkv.commands.replies import OK, Error, KeyedReplies, LazyItems, Reply, stream_id_text
 from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import configure_command
-from raftkv.redis.commands import costs, stream_groups
+from raftkv.redis.commands import costs, stream_delivery, stream_groups
 from raftkv.redis.commands.stream_ids import parse_id
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import LISTED_MAX
@@ -320,6 +320,7 @@ def test_trimming_ends_before_a_node_with_a_deleted_entry(client: MachineClient)
 def test_a_command_delivers_a_limited_number_of_entries(client: MachineClient, monkeypatch: pytest.MonkeyPatch) -> None:
     """A million entries at once would stop all members for seconds."""
     monkeypatch.setattr(stream_groups, "DELIVERED_MAX", 20)
+    monkeypatch.setattr(stream_delivery, "DELIVERED_MAX", 20)
     ask(client, "XGROUP CREATE s g 0 MKSTREAM")
     for number in range(1, 51):
         ask(client, f"XADD s {number}-0 f v")

@@ -19,11 +19,12 @@ from raftkv.redis.rdb.read import read_value
 from raftkv.redis.rdb.write import write_value
 
 VERSION: Final = 10
-"""The version of RDB in Redis 7.0. DUMP writes it, except for hashes with fields that expire."""
+"""The version of RDB in Redis 7.0. DUMP writes it, except for values that Redis 7.0 cannot have."""
 
 VERSION_OF_REDIS_8: Final = 12
 """The first version with fields that expire. Redis 7.4 has it, too."""
 
+_VERSION_OF_REDIS_8_8: Final = 14
 _NEWEST_VERSION: Final = 80
 """The newest version that RESTORE reads. Redis 8.8 writes version 14, and Valkey 9 writes version 80. New versions only
 add types, and a type that raftkv does not know is refused."""
@@ -45,6 +46,8 @@ def payload_of(value: Value, date_ahead_ms: int = 0) -> bytes:
     writer = FieldWriter(date_ahead_ms)
     type_number = write_value(writer, value)
     version = VERSION_OF_REDIS_8 if type_number in type_numbers.EXPIRING_HASHES else VERSION
+    if type_number == type_numbers.STREAM_5:
+        version = _VERSION_OF_REDIS_8_8
     return with_footer(bytes((type_number,)) + b"".join(writer.parts), version)
 
 

@@ -72,12 +72,18 @@ def test_old_streams_are_read_as_by_redis(redis: RespConnection, type_number: in
     assert shown(client) == shown(redis)
 
 
-@pytest.mark.parametrize("type_number", [21, 26])
-def test_what_newer_versions_add_is_ignored(type_number: int) -> None:
+def test_the_time_of_the_last_delivery_is_ignored() -> None:
     client, other = MachineClient(), MachineClient()
-    assert client.call(b"RESTORE", b"s", b"0", stream(type_number)) == OK
+    assert client.call(b"RESTORE", b"s", b"0", stream(21)) == OK
     assert other.call(b"RESTORE", b"s", b"0", stream(19)) == OK
     assert shown(client) == shown(other)
+
+
+def test_producers() -> None:
+    client = MachineClient(time_ms=50)
+    assert client.call(b"RESTORE", b"s", b"0", stream(26)) == OK
+    assert client.call(*b"XADD s IDMP first a * f v".split()) == b"5-1"
+    assert client.call(*b"XADD s IDMP second a * f v".split()) == b"50-0"
 
 
 def test_entries_without_a_consumer() -> None:
