@@ -634,8 +634,9 @@ NEWER_DIFFERENCES: Final = (
         _AS_IN_7,
     ),
     KeyDifference(
-        "XGROUP with ENTRIESREAD above the number of entries ever added",
-        "keeps the number; Redis 8 lowers it",
+        "`entries-read` and `lag` of a group",
+        "`lag` also counts entries that were trimmed unread, and ENTRIESREAD may be above the number of entries ever "
+        "added. Newer servers correct both numbers",
         _AS_IN_7,
     ),
     KeyDifference(

@@ -17,6 +17,7 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb.payload import FOOTER_BYTES, payload_of, value_of, with_footer
 from raftkv.redis.rdb.type_numbers import STREAMS, ZSET_LISTPACK
 from raftkv.redis.registry import COMMANDS
+from raftkv.redis.types.stream import Stream
 from tests.redis_machine.servers import Server
 from tests.redis_machine.words import Argv
 
@@ -31,16 +32,20 @@ def as_in_redis_7(server: Server, argv: Argv, ours: Any, theirs: Any) -> Any:
     if server.kind == "redis7":
         return theirs
     line = [word.lower() for word in argv]
-    theirs = _fields(theirs, _lacking(ours)) if line[0] == b"xinfo" else _dump(line, theirs)
+    theirs = _counters(ours, _fields(theirs, _lacking(ours))) if line[0] == b"xinfo" else _dump(line, ours, theirs)
     theirs = _digits(line, ours, _object(line, ours, theirs))
     return _other_checks(line, ours, _error_texts(ours, theirs, server.kind), server.kind)
 
 
-def _dump(line: Argv, theirs: Any) -> Any:
+def _dump(line: Argv, ours: Any, theirs: Any) -> Any:
     if not (line[0] == b"dump" or line[:2] == [b"function", b"dump"]) or not isinstance(theirs, bytes):
         return theirs
     if line[0] == b"dump" and theirs[0] in (*STREAMS, ZSET_LISTPACK):
-        return payload_of(value_of(theirs, Thresholds()))
+        value, here = (value_of(each, Thresholds()) if isinstance(each, bytes) else None for each in (theirs, ours))
+        if isinstance(value, Stream) and isinstance(here, Stream):
+            for name in value.groups.keys() & here.groups.keys():
+                value.groups[name].entries_read = here.groups[name].entries_read
+        return payload_of(value)
     return with_footer(theirs[:-FOOTER_BYTES])
 
 
@@ -65,6 +70,15 @@ def _digits(line: Argv, ours: Any, theirs: Any) -> Any:
         return theirs
     texts = [b"%.17g" % number, *([(b"%.17f" % number).rstrip(b"0")] if row.group == "geo" else [])]
     return ours if ours in (*texts, *map(float, texts)) else theirs
+
+
+def _counters(ours: Any, theirs: Any, name: Any = None) -> Any:
+    """Return a reply to XINFO with our `entries-read` and `lag`. `name`: what the reply calls this part."""
+    if isinstance(ours, dict) and isinstance(theirs, dict):
+        return {name: _counters(ours.get(name), each, name) for name, each in theirs.items()}
+    if isinstance(ours, list) and isinstance(theirs, list) and len(ours) == len(theirs):
+        return [_counters(*each) for each in zip(ours, theirs, [None, *theirs], strict=False)]
+    return ours if name in (b"entries-read", b"lag") else theirs
 
 
 def _lacking(ours: Any) -> frozenset[bytes]:

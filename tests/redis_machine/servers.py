@@ -8,7 +8,6 @@ cannot tell.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import pairwise
 from typing import Any, Final, NamedTuple, Self
 
 from raftkv.redis.registry import COMMANDS, ONLY_HERE, ROWS
@@ -82,8 +81,6 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
             return options[0] not in (b"nx", b"xx") and any(word.startswith(b"if") for word in options)
         case [b"geosearch" | b"geosearchstore", *rest] if b"bypolygon" in rest:
             return any(word.startswith((b"-1", b"17", b"18")) for word in rest)  # longitudes near the date line
-        case [b"xgroup", *words] if kind == "redis8":
-            return any(one == b"entriesread" and other not in (b"0", b"-1") for one, other in pairwise(words))
         case [b"restore", _, _, _, *_]:
             return kind == "valkey" and argv[3] in _DAMAGED
         case words if kind == "valkey" and row is not None and row.group in ("sorted-set", "geo"):
