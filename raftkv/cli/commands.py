@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import typer
 from typer.core import TyperCommand, TyperGroup
@@ -553,6 +553,14 @@ def export(
         ),
     ] = None,
     functions: Annotated[bool, typer.Option("--functions", help="Export only the function libraries.")] = False,
+    server: Annotated[
+        Literal["redis", "valkey", "older"],
+        typer.Option(
+            "--for",
+            help="Who loads the file, if fields of hashes have times to live: Redis from 7.4, Valkey from 9, or an"
+            " older server, which loses these times.",
+        ),
+    ] = "redis",
     force: Annotated[bool, typer.Option("--force", help="Replace FILE if it exists.")] = False,
     password: Password = "",
 ) -> None:
@@ -567,7 +575,7 @@ def export(
     """
     from raftkv.cli.migration import export_file
 
-    export_file(file, at, backup, password, force, functions)
+    export_file(file, at, backup, password, force, functions, server)
 
 
 @app.command()

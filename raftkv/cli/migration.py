@@ -22,7 +22,7 @@ from raftkv.errors import NotDone, YourFault
 from raftkv.migration.append_only import AppendOnlyFiles, check, files_at
 from raftkv.migration.applying import Applier, key_counts_in, position_to_apply
 from raftkv.migration.carrier import Carrier, Position
-from raftkv.migration.exporting import export
+from raftkv.migration.exporting import Server, export
 from raftkv.migration.following import Follower
 from raftkv.migration.loading import Loader, Report, delete_half
 from raftkv.migration.rdb_file import BESIDE, RdbFile
@@ -206,7 +206,9 @@ def _warn(text: str) -> None:
     PROGRESS.print(f"[yellow]{escape(text)}[/]")
 
 
-def export_file(path: Path, at: str, backup: Path | None, password: str, force: bool, only_functions: bool) -> None:
+def export_file(
+    path: Path, at: str, backup: Path | None, password: str, force: bool, only_functions: bool, server: Server = "redis"
+) -> None:
     """Write all data of a cluster, or of a backup, as an RDB file. ``-`` is the standard output. Raises YourFault,
     NotDone and StorageCorrupt."""
     is_output = str(path) == "-"
@@ -218,11 +220,13 @@ def export_file(path: Path, at: str, backup: Path | None, password: str, force: 
             source = str(backup or fetch_backup(at, password, Path(directory) / "backup").path)
             with progress_bar("exporting", os.stat(source).st_size) as on_bytes:
                 if is_output:
-                    export(source, sys.stdout.buffer, on_bytes, only_functions=only_functions)
+                    export(
+                        source, sys.stdout.buffer, on_bytes, only_functions=only_functions, server=server, warn=_warn
+                    )
                     sys.stdout.flush()
                     return
                 with open(Files().create_anew(str(part)), "wb") as output:
-                    keys = export(source, output, on_bytes, only_functions=only_functions)
+                    keys = export(source, output, on_bytes, only_functions=only_functions, server=server, warn=_warn)
                     output.flush()
                     os.fsync(output.fileno())
         with RdbFile(str(part)) as file, progress_bar("checking", file.size_bytes) as on_bytes:

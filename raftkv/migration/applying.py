@@ -4,7 +4,7 @@ The commands come from a running Redis (`following.py`), or from its append-only
 carried out in their order. The state of the import (`Position`) is stored with them, so each is carried out exactly
 once.
 
-The source decides when keys expire (deadlines.py).
+The source decides when keys and fields expire (deadlines.py).
 
 Newer servers have commands that the cluster refuses. The names of their keys are kept with the position (`again`), and
 told at the end. If a command reads such a key, its other keys become wrong, too.
@@ -12,9 +12,10 @@ told at the end. If a command reads such a key, its other keys become wrong, too
 
 from __future__ import annotations
 
+import re
 import time
-from collections.abc import Callable, Container
-from typing import Final
+from collections.abc import Awaitable, Callable, Container, Sequence
+from typing import Any, Final
 
 import hiredis
 import msgspec
@@ -22,8 +23,8 @@ import msgspec
 from raftkv.commands.keys import keys_of
 from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.migration.carrier import STATE_KEY, Carrier, Position, Step
-from raftkv.migration.deadlines import SLEEP_MS, WAKE_SCRIPT, asleep, with_sleeping_deadlines
-from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_STEPS_MAX, FIELD_DEADLINES, Loader, Report
+from raftkv.migration.deadlines import SLEEP_MS, WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, asleep, with_sleeping_deadlines
+from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_STEPS_MAX, Loader, Report
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import key_counts
@@ -40,6 +41,10 @@ _NOT_AGAIN: Final = "newest value, because the cluster has refused a command"
 
 _WAKE_KEYS: Final = 1000
 """How many deadlines are looked at together."""
+
+_WAKE_HASHES: Final = 50
+_WAKE_FIELDS: Final = 200
+"""So many hashes are looked at together, and about so many fields of each."""
 
 _NOT_FOR_US: Final = frozenset({b"PING", b"PUBLISH", b"SPUBLISH", b"SELECT", b"REPLCONF"})
 """Commands that change no data. Subscribers of the cluster get no messages from the source."""
@@ -147,9 +152,7 @@ class Applier:
             self.is_in_transaction = name == b"MULTI"
             self._before_transaction = len(self._steps)
         elif name not in _NOT_FOR_US:
-            commands, loses_deadlines = as_known(words)
-            if loses_deadlines:
-                self.report.skip(FIELD_DEADLINES, words[1])
+            commands = as_known(words)
             if name == b"SWAPDB" and b"0" in words:  # it would move our own key, too
                 self._steps.append(Step(0, [b"DEL", STATE_KEY], before))
             date_ms = int(time.time() * 1000)
@@ -199,26 +202,51 @@ class Applier:
             self.report.skip(_NOT_AGAIN, name)
         self._position = msgspec.structs.replace(self._position, is_ending=True)
         await self._store(self._position)
-        for number in await key_counts_in(self._carrier):
-            cursor = b"0"
-            while True:
-                scan = ("SCAN", cursor, "COUNT", _WAKE_KEYS)
-                _, (cursor, keys), _ = await self._carrier.ask(("SELECT", number), scan, ("SELECT", 0))
-                await self._wake(number, keys)
-                if cursor == b"0":
-                    break
+        [keyspace] = await self._carrier.ask(("INFO", "keyspace"))
+        for number in key_counts(keyspace):
+            await self._scan(number, self._wake_keys, "COUNT", _WAKE_KEYS)
+        text = keyspace if isinstance(keyspace, str) else keyspace.decode()
+        for found in re.findall(r"^db(\d+):.*subexpiry=[1-9]", text, re.MULTILINE):
+            await self._scan(int(found), self._wake_fields, "COUNT", _WAKE_HASHES, "TYPE", "hash")
         await self._carrier.finish()
 
-    async def _wake(self, database: int, keys: list[bytes]) -> None:
-        """Wake the deadlines of these keys."""
-        questions = [("PEXPIRETIME", key) for key in keys]
-        _, *deadlines, _ = await self._carrier.ask(("SELECT", database), *questions, ("SELECT", 0))
-        sleeping = [key for key, deadline_ms in zip(keys, deadlines, strict=True) if deadline_ms >= SLEEP_MS]
-        if sleeping:
-            words = [b"EVAL", WAKE_SCRIPT, b"%d" % len(sleeping), *sleeping]
-            [outcome] = await self._carrier.carry([Step(database, words, self._position)])
+    async def _scan(self, database: int, wake: Callable[[int, list[bytes]], Awaitable[None]], *options: object) -> None:
+        """Call `wake` with all keys of a database, some at a time."""
+        cursor = b"0"
+        while True:
+            [(cursor, keys)] = await self._ask(database, [("SCAN", cursor, *options)])
+            await wake(database, keys)
+            if cursor == b"0":
+                return
+
+    async def _wake_keys(self, database: int, keys: list[bytes]) -> None:
+        deadlines = await self._ask(database, [("PEXPIRETIME", key) for key in keys])
+        if sleeping := _sleeping(keys, deadlines):
+            await self._correct(database, [[b"EVAL", WAKE_SCRIPT, b"%d" % len(sleeping), *sleeping]])
+
+    async def _wake_fields(self, database: int, keys: list[bytes]) -> None:
+        cursors = dict.fromkeys(keys, b"0")
+        while cursors:
+            scans = [("HSCAN", key, cursor, "COUNT", _WAKE_FIELDS) for key, cursor in cursors.items()]
+            pages = dict(zip(cursors, await self._ask(database, scans), strict=True))
+            cursors = {key: cursor for key, (cursor, _) in pages.items() if cursor != b"0"}
+            named = {key: words[::2] for key, (_, words) in pages.items() if words}
+            questions = [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields) for key, fields in named.items()]
+            found = zip(named, map(_sleeping, named.values(), await self._ask(database, questions)), strict=True)
+            scripts = [[b"EVAL", WAKE_FIELDS_SCRIPT, b"1", key, *sleeping] for key, sleeping in found if sleeping]
+            await self._correct(database, scripts)
+
+    async def _ask(self, database: int, questions: Sequence[Sequence[Any]]) -> list[Any]:
+        return (await self._carrier.ask(("SELECT", database), *questions, ("SELECT", 0)))[1:-1]
+
+    async def _correct(self, database: int, scripts: list[list[bytes]]) -> None:
+        for outcome in await self._carrier.carry([Step(database, words, self._position) for words in scripts]):
             if isinstance(outcome, CommandError):
                 raise NotDone(f"the times to live cannot be corrected: {outcome}")
+
+
+def _sleeping(names: list[bytes], deadlines: list[int]) -> list[bytes]:
+    return [name for name, deadline_ms in zip(names, deadlines, strict=True) if deadline_ms >= SLEEP_MS]
 
 
 def _keys(words: list[bytes], read_from: Container[bytes] | None = None) -> list[bytes]:

@@ -6,16 +6,25 @@ would be gone, and all further renewals would be in vain.
 
 So deadlines *sleep* meanwhile: they are moved by SLEEP_MS, which is a thousand years. All of them are, so commands that
 compare deadlines (``EXPIRE ... GT``) and keys without one behave as they should. At the end, `WAKE_SCRIPT` moves them
-back.
+back. The same holds for the deadlines of fields, with `WAKE_FIELDS_SCRIPT`.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final, cast
 
 from raftkv.commands.numbers import parse_integer
+from raftkv.migration.values import with_other_deadlines
+from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.rdb import Malformed
+from raftkv.redis.rdb.payload import WrongFooter, value_of
+from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES
+from raftkv.redis.types.expiring_hash import ExpiringHash
 
 SLEEP_MS: Final = 1 << 45
+"""Twice this is the first date that a field cannot have."""
 
 WAKE_SCRIPT: Final = b"""
 for _, key in ipairs(KEYS) do
@@ -24,6 +33,16 @@ for _, key in ipairs(KEYS) do
 end
 """ % (SLEEP_MS, SLEEP_MS)
 """Wakes the deadlines of some keys. It may be repeated."""
+
+WAKE_FIELDS_SCRIPT: Final = b"""
+for _, field in ipairs(ARGV) do
+    local deadline = redis.call('HPEXPIRETIME', KEYS[1], 'FIELDS', '1', field)[1]
+    if deadline >= %d then
+        redis.call('HPEXPIREAT', KEYS[1], string.format('%%.0f', deadline - %d), 'FIELDS', '1', field)
+    end
+end
+""" % (SLEEP_MS, SLEEP_MS)
+"""The same for some fields of one hash."""
 
 _EXPIRE: Final = {b"EXPIRE": (1000, True), b"PEXPIRE": (1, True), b"EXPIREAT": (1000, False), b"PEXPIREAT": (1, False)}
 _SETEX: Final = {b"SETEX": 1000, b"PSETEX": 1}
@@ -42,22 +61,42 @@ def with_sleeping_deadlines(words: list[bytes], date_ms: int) -> list[bytes]:
     name = words[0].upper()
     if name in _EXPIRE and len(words) > 2:
         return [b"PEXPIREAT", words[1], _moved(words[2], _EXPIRE[name], date_ms), *words[3:]]
+    if name[:1] == b"H" and name[1:] in _EXPIRE and len(words) > 2:
+        return [b"HPEXPIREAT", words[1], _moved(words[2], _EXPIRE[name[1:]], date_ms), *words[3:]]
     if name in _SETEX and len(words) == 4:
         return [b"SET", words[1], words[3], b"PXAT", _moved(words[2], (_SETEX[name], True), date_ms)]
-    if name in (b"SET", b"GETEX"):
-        first = 3 if name == b"SET" else 2
-        for place in range(first, len(words) - 1):
+    if name in (b"SET", b"GETEX", b"HSETEX", b"HGETEX"):
+        for place in _places_of_options(name, words):
             option = words[place].upper()
             if option in _OPTIONS:
                 deadline = _moved(words[place + 1], _OPTIONS[option], date_ms)
                 return [*words[:place], b"PXAT", deadline, *words[place + 2 :]]
     if name in (b"RESTORE", b"RESTORE-ASKING") and len(words) > 3:
         options = [word.upper() for word in words[4:]]
+        payload = _with_sleeping_fields(words[3])
         if words[2] == b"0":
-            return [b"RESTORE", *words[1:]]
+            return [b"RESTORE", *words[1:3], payload, *words[4:]]
         deadline = _moved(words[2], (1, b"ABSTTL" not in options), date_ms)
-        return [b"RESTORE", words[1], deadline, words[3], *(each for each in options if each != b"ABSTTL"), b"ABSTTL"]
+        return [b"RESTORE", words[1], deadline, payload, *(each for each in options if each != b"ABSTTL"), b"ABSTTL"]
     return words
+
+
+def _places_of_options(name: bytes, words: list[bytes]) -> Iterator[int]:
+    """Yield where an option with a time may be. A field may have the name of such an option."""
+    place = 3 if name == b"SET" else 2
+    while place < len(words) - 1:
+        if words[place].upper() == b"FIELDS":
+            place += 2 + max(0, parse_integer(words[place + 1]) or 0) * (2 if name == b"HSETEX" else 1)
+        else:
+            yield place
+            place += 1
+
+
+def _with_sleeping_fields(payload: bytes) -> bytes:
+    if payload and payload[0] in EXPIRING_HASHES:
+        with suppress(Malformed, WrongFooter):  # the cluster refuses the command
+            return with_other_deadlines(cast(ExpiringHash, value_of(payload, Thresholds())), asleep) or payload
+    return payload
 
 
 def _moved(text: bytes, unit: tuple[int, bool], date_ms: int) -> bytes:

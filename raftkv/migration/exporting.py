@@ -1,5 +1,7 @@
 """Write a backup as an RDB file, which a Redis 7.0 or newer can load.
 
+Only if fields of hashes have deadlines does the file depend on the server: Redis and Valkey have their own forms.
+
 The backup is read slice by slice, so the memory for one slice is enough. The value of a large key is spread over many
 slices, but its record in an RDB file begins with the number of its members. So it is first collected in a temporary
 file (`_LargeValue`). Only streams are put together in memory.
@@ -10,7 +12,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from typing import IO, Final
+from typing import IO, Final, Literal
 
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE
@@ -27,16 +29,27 @@ from raftkv.redis.snapshot import (
     ShortStrings,
     SnapshotEnd,
     ValuePieces,
+    has_deadlines,
     records_in,
     value_from,
 )
+from raftkv.redis.types.expiring_hash import DATE_MS_MAX, FIRST_PIECES
 from raftkv.redis.types.stream import Stream
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
 
-HEADER: Final = b"REDIS0010"
-"""The format of Redis 7.0. Newer versions read it, too."""
+Server = Literal["redis", "valkey", "older"]
+"""Who loads the file: Redis 7.4 or newer, Valkey 9 or newer, or a server without times to live for fields."""
+
+_FORMS: Final[dict[Server, tuple[bytes, int]]] = {
+    "redis": (b"REDIS0012", type_numbers.HASH_WITH_TIMES),
+    "valkey": (b"VALKEY080", type_numbers.HASH_WITH_DATES),
+    "older": (b"REDIS0010", type_numbers.HASH),
+}
+"""Server -> (the header of the file, the type of hashes with deadlines). All of them read the last form."""
+
+_NEEDS: Final = {"redis": "Redis 7.4", "valkey": "Valkey 9"}
 
 AUXILIARY, LIBRARY, EXPIRES_MS, DATABASE, END = b"\xfa", b"\xf5", b"\xfc", b"\xfe", b"\xff"
 TAKE_ANOTHER: Final = "take another backup"
@@ -48,16 +61,27 @@ IN_MEMORY_BYTES_MAX: Final = 8 << 20
 """A large value needs a temporary file from this size on."""
 
 
-def export(backup: str, output: IO[bytes], on_bytes: Callable[[int], object], *, only_functions: bool = False) -> int:
+def export(
+    backup: str,
+    output: IO[bytes],
+    on_bytes: Callable[[int], object],
+    *,
+    only_functions: bool = False,
+    server: Server = "redis",
+    warn: Callable[[str], object] = lambda _: None,
+) -> int:
     """Write the backup with this path as an RDB file. Return how many keys the file has.
 
-    `on_bytes` is called with the number of bytes of the backup that were read since the last call. Raises YourFault if
-    the backup has no Redis data, StorageCorrupt if it is damaged, and OSError.
+    `on_bytes` is called with the number of bytes of the backup that were read since the last call. `warn` is told
+    what is lost, or which servers cannot load the file. Raises YourFault if the backup has no Redis data,
+    StorageCorrupt if it is damaged, and OSError.
     """
     with closing(SnapshotFile(Files(), backup, TAKE_ANOTHER)) as file:
         if file.meta.machine != RedisMachine.name:
             raise YourFault(f"{backup} has the data of the machine {file.meta.machine!r}, and not of Redis commands")
-        with closing(_RdbWriter(output, file.meta)) as writer:
+        if server != "older" and (only_functions or not _has_field_deadlines(file)):
+            server = "older"
+        with closing(_RdbWriter(output, file.meta, server)) as writer:
             for kind, data in file.slices():
                 on_bytes(len(data))
                 if kind == MACHINE:
@@ -66,19 +90,40 @@ def export(backup: str, output: IO[bytes], on_bytes: Callable[[int], object], *,
                             writer.take(record)
                         elif isinstance(record, SnapshotEnd):
                             writer.take(SnapshotEnd(keys=0))
-            return writer.finish()
+            keys = writer.finish()
+    if writer.dated_fields and server == "older":
+        warn(f"the times to live of {writer.dated_fields} fields of hashes are lost. These fields will never expire")
+    elif server != "older":
+        warn(f"fields of hashes have times to live, so the file needs {_NEEDS[server]} or newer. For others, see --for")
+    return keys
+
+
+def _has_field_deadlines(file: SnapshotFile) -> bool:
+    """The header of the file depends on this, and cannot be changed afterwards. A large hash counts even if it has lost
+    all its deadlines."""
+    for kind, data in file.slices():
+        if kind == MACHINE and any(piece in data for piece in FIRST_PIECES.values()):
+            for record in (each for each in records_in(data) if isinstance(each, ValuePieces)):
+                if has_deadlines(record.type_name, record.content) and (record.more or any(record.content[3::3])):
+                    return True
+    return False
 
 
 class _RdbWriter:
     """Writes the records of a snapshot as records of an RDB file."""
 
-    def __init__(self, output: IO[bytes], meta: SnapshotMeta) -> None:
+    def __init__(self, output: IO[bytes], meta: SnapshotMeta, server: Server) -> None:
+        header, self._hash_type = _FORMS[server]
+        self.dated_fields = 0
+        """How many fields had a deadline."""
+
+        self._meta = meta
         self._output = output
         self._date_ahead_ms = meta.taken_ms - meta.time_ms
-        self._parts: list[bytes] = [HEADER]
+        self._parts: list[bytes] = [header]
         self._size = self._checksum = 0
         self._database = -1
-        self._keys = 0
+        self._keys = self._keys_ended = 0
         self._keys_told: int | None = None
         self._large: dict[tuple[int, bytes], _LargeValue] = {}
         self._streams: dict[tuple[int, bytes], list[bytes]] = {}
@@ -104,7 +149,7 @@ class _RdbWriter:
 
     def finish(self) -> int:
         """Write the end. Return the number of keys. Raises StorageCorrupt if the snapshot was incomplete."""
-        if self._keys_told != self._keys:
+        if self._keys_told != self._keys + self._keys_ended:
             raise StorageCorrupt(f"the backup is incomplete: it has {self._keys} of {self._keys_told} keys")
         self._put(END)
         self._flush()
@@ -119,6 +164,8 @@ class _RdbWriter:
     def _take_pieces(self, record: ValuePieces) -> None:
         place = (record.database, record.name)
         is_stream = record.type_name == Stream.type_name
+        if place not in self._large and has_deadlines(record.type_name, record.content):
+            self._large[place] = _ExpiringHash(self._hash_type, self._meta)
         if is_stream or (not record.more and place not in self._large):
             pieces = self._streams.pop(place, [])
             pieces += record.content
@@ -134,7 +181,11 @@ class _RdbWriter:
         large = self._large[place]
         large.add(record.content)
         if not record.more:
-            self._put_key(*place, record.deadline_ms, large.type_number, encoded_length(large.count))
+            self.dated_fields += large.dated_fields
+            if large.count:
+                self._put_key(*place, record.deadline_ms, large.type_number, large.head, encoded_length(large.count))
+            else:
+                self._keys_ended += 1
             large.body.seek(0)
             while data := large.body.read(WRITTEN_BYTES):
                 self._put(data)
@@ -168,6 +219,11 @@ class _LargeValue:
     body: its members in the format of RDB. count: how many members it has, or how many bytes if it is a string.
     """
 
+    head = b""
+    """What stands before the count."""
+
+    dated_fields = 0
+
     def __init__(self, type_name: str) -> None:
         self.type_number, self._pieces_for_each = _PLAIN_TYPES[type_name]
         self._has_encoding = self.type_number not in (type_numbers.STRING, type_numbers.LIST)
@@ -195,6 +251,39 @@ class _LargeValue:
             for place, piece in enumerate(pieces, self._taken):
                 is_score = self.type_number == type_numbers.ZSET_2 and place % 2
                 yield piece[::-1] if is_score else encoded_string(piece)  # a snapshot has the highest byte first
+
+
+class _ExpiringHash(_LargeValue):
+    """A hash of any size whose fields may have deadlines (rdb/expiring_hashes.py). Ended fields are left out."""
+
+    def __init__(self, type_number: int, meta: SnapshotMeta) -> None:
+        super().__init__("hash")
+        self.type_number, self._meta = type_number, meta
+        self._fields = 0
+        self._rest: list[bytes] = []
+        """The pieces of a field that the next record completes."""
+
+        if type_number == type_numbers.HASH_WITH_TIMES:
+            self.head = (1).to_bytes(8, "little")  # with this first date, each time is a date
+
+    @property
+    def count(self) -> int:
+        return self._fields
+
+    def _encoded(self, pieces: list[bytes]) -> Iterator[bytes]:
+        pieces, meta = self._rest + pieces, self._meta
+        self._rest = pieces[len(pieces) // 3 * 3 :]
+        for field, value, deadline in zip(pieces[::3], pieces[1::3], pieces[2::3], strict=False):
+            if deadline and int(deadline) <= meta.time_ms:
+                continue
+            date_ms = min(int(deadline) + meta.taken_ms - meta.time_ms, DATE_MS_MAX) if deadline else 0
+            self._fields += 1
+            self.dated_fields += bool(deadline)
+            if self.type_number == type_numbers.HASH_WITH_TIMES:
+                yield encoded_length(date_ms)
+            yield encoded_string(field) + encoded_string(value)
+            if self.type_number == type_numbers.HASH_WITH_DATES:
+                yield (date_ms or -1).to_bytes(8, "little", signed=True)
 
 
 _PLAIN_TYPES: Final = {

@@ -27,8 +27,6 @@ BATCH_BYTES_MAX: Final = 512 * 1024
 EXISTS: Final = "exists already"
 EXPIRED: Final = "has expired"
 MALFORMED: Final = "damaged value"
-FIELD_DEADLINES: Final = "times to live of single fields of a hash"
-"""The fields themselves are loaded."""
 
 SAMPLES_MAX: Final = 3
 _EXISTS: Final = re.compile("BUSYKEY |ERR Library '.*' already exists")
@@ -63,7 +61,6 @@ class Loader:
     """Loads one file.
 
     replace: whether keys of the file replace those of the cluster. Otherwise keys that exist stay as they are.
-    deadline_of: changes the date at which a key expires. If it returns None, the key has expired, and is left out.
     position: what the state of the import says meanwhile.
     """
 
@@ -73,7 +70,7 @@ class Loader:
         carrier: Carrier,
         *,
         replace: bool,
-        deadline_of: Callable[[int], int | None],
+        deadline_of: values.DeadlineOf,
         position: Position,
     ) -> None:
         self.report = Report()
@@ -113,8 +110,6 @@ class Loader:
 
     async def _load_key(self, key: Key) -> None:
         deadline_ms = None if key.deadline_ms is None else self._deadline_of(key.deadline_ms)
-        if key.value.type_number in values.WITH_DEADLINES:
-            self.report.skip(FIELD_DEADLINES, key.name)
         if key.value.reason:
             self.report.skip(key.value.reason, key.name)
         elif key.deadline_ms is not None and deadline_ms is None:
@@ -124,11 +119,14 @@ class Loader:
             await self._load_in_parts(key, deadline_ms)
         else:
             try:
-                words = values.whole(self._file.data, key, deadline_ms, replace=self._replace)
+                words = values.whole(self._file.data, key, deadline_ms, self._deadline_of, replace=self._replace)
             except Malformed as error:
                 self.report.skip(f"{MALFORMED}: {error}", key.name)
             else:
-                self._add(values.TYPE_NAMES[key.value.type_number], key.name, key.database, words)
+                if words is None:
+                    self.report.skip(EXPIRED, key.name)
+                else:
+                    self._add(values.TYPE_NAMES[key.value.type_number], key.name, key.database, words)
 
     def _add(self, type_name: str, name: bytes, database: int, words: list[bytes]) -> None:
         self._steps.append(Step(database, words, self._position))
@@ -156,7 +154,7 @@ class Loader:
         half = msgspec.structs.replace(self._position, half=(key.database, key.name))
         steps, size = [Step(key.database, [b"UNLINK", key.name], half)], 0
         try:
-            for words in values.parts(self._file.data, key, deadline_ms):
+            for words in values.parts(self._file.data, key, deadline_ms, self._deadline_of):
                 steps.append(Step(key.database, words, half))
                 size += sum(map(len, words))
                 if len(steps) >= BATCH_STEPS_MAX or size >= BATCH_BYTES_MAX:

@@ -6,7 +6,6 @@ alone say what it did: ``SET key new IFEQ old`` did the same as ``SET key new``.
 
 from __future__ import annotations
 
-from itertools import takewhile
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer
@@ -19,27 +18,17 @@ _CONDITIONS: Final = {
 }
 """Option -> how many words it takes. These options say when a command does something, or what it replies."""
 
-_DEADLINES: Final = frozenset({b"EX", b"PX", b"EXAT", b"PXAT"})
 
-
-def as_known(words: Words) -> tuple[list[Words], bool]:
-    """Return commands that do the same together, and whether fields of a hash lose their times to live. If there are
-    several commands, they may be repeated."""
+def as_known(words: Words) -> list[Words]:
+    """Return commands that do the same together. If there are several, they may be repeated."""
     match [words[0].upper(), *words[1:]]:
         case [b"SET", key, value, *options]:
-            return [[b"SET", key, value, *_unconditional(options)]], False
+            return [[b"SET", key, value, *_unconditional(options)]]
         case [b"MSETEX", count, *rest]:
             end = 2 * (parse_integer(count) or 0)
             options = _unconditional(rest[end:])
-            return [[b"SET", *rest[at : at + 2], *options] for at in range(0, end, 2)], False
-        case [b"HSETEX", key, *rest]:
-            options = list(takewhile(lambda word: word.upper() != b"FIELDS", rest))
-            return [[b"HSET", key, *rest[len(options) + 2 :]]], not _DEADLINES.isdisjoint(map(bytes.upper, options))
-        case [b"HGETDEL", key, _, _, *fields]:
-            return [[b"HDEL", key, *fields]], False
-        case [b"HPEXPIREAT" | b"HPERSIST" as name, *_]:
-            return [], name == b"HPEXPIREAT"
-    return [words], False
+            return [[b"SET", *rest[at : at + 2], *options] for at in range(0, end, 2)]
+    return [words]
 
 
 def _unconditional(options: Words) -> Words:

@@ -81,7 +81,7 @@ _MODULE_NAME_LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvw
 
 
 class Value(NamedTuple):
-    """Where a value is in the file. Some hashes have the date before it at which their first field expires.
+    """Where a value is in the file.
 
     compressed: (start, end) of each compressed string in it.
     plain_bytes: its size without compression.
@@ -321,12 +321,12 @@ class _ValueWalk:
                 self.skip_strings(2)
                 self.at += _DATE_BYTES
         elif type_number == type_numbers.HASH_WITH_TIMES:
-            start = self.at = self.at + _DATE_BYTES
+            self.at += _DATE_BYTES
             for _ in range(self.length()):
                 self.skip_lengths(1)
                 self.skip_strings(2)
         elif type_number == type_numbers.HASH_LISTPACK_WITH_DATES:
-            start = self.at = self.at + _DATE_BYTES
+            self.at += _DATE_BYTES
             self.skip_strings(1)
         elif type_number == _ARRAY:
             reason = "value of the type array"

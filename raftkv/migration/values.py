@@ -10,15 +10,21 @@ limit of size matters.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final
+from itertools import groupby
+from math import inf
+from operator import itemgetter
+from typing import Final, cast
 
 from raftkv.commands.replies import stream_id_text
 from raftkv.migration.rdb_file import Key, Value
+from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb import listpack, type_numbers, ziplist
+from raftkv.redis.rdb.expiring_hashes import dated_fields
 from raftkv.redis.rdb.fields import FieldReader, encoded_length, encoded_string
 from raftkv.redis.rdb.payload import payload_of, with_footer
-from raftkv.redis.rdb.read import text_score
+from raftkv.redis.rdb.read import read_value, text_score
 from raftkv.redis.rdb.streams import read_stream
+from raftkv.redis.types.expiring_hash import ExpiringHash
 from raftkv.redis.types.stream import Stream
 from raftkv.redis.types.stream_groups import ConsumerGroup
 
@@ -28,17 +34,15 @@ PART_BYTES: Final = 256 * 1024
 PART_WORDS: Final = 2000
 """A command with a part of a value has about this size at most. So it takes each member a few milliseconds."""
 
-WITH_DEADLINES: Final = frozenset(
-    {type_numbers.HASH_WITH_DATES, type_numbers.HASH_WITH_TIMES, type_numbers.HASH_LISTPACK_WITH_DATES}
-)
-"""Hashes with fields that expire. raftkv keeps these fields for ever."""
+DeadlineOf = Callable[[int], int | None]
+"""Changes the date at which a key or a field expires. None: it has expired, and is left out."""
 
 TYPE_NAMES: Final = {
     type_numbers.STRING: "string",
     **dict.fromkeys((1, 10, 14, 18), "list"),
     **dict.fromkeys((2, 11, 20), "set"),
     **dict.fromkeys((3, 5, 12, 17), "zset"),
-    **dict.fromkeys((4, 9, 13, 16, *WITH_DEADLINES), "hash"),
+    **dict.fromkeys((4, 9, 13, 16, *type_numbers.EXPIRING_HASHES), "hash"),
     **dict.fromkeys(type_numbers.STREAMS, "stream"),
 }
 """Number of a type -> its name, as TYPE replies it."""
@@ -49,12 +53,13 @@ def is_large(value: Value) -> bool:
     return value.plain_bytes > PART_BYTES and value.type_number in (
         type_numbers.STRING,
         *type_numbers.STREAMS,
+        *type_numbers.EXPIRING_HASHES,
         *_READERS,
     )
 
 
-def whole(data: bytes, key: Key, deadline_ms: int | None, *, replace: bool) -> Words:
-    """Return the command that creates a key with its value. `data`: the file.
+def whole(data: bytes, key: Key, deadline_ms: int | None, deadline_of: DeadlineOf, *, replace: bool) -> Words | None:
+    """Return the command that creates a key with its value. `data`: the file. None: all its fields have expired.
 
     If the key exists and `replace` is false, the command changes nothing, and replies null or BUSYKEY.
     """
@@ -63,23 +68,23 @@ def whole(data: bytes, key: Key, deadline_ms: int | None, *, replace: bool) -> W
         if deadline_ms is not None:
             words += [b"PXAT", b"%d" % deadline_ms]
         return words if replace else [*words, b"NX"]
-    words = [b"RESTORE", key.name, b"%d" % (deadline_ms or 0), _payload(data, key.value), b"ABSTTL"]
+    payload = _payload(data, key.value, deadline_of)
+    if payload is None:
+        return None
+    words = [b"RESTORE", key.name, b"%d" % (deadline_ms or 0), payload, b"ABSTTL"]
     return [*words, b"REPLACE"] if replace else words
 
 
-def _payload(data: bytes, value: Value) -> bytes:
-    """Return a payload that each version of raftkv reads. Types that are newer than Redis 7.0 become older ones."""
+def _payload(data: bytes, value: Value, deadline_of: DeadlineOf) -> bytes | None:
+    """Types that are newer than Redis 7.0 become older ones if possible, which each version of raftkv reads."""
     number, reader = value.type_number, FieldReader(data, at=value.start)
+    if number in type_numbers.EXPIRING_HASHES:
+        return with_other_deadlines(cast(ExpiringHash, read_value(number, reader, Thresholds())), deadline_of)
     if number in (type_numbers.STREAM_4, type_numbers.STREAM_5):
         return payload_of(read_stream(reader, number))
     if number == type_numbers.SET_LISTPACK:
-        return _plain_payload(type_numbers.SET, [[member] for member in listpack.unpack(reader.string())])
-    if number == type_numbers.HASH_LISTPACK_WITH_DATES:
-        words = listpack.unpack(reader.string())
-        return _plain_payload(type_numbers.HASH, [words[at : at + 2] for at in range(0, len(words), 3)])
-    if number in WITH_DEADLINES:
-        _, read = _READERS[number]
-        return _plain_payload(type_numbers.HASH, [read(reader) for _ in range(reader.length())])
+        members = [encoded_string(member) for member in listpack.unpack(reader.string())]
+        return with_footer(b"".join([bytes((type_numbers.SET,)), encoded_length(len(members)), *members]))
     parts, at = [bytes((number,))], value.start
     for start, end in value.compressed:
         text = FieldReader(data, at=start).string()
@@ -88,13 +93,17 @@ def _payload(data: bytes, value: Value) -> bytes:
     return with_footer(b"".join([*parts, data[at : value.end]]))
 
 
-def _plain_payload(type_number: int, members: list[Words]) -> bytes:
-    """Return the payload of a set, or of a hash. Its members are fields with their values."""
-    words = [encoded_string(word) for member in members for word in member]
-    return with_footer(b"".join([bytes((type_number,)), encoded_length(len(members)), *words]))
+def with_other_deadlines(value: ExpiringHash, deadline_of: DeadlineOf) -> bytes | None:
+    """Return the payload of a hash whose deadlines are dates, with each of them changed. None: no field is left."""
+    for field, date_ms in list(value.deadlines.items()):
+        if (changed_ms := deadline_of(date_ms)) is None:
+            value.discard(field)
+        else:
+            value.expire_at(field, changed_ms)
+    return payload_of(value) if value else None
 
 
-def parts(data: bytes, key: Key, deadline_ms: int | None) -> Iterator[Words]:
+def parts(data: bytes, key: Key, deadline_ms: int | None, deadline_of: DeadlineOf) -> Iterator[Words]:
     """Yield commands that together create a key with a large value. The key must not exist. `data`: the file."""
     number = key.value.type_number
     if number == type_numbers.STRING:
@@ -102,6 +111,8 @@ def parts(data: bytes, key: Key, deadline_ms: int | None) -> Iterator[Words]:
         yield from ([b"APPEND", key.name, text[at : at + PART_BYTES]] for at in range(0, len(text), PART_BYTES))
     elif number in type_numbers.STREAMS:
         yield from _parts_of_stream(key.name, read_stream(FieldReader(data, at=key.value.start), number))
+    elif number in type_numbers.EXPIRING_HASHES:
+        yield from _parts_of_expiring_hash(data, key, deadline_of)
     else:
         yield from _parts_of_collection(data, key)
     if deadline_ms is not None:  # at the end, so that no half of a value can expire
@@ -124,19 +135,28 @@ def _parts_of_collection(data: bytes, key: Key) -> Iterator[Words]:
             yield words
 
 
+def _parts_of_expiring_hash(data: bytes, key: Key, deadline_of: DeadlineOf) -> Iterator[Words]:
+    """Neighbours with the same deadline share a command."""
+    reader = FieldReader(data, at=key.value.start)
+    reader.unpacking_room = inf  # only one field is in memory at a time
+    for date_ms, fields in groupby(dated_fields(reader, key.value.type_number), itemgetter(2)):
+        head = [b"HSETEX", key.name]
+        if date_ms is not None:
+            if (changed_ms := deadline_of(date_ms)) is None:
+                continue
+            head += [b"PXAT", b"%d" % changed_ms]
+        words, size = Words(), 0
+        for field, value, _ in fields:
+            if size >= PART_BYTES or len(words) >= PART_WORDS:
+                yield [*head, b"FIELDS", b"%d" % (len(words) // 2), *words]
+                words, size = [], 0
+            words += field, value
+            size += len(field) + len(value)
+        yield [*head, b"FIELDS", b"%d" % (len(words) // 2), *words]
+
+
 def _pair(reader: FieldReader) -> Words:
     return [reader.string(), reader.string()]
-
-
-def _pair_with_date(reader: FieldReader) -> Words:
-    pair = _pair(reader)
-    reader.date()
-    return pair
-
-
-def _pair_with_time(reader: FieldReader) -> Words:
-    reader.length()
-    return _pair(reader)
 
 
 def _scored(reader: FieldReader) -> Words:
@@ -160,8 +180,6 @@ _READERS: Final[dict[int, tuple[bytes, Callable[[FieldReader], Words]]]] = {
     type_numbers.LIST_QUICKLIST_2: (b"RPUSH", _node),
     type_numbers.SET: (b"SADD", lambda reader: [reader.string()]),
     type_numbers.HASH: (b"HSET", _pair),
-    type_numbers.HASH_WITH_DATES: (b"HSET", _pair_with_date),
-    type_numbers.HASH_WITH_TIMES: (b"HSET", _pair_with_time),
     type_numbers.ZSET: (b"ZADD", _scored_with_text),
     type_numbers.ZSET_2: (b"ZADD", _scored),
 }

@@ -373,7 +373,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "RESTORE",
-        "also reads payloads of Redis 7.2 to 8.8 and of Valkey, except hashes with fields that expire. "
+        "also reads payloads of Redis 7.2 to 8.8 and of Valkey. "
         "Payloads are always checked, as with `sanitize-dump-payload yes`. Compressed strings may have 512 MiB "
         "together when unpacked. The number of members may be a quarter of the payload's bytes, and 2 million more. "
         "IDLETIME and FREQ are checked and ignored",
@@ -589,6 +589,37 @@ VALKEY_ERRORS: Final = (
 _AS_IN_7: Final = "as in Redis 7.0"
 _STORED: Final = "scripts can store the reply, so it must be the same on members of all versions"
 NEWER_DIFFERENCES: Final = (
+    KeyDifference(
+        "HEXPIRE, HTTL, HGETEX, HSETEX and their relatives",
+        "are those of Redis 8, and HSETEX also has Valkey's NX and XX. Valkey has other error texts, checks in another "
+        "order, accepts later times, wants options before the fields, and rounds seconds to the nearest",
+        "Redis had them first",
+    ),
+    KeyDifference(
+        "ended fields of a hash",
+        "no command sees them, and entries remove them at once. There HLEN and EXISTS may count them for a while",
+        "the state must not depend on who reads it",
+    ),
+    KeyDifference(
+        "a small hash whose fields have times to live",
+        "keeps the order of its fields; Redis sorts them by their ends. It is `listpackex`; in Valkey `hashtable`",
+        "all hashes have the order of insertion",
+    ),
+    KeyDifference(
+        "DUMP of a hash whose fields have times to live",
+        "has the form of Redis 7.4, which Valkey cannot restore. Without any such field, it has the form of Redis 7.0",
+        "Redis and Valkey have no common form. RESTORE reads both",
+    ),
+    KeyDifference(
+        "WATCH and notifications for fields, in Valkey",
+        "a time in the past sends `hdel`; Valkey sends `hexpired`",
+        "as in Redis 8",
+    ),
+    KeyDifference(
+        "members of sets and sorted sets with a time to live",
+        "do not exist",
+        "neither Redis 8.8 nor Valkey 9.1 has commands for them",
+    ),
     KeyDifference(
         "DUMP, FUNCTION DUMP",
         "the payload has version 10 and the forms of Redis 7.0, also for streams and for the texts of scores",

@@ -409,15 +409,16 @@ def _string_from_pieces(pieces: list[bytes]) -> String:
     return pieces[0] if len(pieces) == 1 else Rope.from_pieces(pieces)
 
 
-def _has_deadlines(kind: str, pieces: list[bytes]) -> bool:
-    return kind == Hash.type_name and pieces[0] in FIRST_PIECES.values()
+def has_deadlines(kind: str, pieces: list[bytes]) -> bool:
+    """Whether these are the first pieces of an `ExpiringHash`."""
+    return kind == Hash.type_name and bool(pieces) and pieces[0] in FIRST_PIECES.values()
 
 
 def value_from(kind: str, pieces: list[bytes]) -> Value:
     """Return a value from the content of all its records. `kind`: its type name. Raises StorageCorrupt."""
     if kind == STRING_TYPE:
         return _string_from_pieces(pieces)
-    if _has_deadlines(kind, pieces):
+    if has_deadlines(kind, pieces):
         return ExpiringHash.from_pieces(pieces)
     if kind in _TYPES:
         return _TYPES[kind].from_pieces(pieces)
@@ -516,7 +517,7 @@ class _Reader:
         if record.more:
             return
         del self._unfinished[record.database, record.name]
-        if _has_deadlines(record.type_name, pieces):
+        if has_deadlines(record.type_name, pieces):
             self._hashes[record.database].append(record.name)
             value: Stored = value_from(record.type_name, pieces)
         else:

@@ -12,7 +12,8 @@ from raftkv.cli.migration import export_file
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE
 from raftkv.migration import exporting
-from raftkv.migration.exporting import export
+from raftkv.migration.exporting import Server, export
+from raftkv.redis.engine import database
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import FrameEncoder
 from tests.migration.files import store
@@ -80,6 +81,49 @@ def test_values_of_all_sizes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         command = b"GET" if name == b"sparse" else b"DUMP"
         assert carrier.call(0, command, name)[:] == source.call(command, name)[:], name
     assert carrier.call(9, "GET", "elsewhere") == b"1"
+
+
+@pytest.mark.parametrize(
+    ("server", "header", "warning"),
+    [
+        ("redis", b"REDIS0012", "needs Redis 7.4"),
+        ("valkey", b"VALKEY080", "needs Valkey 9"),
+        ("older", b"REDIS0010", "the times to live of 702 fields of hashes are lost"),
+    ],
+)
+def test_fields_with_deadlines(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, server: Server, header: bytes, warning: str
+) -> None:
+    monkeypatch.setattr(database, "SWEEP_FIELDS_MAX", 0)
+    source, carrier = MachineClient(), MachineCarrier()
+    source.date_ahead_ms = carrier.client.date_ahead_ms = DATE_AHEAD_MS
+    fields = [b"%d" % number for number in range(700)]
+    for name, some in ((b"small", fields[:2]), (b"large", fields)):
+        source.call(b"HSET", name, b"lasts", b"1")
+        for field in some:
+            source.call(b"HSETEX", name, b"PX", b"5" + field, b"FIELDS", b"1", field, b"x")
+    for name in (b"small", b"gone"):
+        source.call(b"HSETEX", name, b"PX", b"1", b"FIELDS", b"1", b"ended", b"x")
+    source.advance(1)
+    meta = SnapshotMeta(7, 1, source.time_ms, b"", "redis", 11, "cluster", source.time_ms + DATE_AHEAD_MS)
+    output, warnings = io.BytesIO(), list[str]()
+    backup = backup_of(source, tmp_path / "backup", meta)
+    assert export(backup, output, lambda _: None, server=server, warn=warnings.append) == 2
+    assert output.getvalue().startswith(header)
+    assert [warning in each for each in warnings] == [True]
+    assert load(carrier, store(tmp_path, output.getvalue())).is_complete
+    for name in (b"small", b"large"):
+        assert carrier.call(0, "HGETALL", name) == source.call(b"HGETALL", name)
+        question = (b"HPEXPIRETIME", name, b"FIELDS", b"701", b"lasts", *fields)
+        dates = source.call(*question)
+        assert carrier.call(0, *question) == ([min(each, -1) for each in dates] if server == "older" else dates)
+
+
+def test_without_deadlines_of_fields_each_server_can_load_the_file(tmp_path: Path) -> None:
+    source = MachineClient()
+    source.call(b"HSETEX", b"h", b"EX", b"5", b"FIELDS", b"1", b"listpackex", b"x")
+    source.call(b"HPERSIST", b"h", b"FIELDS", b"1", b"listpackex")
+    assert exported(backup_of(source, tmp_path / "backup")).startswith(b"REDIS0010")
 
 
 def test_a_backup_that_cannot_be_exported(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from raftkv.migration.applying import AGAIN_MAX
 from raftkv.migration.carrier import STATE_KEY, Carrier, Position
 from raftkv.migration.deadlines import SLEEP_MS, WAKE_SCRIPT, asleep, with_sleeping_deadlines
 from raftkv.migration.following import Follower
-from raftkv.migration.loading import BATCH_STEPS_MAX, FIELD_DEADLINES
+from raftkv.migration.loading import BATCH_STEPS_MAX
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.source import PART_BYTES, Copy, ReplicaLink, SourceAddress, Spool, _Conversation
 from tests.migration.files import key, rdb, store
@@ -49,6 +49,10 @@ START = Position(source="redis://old:6379", history="h", offset=1000)
         ("RESTORE k 0 data REPLACE", "RESTORE k 0 data REPLACE"),
         ("RESTORE-ASKING k 7 data replace", f"RESTORE k {SLEEP_MS + NOW_MS + 7} data REPLACE ABSTTL"),
         ("RESTORE k 7 data ABSTTL FREQ 3", f"RESTORE k {SLEEP_MS + 7} data FREQ 3 ABSTTL"),
+        ("hexpire h 7 LT FIELDS 1 f", f"HPEXPIREAT h {SLEEP_MS + NOW_MS + 7000} LT FIELDS 1 f"),
+        ("HSETEX h FIELDS 1 PX 1 PXAT 5", f"HSETEX h FIELDS 1 PX 1 PXAT {SLEEP_MS + 5}"),
+        ("HGETEX h EXAT 7 FIELDS 1 f", f"HGETEX h PXAT {SLEEP_MS + 7000} FIELDS 1 f"),
+        ("HGETEX h FIELDS 2 EX 7", "HGETEX h FIELDS 2 EX 7"),
         ("LPUSH EXPIRE 7", "LPUSH EXPIRE 7"),
     ],
 )
@@ -158,33 +162,34 @@ def test_too_many_commands_that_are_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "expected", "loses_deadlines"),
+    ("line", "expected"),
     [
-        ("SET k v IFEQ old", ["SET k v"], False),
-        ("set k v PXAT 5 ifne old GET", ["SET k v PXAT 5"], False),
-        ("SET k v IFEQ KEEPTTL", ["SET k v"], False),
-        ("SET k v IFDEQ 1234 KEEPTTL", ["SET k v KEEPTTL"], False),
-        ("MSETEX 2 a 1 b XX XX PXAT 5", ["SET a 1 PXAT 5", "SET b XX PXAT 5"], False),
-        ("HSETEX h FXX PXAT 5 FIELDS 2 f 1 g 2", ["HSET h f 1 g 2"], True),
-        ("HSETEX h KEEPTTL fields 1 PX 1", ["HSET h PX 1"], False),
-        ("HGETDEL h FIELDS 2 f g", ["HDEL h f g"], False),
-        ("HPEXPIREAT h 5 NX FIELDS 1 f", [], True),
-        ("HPERSIST h FIELDS 1 f", [], False),
-        ("INCR k", ["INCR k"], False),
+        ("SET k v IFEQ old", ["SET k v"]),
+        ("set k v PXAT 5 ifne old GET", ["SET k v PXAT 5"]),
+        ("SET k v IFEQ KEEPTTL", ["SET k v"]),
+        ("SET k v IFDEQ 1234 KEEPTTL", ["SET k v KEEPTTL"]),
+        ("MSETEX 2 a 1 b XX XX PXAT 5", ["SET a 1 PXAT 5", "SET b XX PXAT 5"]),
+        ("INCR k", ["INCR k"]),
     ],
 )
-def test_commands_of_newer_servers(line: str, expected: list[str], loses_deadlines: bool) -> None:
-    commands, loses = as_known(line.encode().split())
-    assert [b" ".join(words).decode() for words in commands] == expected
-    assert loses == loses_deadlines
+def test_commands_of_newer_servers(line: str, expected: list[str]) -> None:
+    assert [b" ".join(words).decode() for words in as_known(line.encode().split())] == expected
 
 
-def test_deadlines_of_fields_are_lost() -> None:
-    followed = Followed()
-    followed.send("HSETEX h PXAT 5 FIELDS 1 f 1", "HPEXPIREAT h 5 FIELDS 1 f", "MSETEX 2 a 1 b 2")
-    assert followed("HGET", "h", "f") == b"1"
-    assert followed("MGET", "a", "b") == [b"1", b"2"]
-    assert followed.follower.report.samples == {FIELD_DEADLINES: [b"h"]}
+def test_the_source_decides_when_fields_end() -> None:
+    followed, late = Followed(), 9_999_999_999_999
+    followed("HSETEX", "dumped", "PXAT", str(late), "FIELDS", "1", "f", "1")
+    followed.receive(encode_command([b"RESTORE", b"dumped", b"0", followed("DUMP", "dumped"), b"REPLACE"]))
+    assert followed("HPEXPIRETIME", "dumped", "FIELDS", "1", "f") == [asleep(late)]
+    many = " ".join(f"{number} 1" for number in range(600))
+    followed.send("SELECT 2", "HSETEX h PXAT 5 FIELDS 2 ends 1 renewed 1", f"HPEXPIREAT h {late} GT FIELDS 1 renewed")
+    followed.send(f"HSETEX h FIELDS 600 {many} PXAT {late}", "HSET h lasts 1")
+    assert followed("HLEN", "h", database=2) == 603
+    trio.run(followed.follower.finish)
+    assert followed("HPEXPIRETIME", "h", "FIELDS", "3", "ends", "renewed", "lasts", database=2) == [-2, late, -1]
+    assert followed("HPEXPIRETIME", "h", "FIELDS", "600", *many.split()[::2], database=2) == [late] * 600
+    assert followed("HPEXPIRETIME", "dumped", "FIELDS", "1", "f") == [late]
+    assert followed.follower.report.is_complete
 
 
 def test_a_command_that_becomes_several_may_be_interrupted() -> None:

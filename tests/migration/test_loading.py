@@ -16,7 +16,7 @@ from raftkv.commands.replies import Error
 from raftkv.errors import CommandError, YourFault
 from raftkv.migration import values
 from raftkv.migration.carrier import Carrier, Position, Step
-from raftkv.migration.loading import EXISTS, EXPIRED, FIELD_DEADLINES, Loader, Report, delete_half
+from raftkv.migration.loading import EXISTS, EXPIRED, Loader, Report, delete_half
 from raftkv.migration.rdb_file import RdbFile
 from tests.migration.files import key, rdb, store
 from tests.redis_machine.casework import MachineClient
@@ -49,8 +49,8 @@ class MachineCarrier:
                 database = command[1]
                 replies.append(None)
             elif command[0] == "INFO":
-                sizes = [(number, self.call(number, "DBSIZE")) for number in range(16)]
-                replies.append("".join(f"db{number}:keys={size}\n" for number, size in sizes if size))
+                sizes = self.client.machine.info()["Keyspace"]
+                replies.append("".join(f"{name}:{text}\n" for name, text in sizes.items()))
             else:
                 replies.append(self.call(database, *command))
         return replies
@@ -134,25 +134,26 @@ def test_everything_that_is_no_value(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("in_parts", [False, True], ids=["whole", "in parts"])
 def test_hashes_whose_fields_expire(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_parts: bool) -> None:
-    """Redis 7.4 and Valkey 9 write them. raftkv keeps the fields for ever, and says so."""
+    """Redis 7.4 and Valkey 9 write them."""
     if in_parts:
         monkeypatch.setattr(values, "PART_BYTES", 2)
-    one, two = string(b"f") + string(b"1"), string(b"g") + string(b"2")
-    date, small = bytes(8), listpack(b"\x81f\x02", b"\x01\x01", b"\x05\x01", b"\x81g\x02", b"\x02\x01", b"\x00\x01")
+    one, two, ended = (string(field) + string(b"1") for field in (b"f", b"g", b"ended"))
+    first, date = (5).to_bytes(8, "little"), LATE_MS.to_bytes(8, "little")
+    late = b"\x81" + (1 + LATE_MS - 5).to_bytes(8, "big")
+    small = listpack(b"\x81f\x02", b"\x01\x01", b"\xf4" + date + b"\x09", b"\x81g\x02", b"\x01\x01", b"\x00\x01")
     content = rdb(
         12,
-        b"\x18" + string(b"large") + date + length(2) + b"\x00" + one + b"\x05" + two,
+        b"\x18" + string(b"large") + first + length(3) + b"\0" + two + late + one + b"\x01" + ended,
         b"\x19" + string(b"small") + date + string(small),
-        b"\x16" + string(b"of Valkey") + length(2) + one + date + two + date,
-        key(b"a", WORD),
+        b"\x16" + string(b"of Valkey") + length(3) + one + date + two + b"\xff" * 8 + ended + first,
+        b"\x16" + string(b"gone") + length(1) + ended + first,
     )
     carrier = MachineCarrier()
-    report = load(carrier, store(tmp_path, content))
-    assert report.loaded == {"string": 1, "hash": 3}
-    assert report.samples == {FIELD_DEADLINES: [b"large", b"small", b"of Valkey"]}
-    assert not report.is_complete
-    for name in report.samples[FIELD_DEADLINES]:
-        assert carrier.call(0, "HMGET", name, "f", "g") == [b"1", b"2"]
+    assert load(carrier, store(tmp_path, content)).is_complete
+    assert carrier.call(0, "DBSIZE") == 3
+    for name in ("large", "small", "of Valkey"):
+        assert carrier.call(0, "HGETALL", name) == {b"f": b"1", b"g": b"1"}
+        assert carrier.call(0, "HPEXPIRETIME", name, "FIELDS", 2, "f", "g") == [LATE_MS, -1]
 
 
 @pytest.mark.parametrize("in_parts", [False, True], ids=["whole", "in parts"])

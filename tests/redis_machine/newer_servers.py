@@ -12,17 +12,22 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from raftkv.commands.replies import Error
+from raftkv.redis.commands import hash_expiry
 from raftkv.redis.differences import NEWER_ERRORS, NEWER_FIELDS, VALKEY_ERRORS
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb.payload import FOOTER_BYTES, payload_of, value_of, with_footer
-from raftkv.redis.rdb.type_numbers import STREAMS, ZSET_LISTPACK
+from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES, HASH, HASH_LISTPACK, STREAMS, ZSET_LISTPACK
 from raftkv.redis.registry import COMMANDS
+from raftkv.redis.types.hash import Hash
 from tests.redis_machine.servers import Server
 from tests.redis_machine.words import Argv
 
 OPTIONS: Final = {"set-max-listpack-entries": "0"}
 """With these settings, a newer server stores values as Redis 7.0 does."""
 
+_SLACK_MS: Final = 30_000
+_HASHES_IN_VALKEY: Final = ((b"listpackex", b"listpack"), (b"listpackex", b"hashtable"))
+_EXPIRING_FIELDS: Final = frozenset(row.name.encode() for row in hash_expiry.command.rows)
 _BAD_ARGUMENT: Final = ("ERR syntax error", "ERR value is not an integer")
 
 
@@ -31,9 +36,26 @@ def as_in_redis_7(server: Server, argv: Argv, ours: Any, theirs: Any) -> Any:
     if server.kind == "redis7":
         return theirs
     line = [word.lower() for word in argv]
+    if line[0] == b"dump" and _same_expiring_hash(ours, theirs, server.kind):
+        return ours
     theirs = _fields(theirs) if line[0] == b"xinfo" else _dump(line, theirs)
-    theirs = _digits(line, ours, _object(line, ours, theirs))
+    theirs = _digits(line, ours, _object(line, ours, theirs, server.kind))
     return _other_checks(line, ours, _error_texts(ours, theirs, server.kind), server.kind)
+
+
+def _same_expiring_hash(ours: Any, theirs: Any, kind: str) -> bool:
+    """Whether two payloads have the same fields with about the same deadlines, in forms that may differ."""
+    if not (isinstance(ours, bytes) and isinstance(theirs, bytes)):
+        return False
+    is_known = (ours[0], theirs[0], kind) == (HASH_LISTPACK, HASH, "valkey")
+    if not is_known and {ours[0], theirs[0]}.isdisjoint(EXPIRING_HASHES):
+        return False
+    here, there = (value_of(each, Thresholds()) for each in (ours, theirs))
+    assert isinstance(here, Hash)
+    assert isinstance(there, Hash)
+    if here.members != there.members or here.deadlines.keys() != there.deadlines.keys():
+        return False
+    return all(abs(date_ms - there.deadlines[field]) <= _SLACK_MS for field, date_ms in here.deadlines.items())
 
 
 def _dump(line: Argv, theirs: Any) -> Any:
@@ -44,9 +66,11 @@ def _dump(line: Argv, theirs: Any) -> Any:
     return with_footer(theirs[:-FOOTER_BYTES])
 
 
-def _object(line: Argv, ours: Any, theirs: Any) -> Any:
+def _object(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
     if line[:2] == [b"object", b"encoding"]:
         is_known = (ours, theirs) in ((b"quicklist", b"listpack"), (b"embstr", b"raw"), (b"raw", b"embstr"))
+        if kind == "valkey":
+            is_known |= (ours, theirs) in _HASHES_IN_VALKEY
         return ours if is_known else theirs
     return ours if line[:2] == [b"object", b"refcount"] and (ours, theirs) == (2**31 - 1, 1) else theirs
 
@@ -101,6 +125,8 @@ def _other_checks(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
             is_known = said.startswith(("ERR invalid expire time", "ERR value is not an integer")) and (
                 ours is None or here.startswith("WRONGTYPE")
             )
+        case [name, *_] if kind == "valkey" and name in _EXPIRING_FIELDS:
+            is_known = bool(here and said)
         case [b"lpos", *options]:
             is_known = b"-9223372036854775808" in options and said.startswith("ERR value is out of range")
         case [b"scan", cursor, *_] | [b"hscan" | b"sscan" | b"zscan", _, cursor, *_] if cursor[:1] in b"- ":
@@ -133,5 +159,7 @@ def same_events(server: Server, argv: Argv, ours: list[tuple[bytes, bytes]], the
     name, *rest = (word.lower() for word in argv)
     if name == b"set" and {b"exat", b"pxat"} & set(rest) and b"1" in rest[3:]:
         return here[-2:] == [b"set", b"expire"] and there in ([], [b"del"])
+    if server.kind == "valkey" and name in _EXPIRING_FIELDS and b"hdel" in here:
+        return [b"hdel" if each == b"hexpired" else each for each in there if each != b"hexpire"] == here
     is_expiring = name in (b"expire", b"pexpire", b"expireat", b"pexpireat", b"getex", b"restore")
     return server.kind == "valkey" and is_expiring and (here, there) == ([b"del"], [])

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, Self
 
+from raftkv.redis.rdb.type_numbers import HASH_LISTPACK_WITH_DATES, HASH_WITH_TIMES
 from raftkv.redis.registry import COMMANDS, ONLY_HERE, ROWS
 from tests.redis_machine.rdb.made import REFUSED
 from tests.support.redis_server import RespConnection
@@ -22,6 +23,9 @@ ONLY: Final[dict[str, str]] = {}
 
 _DAMAGED: Final = frozenset(REFUSED.values())
 """Payloads that RESTORE must refuse. Some of them end the process of Valkey 9.1."""
+
+_HASHES_OF_REDIS: Final = (bytes([HASH_WITH_TIMES]), bytes([HASH_LISTPACK_WITH_DATES]))
+"""The first bytes of payloads that Valkey cannot read."""
 
 _RUN_LINES: Final = frozenset(b"eval evalsha eval_ro evalsha_ro fcall fcall_ro".split())
 """Their arguments may end with another line, which the script runs."""
@@ -52,6 +56,8 @@ class Server(NamedTuple):
     def has(self, argv: list[bytes]) -> bool:
         """Return whether this line may be sent to the server."""
         if self.kind != "redis7" and _is_avoided(self.kind, argv):
+            return False
+        if self.kind == "valkey" and argv[0].lower() == b"restore" and b"".join(argv[3:4])[:1] in _HASHES_OF_REDIS:
             return False
         name, *rest = (word.lower() for word in argv)
         for part in [(name,), *((name, word) for word in rest)]:

@@ -100,7 +100,7 @@ class Pair:
         """Let both servers replace the value of a key by what one of them, the source, has dumped."""
         self.call(b"DUMP", key)
         payload, expires_ms = source.call(b"DUMP", key), source.call(b"PEXPIRETIME", key)
-        if payload is not None:
+        if payload is not None and self._server.has([b"RESTORE", key, b"0", payload]):
             reply = self.call(b"RESTORE", key, b"%d" % max(expires_ms, 0), payload, b"ABSTTL", b"REPLACE")
             assert reply == OK, (key, payload)
             self.call(b"XINFO", b"STREAM", key, b"FULL")  # other commands seldom show everything in a stream

@@ -114,7 +114,7 @@ class FieldReader:
         self._data = data
         self.date_ahead_ms = date_ahead_ms
         self._at = at
-        self._unpacking_room = STRING_BYTES_MAX
+        self.unpacking_room: float = STRING_BYTES_MAX
         self._members_room = members_max
         self._on_members = on_members
         self._on_unpacked = on_unpacked
@@ -207,9 +207,9 @@ class FieldReader:
     def _unpacked(self) -> bytes:
         packed_length, length = self.length(), self.length()
         packed = self.take(packed_length)
-        if length > self._unpacking_room:
+        if length > self.unpacking_room:
             raise Malformed("the compressed strings are too large")
-        self._unpacking_room -= length
+        self.unpacking_room -= length
         if self._on_unpacked is not None:
             self._on_unpacked(length)
         # With the length 0, Redis does not look at the packed bytes.
