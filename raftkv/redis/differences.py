@@ -611,8 +611,8 @@ NEWER_DIFFERENCES: Final = (
         "Redis and Valkey have no common form. RESTORE reads both",
     ),
     KeyDifference(
-        "WATCH and notifications for fields, in Valkey",
-        "a time in the past sends `hdel`; Valkey sends `hexpired`",
+        "a time in the past for fields, in Valkey",
+        "sends `hdel`, and HSETEX counts as a change for WATCH. Valkey sends `hexpired`, and ignores new fields",
         "as in Redis 8",
     ),
     KeyDifference(

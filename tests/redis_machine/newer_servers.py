@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import Any, Final
 
 from raftkv.commands.replies import Error
@@ -28,6 +29,7 @@ OPTIONS: Final = {"set-max-listpack-entries": "0"}
 _SLACK_MS: Final = 30_000
 _HASHES_IN_VALKEY: Final = ((b"listpackex", b"listpack"), (b"listpackex", b"hashtable"))
 _EXPIRING_FIELDS: Final = frozenset(row.name.encode() for row in hash_expiry.command.rows)
+_PAST: Final = {(b"EX", b"0"), (b"PX", b"0"), (b"EXAT", b"1"), (b"PXAT", b"1")}
 _BAD_ARGUMENT: Final = ("ERR syntax error", "ERR value is not an integer")
 
 
@@ -126,7 +128,7 @@ def _other_checks(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
                 ours is None or here.startswith("WRONGTYPE")
             )
         case [name, *_] if kind == "valkey" and name in _EXPIRING_FIELDS:
-            is_known = bool(here and said)
+            is_known = bool(here) and (bool(said) or (name == b"hsetex" and theirs == 0))
         case [b"lpos", *options]:
             is_known = b"-9223372036854775808" in options and said.startswith("ERR value is out of range")
         case [b"scan", cursor, *_] | [b"hscan" | b"sscan" | b"zscan", _, cursor, *_] if cursor[:1] in b"- ":
@@ -149,6 +151,11 @@ def prepared(server: Server, argv: Argv) -> Iterator[Argv]:
         case [b"xclaim" | b"xautoclaim", _]:
             yield [b"XGROUP", b"CREATECONSUMER", *argv[1:4]]
     yield argv
+
+
+def is_watched_alike(server: Server, argv: Argv) -> bool:
+    """Return False for HSETEX with a time in the past in Valkey, where this is no change if the fields are new."""
+    return not (server.kind == "valkey" and argv[0].lower() == b"hsetex" and _PAST & set(pairwise(argv)))
 
 
 def same_events(server: Server, argv: Argv, ours: list[tuple[bytes, bytes]], theirs: list[tuple[bytes, bytes]]) -> bool:

@@ -20,7 +20,7 @@ from raftkv.commands.replies import OK, Simple
 from raftkv.redis.differences import OVERDUE_COUNTED
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.differential import same_reply
-from tests.redis_machine.newer_servers import as_in_redis_7, prepared
+from tests.redis_machine.newer_servers import as_in_redis_7, is_watched_alike, prepared
 from tests.redis_machine.servers import REDIS_7, Server
 from tests.redis_machine.words import DATABASES, KEYS, Argv
 from tests.support.cluster import Client, Cluster
@@ -154,7 +154,7 @@ class Sides:
         self.compare_remaining_keys()
 
     def _send_watched(self, client: Pair, database: int, argv: Argv) -> None:
-        watched = _keys_seen(argv)
+        watched = _keys_seen(argv) if is_watched_alike(self._server, argv) else []
         for key in watched:
             watcher = self._watchers.get(key) or self._watchers.setdefault(key, self.pair())
             watcher.call(b"SELECT", b"%d" % database)
