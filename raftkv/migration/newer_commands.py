@@ -6,7 +6,6 @@ alone say what it did: ``SET key new IFEQ old`` did the same as ``SET key new``.
 
 from __future__ import annotations
 
-from itertools import takewhile
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer
@@ -19,7 +18,6 @@ _CONDITIONS: Final = {
 }
 """Option -> how many words it takes. These options say when a command does something, or what it replies."""
 
-_DEADLINES: Final = frozenset({b"EX", b"PX", b"EXAT", b"PXAT"})
 
 _XADD_OPTIONS: Final = {
     **dict.fromkeys((b"NOMKSTREAM", b"KEEPREF", b"DELREF", b"ACKED"), 1),
@@ -29,28 +27,20 @@ _XADD_OPTIONS: Final = {
 """Option -> how many words it takes, without ``~`` or ``=``."""
 
 
-def as_known(words: Words) -> tuple[list[Words], bool]:
-    """Return commands that do the same together, and whether fields of a hash lose their times to live. If there are
-    several commands, they may be repeated."""
+def as_known(words: Words) -> list[Words]:
+    """Return commands that do the same together. If there are several, they may be repeated."""
     match [words[0].upper(), *words[1:]]:
         case [b"SET", key, value, *options]:
-            return [[b"SET", key, value, *_unconditional(options)]], False
+            return [[b"SET", key, value, *_unconditional(options)]]
         case [b"MSETEX", count, *rest]:
             end = 2 * (parse_integer(count) or 0)
             options = _unconditional(rest[end:])
-            return [[b"SET", *rest[at : at + 2], *options] for at in range(0, end, 2)], False
-        case [b"HSETEX", key, *rest]:
-            options = list(takewhile(lambda word: word.upper() != b"FIELDS", rest))
-            return [[b"HSET", key, *rest[len(options) + 2 :]]], not _DEADLINES.isdisjoint(map(bytes.upper, options))
-        case [b"HGETDEL", key, _, _, *fields]:
-            return [[b"HDEL", key, *fields]], False
-        case [b"HPEXPIREAT" | b"HPERSIST" as name, *_]:
-            return [], name == b"HPEXPIREAT"
+            return [[b"SET", *rest[at : at + 2], *options] for at in range(0, end, 2)]
         case [b"XADD", *_]:
-            return _without_producer(words), False
+            return _without_producer(words)
         case [b"XIDMPRECORD", *_]:
-            return [], False
-    return [words], False
+            return []
+    return [words]
 
 
 def _without_producer(words: Words) -> list[Words]:

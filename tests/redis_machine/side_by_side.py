@@ -20,7 +20,7 @@ from raftkv.commands.replies import OK, Simple
 from raftkv.redis.differences import OVERDUE_COUNTED
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.differential import same_reply
-from tests.redis_machine.newer_servers import as_in_redis_7, prepared
+from tests.redis_machine.newer_servers import as_in_redis_7, is_watched_alike, prepared
 from tests.redis_machine.servers import REDIS_7, Server
 from tests.redis_machine.words import DATABASES, KEYS, Argv
 from tests.support.cluster import Client, Cluster
@@ -100,7 +100,7 @@ class Pair:
         """Let both servers replace the value of a key by what one of them, the source, has dumped."""
         self.call(b"DUMP", key)
         payload, expires_ms = source.call(b"DUMP", key), source.call(b"PEXPIRETIME", key)
-        if payload is not None:
+        if payload is not None and self._server.has([b"RESTORE", key, b"0", payload]):
             reply = self.call(b"RESTORE", key, b"%d" % max(expires_ms, 0), payload, b"ABSTTL", b"REPLACE")
             assert reply == OK, (key, payload)
             self.call(b"XINFO", b"STREAM", key, b"FULL")  # other commands seldom show everything in a stream
@@ -154,7 +154,7 @@ class Sides:
         self.compare_remaining_keys()
 
     def _send_watched(self, client: Pair, database: int, argv: Argv) -> None:
-        watched = _keys_seen(argv)
+        watched = _keys_seen(argv) if is_watched_alike(self._server, argv) else []
         for key in watched:
             watcher = self._watchers.get(key) or self._watchers.setdefault(key, self.pair())
             watcher.call(b"SELECT", b"%d" % database)
