@@ -703,8 +703,8 @@ NEWER_DIFFERENCES: Final = (
         "Redis documents that the conditions exclude each other, and a command has one reply",
     ),
     KeyDifference(
-        "MSETEX, in Valkey",
-        "sends `expire` before `set`, and the error for a wrong number of keys has other words",
+        "MSETEX and SET with IFEQ, in Valkey",
+        "MSETEX sends `expire` before `set`, and has other words for a wrong number of keys. IFEQ may be repeated",
         "this is what Redis does",
     ),
     KeyDifference(

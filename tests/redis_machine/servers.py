@@ -83,6 +83,8 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
     match [word.lower() for word in argv]:
         case [b"lindex" | b"lset", _, b"-9223372036854775808", *_]:
             return True
+        case [b"set", _, _, *options] if kind == "valkey" and options.count(b"ifeq") > 1:
+            return True
         case [b"set", _, _, *options] if {b"nx", b"xx"} & set(options):
             return options[0] not in (b"nx", b"xx") and any(word.startswith(b"if") for word in options)
         case [b"geosearch" | b"geosearchstore", *rest] if b"bypolygon" in rest:
