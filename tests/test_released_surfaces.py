@@ -24,6 +24,7 @@ NOT_PROMISED = {
     "python raftkv.ReadContext: without scopes": "as for Context",
     "python raftkv.Refusal: without text": "its place has not changed, and nobody gives the only argument by name",
     "python raftkv.machines.interface.Batch.scopes: is gone": "state machines get no Batch",
+    **{f"command {name} 3: is gone": "its arity is -3, for WITHSCORE" for name in ("zrank", "zrevrank")},
 }
 
 

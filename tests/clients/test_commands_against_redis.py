@@ -391,6 +391,7 @@ def test_the_same_keys_are_found_in_any_arguments(redis_port: int, cluster: Clus
     lines = [line.encode().split() for line in KEYS_OF.strip().splitlines()]
     for name in names:
         lines += [name.encode().split(b"|") + random.choices(WORDS, k=random.randrange(9)) for _ in range(15)]
+    lines = [line for line in lines if line[0] not in (b"zrank", b"zrevrank") or len(line) <= 3]  # WITHSCORE is newer
     ours = cluster.connect()
     with RespConnection(redis_port) as theirs:
         for line in lines:
