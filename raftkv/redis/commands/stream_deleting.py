@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator
-from itertools import chain, compress, islice, takewhile
+from itertools import chain, compress, groupby, islice, takewhile
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX
@@ -57,7 +57,7 @@ def _references(db: Database, stream: Stream, ids: list[int]) -> list[tuple[byte
             found += [(name, entry_id) for entry_id in ids if pending.get(entry_id) is not None]
         elif pending:
             found += [(name, entry_id) for entry_id, _ in pending.items() if has_id(ids, entry_id)]
-    db.keyspace.budget.add(steps)
+    db.keyspace.budget.add(steps + len(found))
     return found
 
 
@@ -160,11 +160,12 @@ def trim(db: Database, stream: Stream, trimming: Trimming, needed_max: int = INT
         gone += [entry_id for entry_id in ids if entry_id <= highest and not has_id(needed, entry_id)][:surplus]
         if surplus < len(ids) or len(gone) == stream.length - length:  # as in Redis, even if this node had too few
             break
+    if references == b"DELREF":
+        _drop_references(db, stream, gone)
+        return stream.trim(stream.length - len(gone), None, by_nodes=False, limit=0)
     max_deleted_id = stream.max_deleted_id
     stream.delete(gone)
     stream.max_deleted_id = max_deleted_id  # trimming never changes it
-    if references == b"DELREF":
-        _drop_references(db, stream, gone)
     return len(gone)
 
 
@@ -181,7 +182,7 @@ def _oldest_nodes(
         needed = [] if needed_max is None else _pending_anywhere(db, stream, all_ids)
         for ids in batch:
             yield ids, needed
-        passed += sum([has_id(needed, entry_id) for entry_id in all_ids]) if needed else 0
+        passed += sum(1 for _ in groupby(needed))  # several groups may have the same entry
         if needed_max is not None and passed >= needed_max:
             return
         count *= 2
