@@ -29,7 +29,7 @@ from raftkv.redis.commands.keys import place
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.limits import ENTRY_STEPS_MAX, NEW_BYTES_IN_STEP
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
-from raftkv.redis.types.stream import ID_MAX, SEQUENCE_BITS, Stream, Trimming
+from raftkv.redis.types.stream import ID_MAX, SEQUENCE_BITS, Stream
 from raftkv.users.rights import Patterns, Rights
 
 TEXT: Final = b"notify_stream"
@@ -178,7 +178,7 @@ def _add(keyspace: Keyspace, name: bytes, entries: list[list[bytes]]) -> None:
     for entry_id, fields in enumerate(entries, max(entry.date_ms << SEQUENCE_BITS, stream.last_id + 1)):
         stream.add(entry_id, fields, keyspace.thresholds)
     if 0 < setting.length_max < stream.length:
-        stream.trim(*Trimming(setting.length_max))
+        stream.trim(setting.length_max, None, by_nodes=False, limit=0)
     db.put(name, stream)
     if name not in entry.removed[-1:]:  # no command names the stream, so the leader must be told to serve its readers
         entry.removed.append(name)

@@ -51,23 +51,22 @@ def xreadgroup(db: Database, argv: list[bytes], *, in_script: bool = False) -> R
 
 def read_as_group(db: Database, options: ReadOptions) -> Reply:
     assert options.group is not None
-    starts: list[int | None] = []
+    reads: list[tuple[bytes, Stream, ConsumerGroup, int | None]] = []
     for name, text in zip(options.names, options.ids, strict=True):
         db.fetch_as(name, Stream)
-        found_group(db, name, options.group, " in XREADGROUP with GROUP option")
+        stream, group = found_group(db, name, options.group, " in XREADGROUP with GROUP option")
         if text == b"$" or (text == b"+" and db.keyspace.has_new_options):
             return Error(_MEANINGLESS.format(text.decode()))
         start = ID_MAX if text == b">" else parse_id(text)  # as in Redis, both mean the same
-        starts.append(None if start == ID_MAX else start)
+        reads.append((name, stream, group, None if start == ID_MAX else start))
     found: list[tuple[bytes, Reply]] = []
     count = min(options.count_max or INT64_MAX, DELIVERED_MAX)
     room = None if options.limits is None else Room(*options.limits)
     if options.limits is not None:
         count = min(count, options.limits[0])
-    for name, after in zip(options.names, starts, strict=True):
+    for name, stream, group, after in reads:
         if room is not None and room.is_full:
             break
-        stream, group = found_group(db, name, options.group)
         if after is not None:
             active_consumer(db, name, group, options.consumer)
             found.append((name, _deliver_again(db, stream, group, options.consumer, after, count, room)))
