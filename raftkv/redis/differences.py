@@ -397,6 +397,11 @@ DIFFERENCES: Final = (
         "all members must get the same result, and each has other subscribers",
     ),
     KeyDifference(
+        "BLPOP and its relatives in scripts",
+        "reply at once, as in newer versions of Redis. Redis 7.0 refuses most of them",
+        "INFO names Redis 7.4",
+    ),
+    KeyDifference(
         "the steps of a script",
         "a call is a step, also a tail call. In a coroutine, a call takes 5 steps or more, and a `resume` with its "
         "`yield` 4. Translating takes about 400 steps for each line: the text of `loadstring` or `load`, and the whole "
@@ -661,7 +666,8 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "XINFO",
-        "lacks `inactive`, `active-time` and `nacked-count`. Fields about producers come after IDMP or XCFGSET",
+        "`inactive` equals `idle`, and `active-time` equals `seen-time`: asking for new entries in vain does not count."
+        " Lacks `nacked-count`. Fields about producers come after IDMP or XCFGSET",
         _AS_IN_7,
     ),
     KeyDifference(
@@ -718,8 +724,8 @@ NEWER_DIFFERENCES: Final = (
         "a search must not miss places",
     ),
     KeyDifference(
-        "blocking commands in scripts, `redis.REDIS_VERSION`",
-        "such commands are refused; there they reply at once. The version is always 7.0.15",
+        "WAIT, WAITAOF and XREAD with BLOCK in scripts, `redis.REDIS_VERSION`",
+        "these commands are refused; there they reply at once. The version is always 7.0.15",
         _AS_IN_7,
     ),
     KeyDifference(

@@ -45,6 +45,7 @@ from tests.redis_machine.lines import (
     strings,
     zsets,
 )
+from tests.redis_machine.newer_servers import without_activity
 from tests.redis_machine.servers import Server
 from tests.redis_machine.words import DATABASES, KEYS, Argv, line_of_syntax, value
 
@@ -155,7 +156,7 @@ def same_reply(argv: Argv, ours: Any, theirs: Any, sent_names: set[str] | frozen
     if name == b"object" and (ours, theirs) == REENCODED and sent_names & REENCODING:
         return True
     if name in (b"xinfo", b"xpending"):
-        return _shown(_without_times(ours)) == _shown(_without_times(theirs))
+        return _shown(_without_times(without_activity(ours))) == _shown(_without_times(without_activity(theirs)))
     if name == b"xreadgroup" and b"CLAIM" in argv:
         return _shown(_claimed(ours)) == _shown(_claimed(theirs))
     return _shown(ours) == _shown(theirs)

@@ -112,6 +112,11 @@ def _lacking(ours: Any) -> frozenset[bytes]:
     return frozenset(name for name in NEWER_FIELDS if not isinstance(ours, list | dict) or name not in ours)
 
 
+def without_activity(reply: Any) -> Any:
+    """Remove from a reply of XINFO the times that Redis 7.0 does not have."""
+    return _fields(reply, frozenset({b"inactive", b"active-time"}))
+
+
 def _fields(theirs: Any, lacking: frozenset[bytes]) -> Any:
     if isinstance(theirs, dict):
         return {name: _fields(each, lacking) for name, each in theirs.items() if name not in lacking}
@@ -155,7 +160,7 @@ def _other_checks(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
         case [b"scan", *_] if kind == "valkey":
             is_known = re.fullmatch("ERR unknown type name '(x|nothing)'", said) is not None
         case [b"eval" | b"eval_ro", script, *_]:
-            is_known = re.search(rb"redis_version|call\('blpop'|call\('xread', 'block'", script) is not None
+            is_known = re.search(rb"redis_version|call\('xread', 'block'", script) is not None
         case _:
             is_known = False
     return ours if is_known else theirs

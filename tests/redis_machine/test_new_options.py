@@ -112,6 +112,19 @@ def test_a_script_in_an_old_entry_gets_the_old_error(line: str) -> None:
     assert carried_out([b"EVAL", script, b"0", *words(line)], SECOND_RELEASE) == (wanted, True)
 
 
+def test_scripts_get_what_redis_7_4_has_only_in_new_entries() -> None:
+    pop = [b"EVAL", b"return redis.pcall('bzpopmin', 'z', 0)", b"0"]
+    assert carried_out(pop, SECOND_RELEASE) == (NOT_ALLOWED, True)
+    assert carried_out(pop, NEWEST) == ([b"z", b"a", b"1"], False)
+    assert carried_out([b"EVAL", b"return redis.call('blpop', 'none', 0)", b"0"], NEWEST) == (None, True)
+    script = b"""redis.call('xgroup', 'create', 'n', 'g', 0, 'mkstream')
+        redis.call('xgroup', 'createconsumer', 'n', 'g', 'c')
+        return cjson.encode({redis.call('xinfo', 'consumers', 'n', 'g'), redis.call('xinfo', 'stream', 'n', 'full')})"""
+    for version in (SECOND_RELEASE, NEWEST):
+        shown, _ = carried_out([b"EVAL", script, b"0"], version)
+        assert (b'"idle",0,"inactive",0' in shown, b"active-time" in shown) == (version == NEWEST,) * 2
+
+
 @pytest.fixture
 def upgrading() -> Iterator[Cluster]:
     """Member 3 is not upgraded yet."""

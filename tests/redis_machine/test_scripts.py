@@ -126,7 +126,7 @@ CASES = cases(
                         "'function', 'flush'",
                         "'multi'",
                     ),
-                    *("'blpop', 'a', 0", "'watch', 'a'", "'client', 'id'", "'config', 'get', 'x'", "'subscribe', 'a'"),
+                    *("'watch', 'a'", "'client', 'id'", "'config', 'get', 'x'", "'subscribe', 'a'"),
                 )
             ),
         ],

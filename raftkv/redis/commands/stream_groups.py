@@ -417,10 +417,13 @@ def info_stream(db: Database, argv: list[bytes]) -> Reply:
         told[b"last-entry"] = next(stream.entries(0, ID_MAX, backwards=True), None)
     else:
         told[b"entries"] = range_reply(stream, 0, ID_MAX, shown or None)
+        is_new = db.keyspace.has_new_options
         told[b"groups"] = _listed(
             len(stream.groups),
             stream,
-            lambda stream: (_full_group(stream, name, shown or None, ahead_ms) for name in sorted(stream.groups)),
+            lambda stream: (
+                _full_group(stream, name, shown or None, ahead_ms, is_new) for name in sorted(stream.groups)
+            ),
         )
     return told
 
@@ -440,7 +443,7 @@ def _listed(count: int, source: T, items_of: Callable[[T], Iterable[Reply]]) -> 
     return LazyItems(count, lambda: items_of(frozen))
 
 
-def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int) -> Reply:
+def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, is_new: bool) -> Reply:
     group = stream.groups[name]
 
     def pending(table: PendingTable) -> list[tuple[int, Pending]]:
@@ -453,7 +456,7 @@ def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int) -
         ]
         return {
             b"name": name,
-            b"seen-time": consumer.seen_ms + ahead_ms,
+            **dict.fromkeys((b"seen-time", b"active-time") if is_new else (b"seen-time",), consumer.seen_ms + ahead_ms),
             b"pel-count": len(consumer.pending),
             b"pending": own,
         }
@@ -510,11 +513,16 @@ def info_groups(db: Database, argv: list[bytes]) -> Reply:
 def info_consumers(db: Database, argv: list[bytes]) -> Reply:
     group = _group_of(_stream_to_show(db, argv), argv, only_reads=True)
     now_ms = db.keyspace.clock_ms
+    times = (b"idle", b"inactive") if db.keyspace.has_new_options else (b"idle",)
     return _listed(
         len(group.consumers),
         group,
         lambda group: (
-            {b"name": name, b"pending": len(consumer.pending), b"idle": max(0, now_ms - consumer.seen_ms)}
+            {
+                b"name": name,
+                b"pending": len(consumer.pending),
+                **dict.fromkeys(times, max(0, now_ms - consumer.seen_ms)),
+            }
             for name, consumer in sorted(group.consumers.items())
         ),
     )

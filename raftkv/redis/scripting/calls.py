@@ -30,9 +30,9 @@ NOT_ALLOWED: Final = Error("ERR This Redis command is not allowed from script")
 READ_ONLY: Final = Error("ERR Write commands are not allowed from read-only scripts.")
 
 _NAMES_NOT_ALLOWED: Final = (
-    "acl auth bgrewriteaof bgsave blmove blpop brpop brpoplpush bzpopmax bzpopmin client config debug discard exec"
-    " failover hello latency module monitor multi psubscribe psync punsubscribe quit replconf replicaof reset role save"
-    " shutdown slaveof ssubscribe subscribe sunsubscribe sync unsubscribe unwatch wait watch"
+    "acl auth bgrewriteaof bgsave client config debug discard exec failover hello latency module monitor multi"
+    " psubscribe psync punsubscribe quit replconf replicaof reset role save shutdown slaveof ssubscribe subscribe"
+    " sunsubscribe sync unsubscribe unwatch wait watch"
 )
 """Commands that Redis does not allow in scripts, and that this machine does not have."""
 
@@ -67,7 +67,7 @@ def script_commands(commands: Mapping[bytes, Row]) -> dict[bytes, ScriptCommand]
 
 
 def _script_command(row: Row) -> ScriptCommand:
-    if "noscript" in row.flags or _is_for_scripts(row):
+    if ("noscript" in row.flags and row.name.encode() not in _BLOCKING) or _is_for_scripts(row):
         return ScriptCommand(_refuse, row.arity)
     handler = _subcommand_handler(row) if row.subcommands else row.handler
     if row.name == "keys":
@@ -90,11 +90,15 @@ def known_in(version: int, commands: Mapping[bytes, ScriptCommand]) -> dict[byte
     known = {name: each for name, each in commands.items() if each.version <= version}
     if version < NEW_OPTIONS_SINCE:
         known |= {name: each._replace(arity=3) for name, each in known.items() if name.lower() in _WITHSCORE}
+        known |= {name: ScriptCommand(_refuse, -1) for name in known if name.lower() in _BLOCKING}
     return known
 
 
 _WITHSCORE: Final = (b"zrank", b"zrevrank")
 """This option has changed their arity."""
+
+_BLOCKING: Final = (b"blmove", b"blpop", b"brpop", b"brpoplpush", b"bzpopmax", b"bzpopmin")
+"""Redis 7.0 refuses these commands in scripts. Later versions let them reply at once."""
 
 
 def _is_for_scripts(row: Command) -> bool:

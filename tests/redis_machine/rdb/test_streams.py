@@ -12,6 +12,7 @@ from raftkv.commands.replies import OK, Error
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import listpack
 from tests.redis_machine.casework import START_MS, MachineClient, context
+from tests.redis_machine.newer_servers import without_activity
 from tests.redis_machine.rdb.made import length, payload, string
 from tests.support.redis_server import RespConnection, as_resp2, start_redis_server
 
@@ -52,7 +53,7 @@ def stream(type_number: int) -> bytes:
 
 def shown(client: Any) -> list[object]:
     lines = ("XRANGE s - +", "XINFO GROUPS s", "XPENDING s g", "XINFO STREAM s FULL")
-    found = [as_resp2(client.call(*line.encode().split())) for line in lines]
+    found = [without_activity(as_resp2(client.call(*line.encode().split()))) for line in lines]
     del found[-1][5]  # radix-tree-nodes
     return found
 
