@@ -38,7 +38,8 @@ srandmember S C; sscan S 0; sunionstore S S S; sinter S S; zadd Z * F N; zincrby
 zpopmin Z; zrandmember Z C; zscan Z 0; zunionstore Z 2 Z S; zrank Z N; lpop L C; lmove L L left right
 ltrim L 1 C; lset L 0 V; sort L alpha by h*->1 get h*->2 get s*->1; sort S alpha store L; object encoding K; dump K
 type K; exists K K; mget K K; get K; set K V; del K; rename K K; copy K K replace; move K 1; pexpire K 50; pttl K
-scan 0 type hash; swapdb 0 1
+scan 0 type hash; swapdb 0 1; hpexpire H 50 fields 1 N; hpersist H fields 1 N; hsetex H px 50 fields 1 N V
+hgetdel H fields 1 N; hpttl H fields 1 N
 """
 WAITING = "blpop L L 0; blmove L L left right 0; bzpopmin Z 0"
 
@@ -125,7 +126,7 @@ def run(chance: Random, entries: int) -> Iterator[str]:
 def main(seed: int) -> None:
     chance = Random(seed)
     for _ in range(30):
-        database.SWEEP_KEYS_MAX = chance.choice((0, 1000, 1000))  # 0: keys stay overdue
+        database.SWEEP_KEYS_MAX = database.SWEEP_FIELDS_MAX = chance.choice((0, 1000, 1000))  # 0: they stay overdue
         print("\n".join(run(chance, 400)))
 
 
