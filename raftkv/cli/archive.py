@@ -13,8 +13,8 @@ import typer
 
 from raftkv import config
 from raftkv.cli.backup import progress_bar
-from raftkv.cli.moments import moment_of, shown_date
-from raftkv.cli.tables import warn
+from raftkv.cli.moments import is_moment, moment_of, shown_date
+from raftkv.cli.tables import print_line, warn
 from raftkv.cluster.backup import TAKE_ANOTHER
 from raftkv.commands.glob import PATTERN_BYTES_MAX
 from raftkv.errors import StorageCorrupt, YourFault
@@ -39,15 +39,8 @@ def machine_maker(machine_class: str, settings_file: Path | None) -> MachineFor:
 
     def machine_for(path: str) -> StateMachine:
         settings = config.load(settings_file, os.environ, flags)
-        with closing(SnapshotFile(Files(), path, TAKE_ANOTHER)) as file:
-            name, texts = file.meta.machine, {}
-            if settings.machine.class_ in SHIPPED and name in SHIPPED:
-                texts = {"machine.class": name}
-            if texts and name == RedisMachine.name:
-                head = records_in(next(data for kind, data in file.slices() if kind == MACHINE))[0]
-                assert isinstance(head, SnapshotHead)
-                texts["redis.databases"] = str(head.databases)
-        machine = make_machine(config.overridden(settings, texts))
+        name, needed = settings_for(path)
+        machine = make_machine(config.overridden(settings, needed if settings.machine.class_ in SHIPPED else {}))
         if machine.name != name:
             raise YourFault(
                 f"{path} has the data of the state machine {name!r}, not of {machine.name!r}. Name its class with"
@@ -58,18 +51,32 @@ def machine_maker(machine_class: str, settings_file: Path | None) -> MachineFor:
     return machine_for
 
 
-def find_archive(directory: Path, moment: Moment) -> Archive:
-    """Return the one archive in `directory`, or the one that has the date of `moment`. Raises YourFault."""
+def settings_for(path: str) -> tuple[str, dict[str, str]]:
+    """Return the name of a backup's machine. If raftkv has this machine, also return the settings that it needs."""
+    with closing(SnapshotFile(Files(), path, TAKE_ANOTHER)) as file:
+        name = file.meta.machine
+        needed = {"machine.class": name} if name in SHIPPED else {}
+        if name == RedisMachine.name:
+            head = records_in(next(data for kind, data in file.slices() if kind == MACHINE))[0]
+            assert isinstance(head, SnapshotHead)
+            needed["redis.databases"] = str(head.databases)
+    return name, needed
+
+
+def find_archive(directory: Path, first_ms: int, last_ms: int) -> Archive:
+    """Return the one archive in `directory`, or the only one that has something between two dates. Raises YourFault."""
     archives = archives_in(Files(), str(directory))
     if not archives:
         raise YourFault(
             f"{directory} has no archive. Name the directory that members have in backup.directory. INFO persistence"
             " tells whether they have written there"
         )
-    having = [each for each in archives if each.backups[0].date_ms <= moment.date_ms <= _newest(each).date_ms]
-    for found in (archives, having):
-        if len(found) == 1:
-            return found[0]
+    if len(archives) == 1:
+        return archives[0]
+    having = [each for each in archives if each.backups[0].date_ms <= last_ms and first_ms <= _newest(each).date_ms]
+    if len(having) == 1:
+        warn(f"{directory} has the archives of several clusters. {having[0].directory} is used: no other has this time")
+        return having[0]
     lines = "".join(f"\n  {each.directory}: {extent_of(each)}" for each in archives)
     raise YourFault(f"{directory} has the archives of several clusters. Name one of them:{lines}")
 
@@ -105,14 +112,18 @@ def pattern_of(text: str) -> bytes:
     return pattern
 
 
-def shown_command(argv: Sequence[bytes]) -> str:
-    """A command on one short line."""
-    words = [
+def shown_words(words: Sequence[bytes]) -> str:
+    """A command, or some keys, on one short line."""
+    texts = [
         word[:WORD_BYTES_MAX].decode(errors="backslashreplace") + "..." * (len(word) > WORD_BYTES_MAX)
-        for word in argv[:WORDS_MAX]
+        for word in words[:WORDS_MAX]
     ]
-    more = f" and {len(argv) - WORDS_MAX} more words" if len(argv) > WORDS_MAX else ""
-    return " ".join(word if word and word.split() == [word] else repr(word) for word in words) + more
+    more = f" and {len(words) - WORDS_MAX:,} more" if len(words) > WORDS_MAX else ""
+    return " ".join(text if text.split() == [text] else repr(text) for text in texts) + more
+
+
+def shown_command(sent: Sent) -> str:
+    return shown_words(sent.argv) + (f" (in database {sent.database})" if sent.database else "")
 
 
 def state_at(source: Path, until: str, before: str, machine_for: MachineFor) -> Replay:
@@ -123,13 +134,16 @@ def state_at(source: Path, until: str, before: str, machine_for: MachineFor) -> 
             raise typer.BadParameter(f"{source} is one backup. --until and --before need the backup.directory")
         return _loaded(str(source), machine_for)
     moment = moment_of(until) if until else Moment()
-    archive = find_archive(source, moment)
-    if before.strip().isdecimal():
-        moment = Moment(moment_of(before).index - 1, moment.date_ms)
-    elif before:
+    if is_moment(before):
+        if until:
+            raise typer.BadParameter("--until and --before both name a moment. Leave out one of them")
+        moment = moment_of(before)
+        moment = Moment(moment.index - 1) if moment.index < NEVER else Moment(date_ms=moment.date_ms - 1)
+    archive = find_archive(source, moment.date_ms, moment.date_ms)
+    if before and not is_moment(before):
         sent = _search(archive, before, moment, machine_for)
-        typer.echo(f"found: {place(sent.index, sent.date_ms)}: {shown_command(sent.argv)}")
-        moment = Moment(sent.index, commands=sent.position)
+        print_line(f"found: {place(sent.index, sent.date_ms)}: {shown_command(sent)}")
+        moment = Moment(sent.index, commands=sent.position) if sent.position else Moment(sent.index - 1)
     if _newest(archive).last < moment.index < NEVER:
         raise YourFault(f"the archive has no entry {moment.index}. It reaches {extent_of(archive)}")
     replay = begun_before(archive, moment, machine_for)
@@ -141,7 +155,7 @@ def state_at(source: Path, until: str, before: str, machine_for: MachineFor) -> 
     except Gap as gap:
         raise StorageCorrupt(
             f"{gap}. Nothing was restored. Everything up to {reached(replay)} is sound: use --until"
-            f" {replay.state.applied}{_after_gap(archive, replay.state.applied)}"
+            f" {replay.state.applied}{_next_backup(archive, replay.state.applied)}"
         ) from None
     if _newest(archive).date_ms < moment.date_ms < NEVER:
         warn("The archive ends before this moment. If clients have written since, these writes are missing")
@@ -152,9 +166,9 @@ def reached(replay: Replay) -> str:
     return place(replay.state.applied, replay.meta.taken_ms)
 
 
-def _after_gap(archive: Archive, index: int) -> str:
+def _next_backup(archive: Archive, index: int) -> str:
     later = next((each for each in archive.backups if each.last > index), None)
-    return "" if later is None else f", or a moment from {place(later.last, later.date_ms)} on"
+    return "" if later is None else f". The archive goes on at {place(later.last, later.date_ms)}"
 
 
 def files_to(archive: Archive, after: int, moment: Moment) -> int:
@@ -188,12 +202,14 @@ def begun_before(archive: Archive, moment: Moment, machine_for: MachineFor) -> R
     backups = [each for each in archive.backups if moment.includes(each)]
     if not backups:
         raise YourFault(f"this moment is older than the archive, which reaches {extent_of(archive)}")
-    while len(backups) > 1:
+    for backup in reversed(backups):
         try:
-            return _loaded(backups.pop().path, machine_for)
+            return _loaded(backup.path, machine_for)
         except StorageCorrupt as error:
-            warn(f"{str(error).partition('. What to do')[0]}. The backup before it is used instead")
-    return _loaded(backups[0].path, machine_for)
+            damage = str(error).partition(". What to do")[0]
+        if backup is not backups[0]:
+            warn(f"{damage}. The backup before it is used instead")
+    raise StorageCorrupt(f"{damage}. There is no older backup{_next_backup(archive, backups[-1].last)}")
 
 
 def _loaded(path: str, machine_for: MachineFor) -> Replay:

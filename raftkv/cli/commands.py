@@ -389,8 +389,8 @@ def restore(
         str,
         typer.Option(
             metavar="COMMAND",
-            help="Go back to just before the last such command, such as FLUSHALL or 'DEL orders:*', or before the entry"
-            " with this number.",
+            help="Go back to just before the last such command, such as FLUSHALL or 'DEL orders:17', or before a moment"
+            " as for --until.",
         ),
     ] = "",
     data: Annotated[
@@ -442,19 +442,21 @@ def restore(
     from raftkv.cli.archive import machine_maker, pattern_of, state_at
     from raftkv.cli.options import full_address
     from raftkv.cli.restore import new_member, restore_file, restore_replayed
-    from raftkv.cli.take_back import take_back
+    from raftkv.cli.take_back import check_cluster, take_back
 
     if keys or into or replace or dry_run:
         if not (keys and into):
             raise typer.BadParameter("to write into a running cluster, give both --keys PATTERN and --into HOST:PORT")
         pattern, address = pattern_of(keys), full_address(into)
+        check_cluster(address, password)
         replay = state_at(source, until, before, machine_maker(machine, config))
         raise typer.Exit(0 if take_back(replay, pattern, address, password, replace=replace, dry_run=dry_run) else 1)
     member = new_member(data, member_id, members, peer_port, cluster_id)
+    flags = [*(("--config", str(config)) if config else ()), *(("--machine-class", machine) if machine else ())]
     if source.is_dir() or until or before:
-        restore_replayed(state_at(source, until, before, machine_maker(machine, config)), member, machine)
+        restore_replayed(state_at(source, until, before, machine_maker(machine, config)), member, flags)
     else:
-        restore_file(source, member)
+        restore_file(source, member, flags)
 
 
 @app.command()

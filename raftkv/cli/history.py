@@ -5,14 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from raftkv.cli.archive import begun_before, extent_of, files_to, find_archive, pattern_of, reached, shown_command
+from raftkv.cli.archive import (
+    begun_before,
+    extent_of,
+    files_to,
+    find_archive,
+    pattern_of,
+    reached,
+    shown_command,
+    shown_words,
+)
 from raftkv.cli.backup import progress_bar
 from raftkv.cli.moments import moment_of, shown_date
 from raftkv.cli.tables import print_line, warn
 from raftkv.commands.glob import glob_matcher
+from raftkv.errors import StorageCorrupt
 from raftkv.redis.machine import RedisMachine
 from raftkv.replay.history import Change, changes_of_keys, removals
-from raftkv.replay.replay import Gap, MachineFor, Moment, Replay, Step, steps_to
+from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, Step, steps_to
 from raftkv.storage.archive import Archive
 
 
@@ -20,38 +30,47 @@ def show_history(directory: Path, keys: str, since: str, until: str, machine_for
     """Print one line for each change. Return whether the archive had all entries. Raises YourFault."""
     first = moment_of(since) if since else Moment(0)
     last = moment_of(until) if until else Moment()
-    archive = find_archive(directory, last if until else first)
+    archive = find_archive(directory, first.date_ms if first.date_ms < NEVER else 0, last.date_ms)
     fits = glob_matcher(pattern_of(keys)) if keys else None
     print_line(f"The archive reaches {extent_of(archive)}", "bold")
     begin: Moment | None = first if first.includes(archive.backups[0]) else Moment(archive.backups[0].last)
-    gaps: list[Gap] = []
+    damage: list[StorageCorrupt] = []
     count = after = 0
     while begin is not None:
-        replay = begun_before(archive, begin, machine_for)
-        for change in _changes(replay, _steps(archive, replay, last, gaps), fits):
-            if change.index > after and (change.index >= first.index or change.date_ms >= first.date_ms):
-                count += 1
-                command = shown_command(change.argv)
-                text = ": ".join(filter(None, (change.what.replace("\n", "\\n"), command)))
-                print_line(f"{shown_date(change.date_ms)}  entry {change.index}  {text}")
-        after = max(replay.state.applied, *(each.last for each in archive.backups if begin.includes(each)))
+        try:
+            replay = begun_before(archive, begin, machine_for)
+        except StorageCorrupt as error:
+            damage.append(error)
+            warn(f"{error}. Changes before the next backup are not listed")
+        else:
+            for change in _changes(replay, _steps(archive, replay, last, damage), fits):
+                if change.index > after and (change.index >= first.index or change.date_ms >= first.date_ms):
+                    count += 1
+                    print_line(_line(change))
+            after = max(after, replay.state.applied)
+        after = max(after, *(each.last for each in archive.backups if begin.includes(each)))
         later = (each for each in archive.backups if each.last > after and last.includes(each))
         begin = next((Moment(each.last) for each in later), None)
     if count:
         print_line("To go back to just before one of these: raftkv restore DIRECTORY --before ENTRY --data DIR")
-    else:
+    elif not damage:
         print_line("Nothing has changed these keys" if keys else "Nothing has removed many keys. Try --keys PATTERN")
-    return not gaps
+    return not damage
 
 
-def _steps(archive: Archive, replay: Replay, last: Moment, gaps: list[Gap]) -> Iterator[Step]:
+def _line(change: Change) -> str:
+    parts = shown_words(change.keys), change.what, shown_command(change.cause) if change.cause else ""
+    return f"{shown_date(change.date_ms)}  entry {change.index}  {': '.join(filter(None, parts))}"
+
+
+def _steps(archive: Archive, replay: Replay, last: Moment, damage: list[StorageCorrupt]) -> Iterator[Step]:
     """Yield the entries behind `replay`, up to `last` or to a gap."""
     after = replay.state.applied
     try:
         with progress_bar("reading", files_to(archive, after, last), in_bytes=False) as advance:
             yield from steps_to(archive, after, last, lambda: advance(1))
     except Gap as gap:
-        gaps.append(gap)
+        damage.append(gap)
         warn(f"{gap}. Changes between {reached(replay)} and the next backup are not listed")
 
 

@@ -15,6 +15,11 @@ FORMS: Final = "14:05, 'yesterday 14:05:30', '2030-01-31 14:05Z', '10m ago', @UN
 _TIME: Final = re.compile(r"(today |yesterday )?([0-9]{1,2})(:[0-9].*)")
 
 
+def is_moment(text: str) -> bool:
+    """Whether a text is meant as a moment, and not as a command."""
+    return re.match(r"\s*([0-9@]|today |yesterday )", text, re.IGNORECASE) is not None
+
+
 def moment_of(text: str, now: datetime | None = None) -> Moment:
     """A time of day alone means its last occurrence. Raises BadParameter."""
     words = " ".join(text.lower().split())

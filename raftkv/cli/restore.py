@@ -10,13 +10,14 @@ from typing import NamedTuple
 
 import typer
 
+from raftkv.cli.archive import settings_for
 from raftkv.cli.backup import examined, progress_bar
 from raftkv.cli.moments import shown_date
 from raftkv.cli.tables import spinner
 from raftkv.cluster.backup import check_empty, new_cluster_id, restore_backup, restore_state
 from raftkv.cluster.origin import ClusterOrigin, cluster_id
 from raftkv.replay.replay import Replay
-from raftkv.settings import NAME_PATTERN, split_address
+from raftkv.settings import NAME_PATTERN, Settings, split_address
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 
@@ -39,17 +40,18 @@ def new_member(data: Path, member_id: int, members: str, peer_port: int, given_i
     return NewMember(data, member_id, table, given_id)
 
 
-def restore_file(file: Path, member: NewMember) -> None:
-    """Make the member's data directory from the backup `file`, and print how to start the member."""
+def restore_file(file: Path, member: NewMember, flags: list[str]) -> None:
+    """Make the member's data directory from the backup `file`, and print how to start the member. `flags`: what
+    the user has said about the state machine, for `raftkv serve`."""
     backup = examined(str(file))
     cluster = ClusterOrigin(member.cluster_id or new_cluster_id(backup, member.members), member.members)
     with progress_bar("restoring", backup.size_bytes) as on_bytes:
         restore_backup(backup, str(member.data), member.id, cluster, on_bytes)
-    _finish(member, cluster, backup.meta, "")
+    _finish(member, cluster, backup.meta, flags or _machine_flags(backup.path))
 
 
-def restore_replayed(replay: Replay, member: NewMember, machine_class: str) -> None:
-    """The same from a state that was replayed. `machine_class`: empty unless the user has named one."""
+def restore_replayed(replay: Replay, member: NewMember, flags: list[str]) -> None:
+    """The same from a state that was replayed."""
     meta, state = replay.meta, replay.state
     typer.echo(f"the newest write of this moment: {shown_date(meta.taken_ms)}")
     with spinner("writing the data directory"):
@@ -58,10 +60,17 @@ def restore_replayed(replay: Replay, member: NewMember, machine_class: str) -> N
         made_id = cluster_id(f"restored from {meta.cluster_id} {meta.index} {digest}", member.members)
         cluster = ClusterOrigin(member.cluster_id or made_id, member.members)
         restore_state(meta, replay.slices(), str(member.data), member.id, cluster, Files())
-    _finish(member, cluster, meta, f"--machine-class {machine_class}" if machine_class else "")
+    _finish(member, cluster, meta, flags or _machine_flags(replay.path))
 
 
-def _finish(member: NewMember, cluster: ClusterOrigin, meta: SnapshotMeta, flags: str) -> None:
+def _machine_flags(path: str) -> list[str]:
+    """The flags without which a member would refuse the data of this backup."""
+    usual = {"machine.class": Settings().machine.class_, "redis.databases": str(Settings().redis.databases)}
+    unusual = {name: text for name, text in settings_for(path)[1].items() if text != usual[name]}
+    return [word for name, text in unusual.items() for word in (f"--{name.replace('.', '-')}", text)]
+
+
+def _finish(member: NewMember, cluster: ClusterOrigin, meta: SnapshotMeta, flags: list[str]) -> None:
     Files().give_to_owner(str(member.data))
     typer.echo(
         f"{member.data}: member {member.id} of the new cluster {cluster.cluster_id}, with the data as of entry"
@@ -70,13 +79,13 @@ def _finish(member: NewMember, cluster: ClusterOrigin, meta: SnapshotMeta, flags
     typer.echo(f"start it: {_start_line(member.id, member.data, member.members, flags)}")
 
 
-def _start_line(member_id: int, data: Path, table: dict[int, str], flags: str) -> str:
+def _start_line(member_id: int, data: Path, table: dict[int, str], flags: list[str]) -> str:
     host, _, peer_port = table[member_id].rpartition(":")
     # As with `raftkv dev`. The old cluster may still have the default port.
     client_port = [] if int(peer_port) <= 1000 else ["--port", str(int(peer_port) - 1000)]
     words = ["raftkv", "serve", "--id", str(member_id), "--data", str(data), *client_port, "--peer-port", peer_port]
-    line = shlex.join([*words, "--members", ",".join(f"{each}={address}" for each, address in sorted(table.items()))])
-    line = f"{line} {flags}".rstrip()
+    members = ",".join(f"{each}={address}" for each, address in sorted(table.items()))
+    line = shlex.join([*words, "--members", members, *flags])
     if host == "127.0.0.1":
         return line
     return f"{line}\nadd the other settings of this machine, such as --client-host, --peer-host and --peer-secret-file"

@@ -14,7 +14,7 @@ from typing import Final
 
 import trio
 
-from raftkv.cli.archive import reached, shown_command
+from raftkv.cli.archive import reached, shown_words
 from raftkv.cli.migration import import_file
 from raftkv.cli.tables import print_line, print_table
 from raftkv.client.connection import background_tasks
@@ -34,6 +34,16 @@ LISTED_KEYS_MAX: Final = 20
 """A dry run names so many keys for each outcome."""
 
 
+def check_cluster(address: str, password: str) -> None:
+    """Raise for a wrong address or password now, and not after a long replay."""
+
+    async def ping() -> None:
+        async with background_tasks() as nursery:
+            await Carrier([address], password, nursery).ask(("PING",))
+
+    trio.run(ping)
+
+
 def take_back(replay: Replay, pattern: bytes, address: str, password: str, *, replace: bool, dry_run: bool) -> bool:
     """Return whether nothing had to be left out. Raises YourFault and NotDone."""
     if not isinstance(replay.machine, RedisMachine):
@@ -45,7 +55,7 @@ def take_back(replay: Replay, pattern: bytes, address: str, password: str, *, re
     count = _keep_only(keyspace, pattern)
     if not count:
         raise YourFault(f"no key matches at {reached(replay)}. Nothing was changed. `raftkv history` finds the moment")
-    print_line(f"{count:,} keys match at {reached(replay)}")
+    print_line(f"keys that match at {reached(replay)}: {count:,}")
     if dry_run:
         trio.run(_show_plan, keyspace, address, password, replace)
         return True
@@ -82,7 +92,7 @@ async def _show_plan(keyspace: Keyspace, address: str, password: str, replace: b
                     outcome = _outcome(db, key, exists=bool(exists), replace=replace)
                     outcomes[outcome] += 1
                     if outcomes[outcome] <= LISTED_KEYS_MAX:
-                        rows.append([str(db.number), shown_command([key]), type_name(db.values[key]), outcome])
+                        rows.append([str(db.number), shown_words([key]), type_name(db.values[key]), outcome])
     print_table(["database", "key", "type", "outcome"], rows)
     for outcome, count in outcomes.most_common():
         print_line(f"{count:,} {outcome}")

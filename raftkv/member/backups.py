@@ -132,6 +132,8 @@ class BackupWriter:
                 await self._pause(min(LOOK_S, log_every_ms / 1000))
 
     def _is_backup_due(self, newest: ArchivedFile, every_ms: int) -> bool:
+        if any(newest.last < index <= self._state.applied for index in self._skipped):
+            return True  # the archive may have this entry from the time before it was skipped
         # `abs`, because a backup that was made with a wrong clock must not be the last one for years.
         return newest.last < self._state.applied and abs(self._date_ms() - newest.made_ms) >= every_ms
 
@@ -165,8 +167,9 @@ class BackupWriter:
     async def _write_log(self, archive: Archive, end: ArchivedFile) -> ArchivedFile | None:
         """Write the entries behind `end` that are applied by now. Return the new end, or None if there is a gap."""
         last = self._state.applied
-        if end.last >= last:  # an idle cluster has to notice, too, that its archive is gone
-            await self._in_thread(partial(archive.files.written_ms, archive.backups[-1].path))
+        # Entries are of no use without their backup. If it was removed, this fails, and the next attempt makes one.
+        await self._in_thread(partial(archive.files.written_ms, archive.backups[-1].path))
+        if end.last >= last:
             self._succeed(end)
         while end.last < last:
             if end.last < self._node.log.snapshot_index:

@@ -7,6 +7,7 @@ key are shown. A machine that does not tell its changes gets all commands that n
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -19,8 +20,8 @@ from raftkv.replay.search import Sent, writes_in
 MANY_KEYS: Final = 100
 """Removals are listed from this many keys on, or from a fifth of all keys."""
 
-PAUSE_MS: Final = 1000
-"""Removals without such a pause between them are one event."""
+PAUSE_MS: Final = 5000
+"""Removals without such a pause between them are one event. Scripts like to sleep for a second or two."""
 
 _WHOLE_DATABASES: Final = (b"flushall", b"flushdb", b"swapdb")
 _SCRIPTS: Final = (b"eval", b"evalsha", b"fcall")
@@ -29,12 +30,13 @@ _REMOVING: Final = (_WHOLE_DATABASES, (b"del", b"unlink"), _SCRIPTS)
 
 
 class Change(msgspec.Struct, frozen=True):
-    """argv: the command that has probably caused it. Empty: none."""
+    """`what` has happened to `keys`; each of them may be empty. cause: the command that has probably done it."""
 
     index: int
     date_ms: int
+    keys: list[bytes]
     what: str
-    argv: list[bytes]
+    cause: Sent | None
 
 
 class _Keys:
@@ -56,29 +58,27 @@ def changes_of_keys(replay: Replay, steps: Iterable[Step], fits: Callable[[bytes
         context = replay.apply(step)
         if not changes.reports_changes:
             named = (sent for sent in writes_in(step, replay.machine) if any(map(fits, sent.argv[1:] or [b" "])))
-            yield from (Change(sent.index, sent.date_ms, "", sent.argv) for sent in named)
+            yield from (Change(sent.index, sent.date_ms, [], "", sent) for sent in named)
         elif context.changed:
             yield from _explained(step, context, list(writes_in(step, replay.machine)))
 
 
 def _explained(step: Step, context: Context, writes: list[Sent]) -> Iterator[Change]:
     """Yield the changes of one entry, in the order of its commands."""
+    change = partial(Change, context.index, step.date_ms)
     keys = dict.fromkeys(key for key, _ in context.changed)
-    unnamed = dict(keys)
-    for key in context.removed:
-        if key in keys:
-            unnamed.pop(key, None)
-            yield Change(context.index, step.date_ms, f"{_text(key)} expired or was evicted", [])
+    if removed := [key for key in context.removed if key in keys]:
+        yield change(removed, "expired or evicted", None)
+    explained = set(removed)
     for sent in writes:
         named = [word for word in dict.fromkeys(sent.argv[1:]) if word in keys]
         if None in keys and sent.argv[0].lower() in _WHOLE_DATABASES:
-            yield Change(sent.index, sent.date_ms, "all keys", sent.argv)
+            yield change([], "all keys", sent)
         elif named:
-            yield Change(sent.index, sent.date_ms, " ".join(map(_text, named)), sent.argv)
-        for key in named:
-            unnamed.pop(key, None)
-    script = _first_of(writes, [_SCRIPTS])
-    yield from (Change(context.index, step.date_ms, _text(key), script) for key in unnamed if key is not None)
+            yield change(named, "", sent)
+        explained.update(named)
+    if unnamed := [key for key in keys if key is not None and key not in explained]:
+        yield change(unnamed, "", _first_of(writes, [_SCRIPTS]))
 
 
 def removals(replay: Replay, steps: Iterable[Step], machine: RedisMachine) -> Iterator[Change]:
@@ -93,14 +93,12 @@ def removals(replay: Replay, steps: Iterable[Step], machine: RedisMachine) -> It
         keys, expired = sum(len(db.values) for db in databases), meter.expired_keys
         removed = before - keys - (expired - expired_before)
         is_large = bool(context.changed) or _are_many(removed, before)
-        if event is not None and (context.changed or step.date_ms > event.last_ms + PAUSE_MS):
-            yield from event.ended()
+        if event is not None and (context.changed or event.is_over(step.date_ms) or (is_large and not event.is_large)):
+            yield from event.ended()  # an ordinary DEL just before a large removal is not its beginning
             event = None
-        if is_large and event is not None and not event.is_large:
-            event = None  # an ordinary DEL just before is not the beginning
         if event is None and (removed > 0 or is_large):
-            argv = _first_of(list(writes_in(step, machine)), _REMOVING)
-            event = _Removal(Change(context.index, step.date_ms, "", argv), before, is_large=is_large)
+            cause = _first_of(list(writes_in(step, machine)), _REMOVING)
+            event = _Removal(Change(context.index, step.date_ms, [], "", cause), before, is_large=is_large)
         if event is not None:
             event.note(removed, step.date_ms)
     if event is not None:
@@ -111,20 +109,24 @@ class _Removal:
     """A time in which the number of keys falls."""
 
     def __init__(self, first: Change, keys: int, *, is_large: bool) -> None:
-        self.last_ms, self.is_large = first.date_ms, is_large
-        self._first, self._keys = first, keys
+        self.is_large = is_large
+        self._first, self._keys, self._last_ms = first, keys, first.date_ms
         self._removed = self._most = 0
 
     def note(self, removed: int, date_ms: int) -> None:
         """`removed` is negative if an entry has added keys."""
         self._removed += removed
         if self._removed > self._most:
-            self._most, self.last_ms = self._removed, date_ms
+            self._most, self._last_ms = self._removed, date_ms
             self.is_large = self.is_large or _are_many(self._most, self._keys)
+
+    def is_over(self, date_ms: int) -> bool:
+        """Whether the number of keys has not fallen for a while, or is as high as at the beginning."""
+        return date_ms > self._last_ms + PAUSE_MS or self._removed <= 0
 
     def ended(self) -> Iterator[Change]:
         if self.is_large:
-            seconds = (self.last_ms - self._first.date_ms) // 1000
+            seconds = (self._last_ms - self._first.date_ms) // 1000
             what = f"removed {self._most:,} of {self._keys:,} keys" + (f" in {seconds} s" if seconds else "")
             yield msgspec.structs.replace(self._first, what=what if self._most else "all keys")
 
@@ -133,10 +135,6 @@ def _are_many(removed: int, keys: int) -> bool:
     return removed >= max(2, min(MANY_KEYS, keys // 5))
 
 
-def _first_of(writes: list[Sent], kinds: Iterable[tuple[bytes, ...]]) -> list[bytes]:
-    """Return the first command of the first kind that is there, or an empty list."""
-    return next((sent.argv for names in kinds for sent in writes if sent.argv[0].lower() in names), [])
-
-
-def _text(key: bytes) -> str:
-    return key.decode(errors="backslashreplace")
+def _first_of(writes: list[Sent], kinds: Iterable[tuple[bytes, ...]]) -> Sent | None:
+    """Return the first command of the first kind that is there."""
+    return next((sent for names in kinds for sent in writes if sent.argv[0].lower() in names), None)

@@ -76,7 +76,7 @@ def steps_in(archive: Archive, file: ArchivedFile, after: int = 0) -> Iterator[S
 
 def steps_to(archive: Archive, after: int, moment: Moment, on_file: Callable[[], object]) -> Iterator[Step]:
     """Yield the entries after this index, up to `moment` or to the end of the archive. Raises Gap."""
-    damage = ""
+    damage: list[tuple[ArchivedFile, StorageCorrupt]] = []
     for file in archive.logs:
         if after >= moment.index or file.first > after + 1:
             break
@@ -90,14 +90,15 @@ def steps_to(archive: Archive, after: int, moment: Moment, on_file: Callable[[],
                     del step.batch.commands[moment.commands :]
                 yield step
         except StorageCorrupt as error:
-            damage = str(error)  # another member may have written the same entries
+            damage.append((file, error))  # another member may have written the same entries
         else:
-            after, damage = file.last, ""
+            after = file.last
             on_file()
     later = [file for file in (*archive.logs, *archive.backups) if file.last > after]
     if later and after < moment.index:
         missing_until = min(file.first - 1 if file.first else file.last for file in later)
-        raise Gap(damage or f"{archive.directory} lacks the entries {after + 1} to {missing_until}")
+        reasons = (str(error) for file, error in damage if file.last > after)
+        raise Gap(next(reasons, f"{archive.directory} lacks the entries {after + 1} to {missing_until}"))
 
 
 class Replay:
@@ -114,7 +115,7 @@ class Replay:
                 self.state.restore_slices(file.meta, _counted(file.slices(), on_bytes))
         except OSError as error:
             raise StorageCorrupt(f"{path} cannot be read ({error.strerror})") from error
-        self._term, self._cluster_id = file.meta.term, file.meta.cluster_id
+        self.path, self._term, self._cluster_id = path, file.meta.term, file.meta.cluster_id
 
     def apply(self, step: Step) -> Context:
         self._term = step.entry.term

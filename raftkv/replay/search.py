@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 
 import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.commands.glob import glob_matcher
-from raftkv.errors import StorageCorrupt
+from raftkv.commands.replies import printable
+from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.system.commands import inner_of
 from raftkv.machine.interface import StateMachine
 from raftkv.replay.replay import Moment, Step, steps_in
@@ -38,11 +39,15 @@ def writes_in(step: Step, machine: StateMachine) -> Iterator[Sent]:
 
 
 def last_command(
-    archive: Archive, words: Sequence[bytes], until: Moment, machine: StateMachine, warn: Callable[[str], None]
+    archive: Archive, words: list[bytes], until: Moment, machine: StateMachine, warn: Callable[[str], None]
 ) -> Iterator[Sent | None]:
     """Search backwards for a command with the name `words[0]`. The other words are patterns, and each must match one
-    of its arguments. Yields None after each file without such a command."""
-    name, patterns = words[0].lower(), [glob_matcher(word) for word in words[1:]]
+    of its arguments. Yields None after each file without such a command. Raises YourFault if it is no write."""
+    row = machine.commands.get(words[0].lower())
+    if row is None or row.kind is not Kind.WRITE:
+        raise YourFault(f"{printable(words[0])} is no command that changes data. Name one such as FLUSHALL or DEL")
+    names = row.meant(words).name.encode().split(b"|")  # with its subcommand
+    patterns = [glob_matcher(word) for word in words[len(names) :]]
     for file in reversed(archive.logs):
         if file.first > until.index:
             continue
@@ -52,7 +57,8 @@ def last_command(
                 for step in steps_in(archive, file)
                 if step.entry.index <= until.index and step.date_ms <= until.date_ms
                 for sent in writes_in(step, machine)
-                if sent.argv[0].lower() == name and all(any(map(fits, sent.argv[1:])) for fits in patterns)
+                if [word.lower() for word in sent.argv[: len(names)]] == names
+                and all(any(map(fits, sent.argv[len(names) :])) for fits in patterns)
             ]
         except StorageCorrupt as error:
             warn(f"{error}, and was not searched")

@@ -9,7 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.integration.cluster import Cluster, wait_until
+from raftkv.storage.archive import archives_in
+from raftkv.storage.files import Files
+from tests.integration.cluster import Cluster, Member, wait_until
 from tests.integration.past import persistence, restored, wait_archived
 from tests.support.forked import run_raftkv
 
@@ -26,6 +28,14 @@ def raftkv(*words: object, code: int = 0) -> str:
     return output
 
 
+def wait_written(archive: Path, member: Member) -> None:
+    """Like `wait_archived`, for a directory with one archive. INFO would tell it up to a second later."""
+    commit = member.status()["commit"]
+    wait_until(
+        "the archive has all", lambda: any(each.end.last >= commit for each in archives_in(Files(), str(archive)))
+    )
+
+
 @pytest.fixture(scope="module")
 def accident(tmp_path_factory):
     """A cluster of one member, whose data was deleted twice."""
@@ -33,7 +43,7 @@ def accident(tmp_path_factory):
     archive = directory / "archive"
     with Cluster(directory, 1, *flags(archive, "--redis-databases", "4")) as cluster:
         member = cluster.wait_leader()
-        wait_archived(member)
+        wait_written(archive, member)
         with member.client() as client:
             client("MSET", *(word for number in range(300) for word in (f"users:{number}", number)))
             client("HSET", "orders:1", "item", "book")
@@ -41,16 +51,16 @@ def accident(tmp_path_factory):
             client("SET", "orders:2", "lamp", "EX", 100_000)
             client("SET", "orders:short", "gone", "PX", 1)
             client("FUNCTION", "LOAD", "#!lua name=old\nredis.register_function('f', function() return 1 end)")
-            wait_archived(member)
+            wait_written(archive, member)
             first = member.status()["commit"]
             client("EVAL", "for i = 0, 199 do redis.call('DEL', 'users:' .. i) end", 0)
             client("EVAL", "redis.call('HSET', 'orders:1', 'item', 'wrong')", 0)
             client("FUNCTION", "FLUSH")
-            wait_archived(member)
+            wait_written(archive, member)
             pipeline = [("SELECT", 3), ("SET", "orders:\x1b[2J", "last"), ("FLUSHALL",), ("SELECT", 0)]
             client.send_all([*pipeline, ("SET", "orders:2", "new")])
             assert [client.receive() for _ in range(5)] == [b"OK"] * 5
-        wait_archived(member)
+        wait_written(archive, member)
         yield SimpleNamespace(archive=archive, member=member, first=first, at=f":{member.port}")
 
 
@@ -77,7 +87,7 @@ def test_history_of_keys_has_scripts_and_deadlines_and_no_terminal_codes(acciden
     assert [re.sub(r".* entry \d+  ", "", line)[:38] for line in output.splitlines()[1:-1]] == [
         "orders:1: HSET orders:1 item book",
         "orders:short: SET orders:short gone PX",
-        "orders:short expired or was evicted",
+        "orders:short: expired or evicted",
         "orders:1: EVAL \"redis.call('HSET', 'or",
         "orders:\\x1b[2J: SET orders:\\x1b[2J las",
         "all keys: FLUSHALL",
@@ -109,10 +119,11 @@ def test_some_keys_go_back_into_the_running_cluster(accident):
         (["--until", "99999"], "has no entry 99999"),
         (["--before", "DEL users:*"], "no client has sent 'DEL users:*'"),
         (["--keys", "a"], "give both"),
-        (["--keys", "nothing", "--into", ":1"], "no key matches"),
+        (["--keys", "nothing", "--into", None], "no key matches"),
     ],
 )
 def test_refusals_say_why_and_write_nothing(accident, tmp_path, words, said):
+    words = [word or accident.at for word in words]
     assert said in " ".join(raftkv("restore", accident.archive, *words, "--data", tmp_path / "new", code=2).split())
     assert not (tmp_path / "new").exists()
 

@@ -4,9 +4,11 @@ import errno
 import threading
 
 import pytest
+import trio
 
 import raftkv
 from raftkv.cli.archive import machine_maker, state_at
+from raftkv.cluster.skipped_entries import SkippedEntries, SkippedEntry
 from raftkv.errors import StorageCorrupt
 from raftkv.group.parts import backups as part
 from raftkv.member import backups
@@ -38,7 +40,7 @@ def disk(monkeypatch):
     made.answers.set()
 
 
-def member(tmp_path):
+def member(tmp_path, **more):
     settings = {
         "backup.directory": str(tmp_path / "archive"),
         "backup.log_every": "10ms",
@@ -47,7 +49,7 @@ def member(tmp_path):
         "storage.log_cache_bytes_max": 0,
         "snapshot.log_bytes_max": 1024,
     }
-    return raftkv.open_server("redis", data=str(tmp_path / "data"), settings=settings)
+    return raftkv.open_server("redis", data=str(tmp_path / "data"), settings=settings | more)
 
 
 async def until(server, what, is_reached):
@@ -73,6 +75,34 @@ async def test_a_disk_that_hangs_stops_neither_clients_nor_the_end_of_the_member
         assert await server.write("INCR", "n") == 2
 
 
+async def test_a_busy_member_replaces_a_backup_that_somebody_has_removed(tmp_path, disk):
+    async with member(tmp_path) as server:
+        await archived(server)
+        next(tmp_path.glob("archive/*/*.backup")).unlink()
+        count = 0
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(let_run_until, "there is a backup", lambda: any(tmp_path.glob("archive/*/*.backup")))
+            while nursery.child_tasks:  # never idle
+                count = await server.write("INCR", "n")
+        await archived(server)
+    assert value_at(tmp_path) == b"%d" % count
+
+
+async def test_an_entry_that_is_skipped_after_it_was_archived_is_not_restored(tmp_path, disk):
+    async with member(tmp_path, **{"snapshot.log_bytes_max": 1 << 20}) as server:
+        await archived(server)
+        await server.write("INCR", "n")
+        await server.write("INCRBY", "n", 100)
+        status = server._supervisor.member.replica.status()
+        await archived(server)
+    SkippedEntries(Files(), str(tmp_path / "data")).add(SkippedEntry(status.commit, status.term))
+    async with member(tmp_path) as server:
+        assert await server.write("INCR", "n") == 2
+        await let_run_until("there is a second backup", lambda: len([*tmp_path.glob("archive/*/*.backup")]) == 2)
+        await archived(server)
+    assert value_at(tmp_path) == b"2"
+
+
 @pytest.mark.parametrize("is_too_long", [False, True])
 async def test_a_full_disk_leaves_a_gap_only_if_it_lasts_too_long(tmp_path, disk, monkeypatch, is_too_long):
     if is_too_long:
@@ -94,7 +124,7 @@ async def test_a_full_disk_leaves_a_gap_only_if_it_lasts_too_long(tmp_path, disk
     assert not list(tmp_path.glob("archive/*/*.tmp"))
     assert value_at(tmp_path) == b"50"
     if is_too_long:
-        with pytest.raises(StorageCorrupt, match=f"lacks the entries {second} to .* or a moment from"):
+        with pytest.raises(StorageCorrupt, match=f"lacks the entries {second} to .* goes on at"):
             value_at(tmp_path, str(second))
     else:
         assert value_at(tmp_path, str(second)) == b"2"

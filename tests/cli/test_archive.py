@@ -1,0 +1,155 @@
+"""`raftkv history` and `raftkv restore` with archives that the tests write themselves, so they can choose the dates."""
+
+import msgspec
+import pytest
+from typer.testing import CliRunner
+
+from raftkv.cli.archive import machine_maker, state_at
+from raftkv.cli.commands import app
+from raftkv.cli.history import show_history
+from raftkv.errors import NotDone, StorageCorrupt, YourFault
+from raftkv.group.snapshots.slices import all_slices
+from raftkv.group.state import LogTime, ReplicatedState
+from raftkv.group.system.machine import SystemMachine
+from raftkv.machine.interface import Batch
+from raftkv.machine.meter import Meter
+from raftkv.migration.carrier import Carrier
+from raftkv.raft.membership import Membership
+from raftkv.raft.messages import Entry, EntryKind
+from raftkv.redis.machine import RedisMachine
+from raftkv.storage.archive import archive_of, snapshot_bytes
+from raftkv.storage.files import Files
+
+BEGIN_S = 1_700_000_000
+
+
+class Past:
+    """Writes the archive of a cluster. It begins with a backup at entry 1, and each entry gets a file."""
+
+    def __init__(self, directory, cluster="a", at_s=0, databases=16):
+        self.archive, self.entries = archive_of(Files(), str(directory), cluster), []
+        machine = RedisMachine(databases=databases)
+        time = LogTime(machine, print, 0)
+        self.state = ReplicatedState(machine, SystemMachine(machine), Membership.founding({}), time, Meter())
+        self.date_ms = 1000 * (BEGIN_S + at_s)
+        self.send("SET first 1")
+        self.back_up()
+
+    def send(self, *lines, after_s=1, database=0):
+        self.date_ms += int(1000 * after_s)
+        commands = [line.encode().split(b" ") for line in lines]
+        batch = Batch(self.date_ms, 0, commands, {0: database} if database else {}, date_ms=self.date_ms)
+        entry = Entry(self.state.applied + 1, 1, EntryKind.COMMANDS, msgspec.msgpack.encode(batch))
+        self.state.apply(entry, batch, ())
+        self.entries.append(entry)
+        self.archive.add_log([entry], [], self.date_ms, self.date_ms, 1)
+
+    def back_up(self):
+        state = self.state
+        slices = all_slices(state.system_machine.snapshot(), state.machine.snapshot())
+        path = f"{self.archive.directory}/{state.applied:016d}-{self.date_ms}-{self.date_ms}-m1.backup"
+        with open(path, "wb") as file:
+            file.writelines(snapshot_bytes(state.meta(1, "old"), slices))
+        self.archive.read_names()
+
+
+def damage(file):
+    with open(file.path, "r+b") as opened:
+        opened.truncate(9)
+
+
+def keys_at(directory, until="", before=""):
+    return sorted(state_at(directory, until, before, machine_maker("", None)).machine.keyspace.databases[0].values)
+
+
+@pytest.fixture
+def history(tmp_path, capsys):
+    def lines(keys="", since="", *, is_whole=True):
+        assert show_history(tmp_path, keys, since, "", machine_maker("", None)) == is_whole
+        return [line.partition("  entry ")[2] for line in capsys.readouterr().out.splitlines() if "  entry " in line]
+
+    return lines
+
+
+def mset(name, count):
+    return "MSET " + " ".join(f"{name}{number} v" for number in range(count))
+
+
+def test_history_finds_the_beginning_of_a_script_that_sleeps_between_its_deletions(tmp_path, history):
+    past = Past(tmp_path)
+    past.send(mset("k", 1000))
+    past.send("DEL first")
+    past.send("SET first again")
+    for start in range(0, 200, 40):
+        past.send("DEL " + " ".join(f"k{start + number}" for number in range(40)), after_s=2)
+    assert history() == ["5  removed 200 of 1,001 keys in 8 s: DEL k0 k1 k2 k3 k4 and 35 more"]
+
+
+def test_history_has_one_short_line_for_a_command_with_many_keys_and_names_its_database(tmp_path, history):
+    past = Past(tmp_path)
+    past.send(mset("k", 2000))
+    past.send("EVAL for\ti=0,1999\tdo\tredis.call('DEL','k'..i)\tend 0")
+    past.send("SET k\n1 v", database=5)
+    past.send("FLUSHDB", database=5)
+    written, deleted, *others = history("k*")
+    assert written == "2  k0 k1 k2 k3 k4 k5 and 1,994 more: MSET k0 v k1 v k2 and 3,995 more"
+    assert deleted.startswith("3  k0 k1 k2 k3 k4 k5 and 1,994 more: EVAL ")
+    assert others == ["4  'k\\n1': SET 'k\\n1' v (in database 5)", "5  all keys: FLUSHDB (in database 5)"]
+
+
+def test_a_damaged_first_backup_hides_only_its_own_time(tmp_path, history):
+    past = Past(tmp_path)
+    past.send("SET a 1")
+    past.back_up()
+    past.send("SET b 1")
+    damage(past.archive.backups[0])
+    assert history("*", is_whole=False) == ["3  b: SET b 1"]
+    with pytest.raises(StorageCorrupt, match=r"no older backup\. The archive goes on at .*\(entry 2\)"):
+        keys_at(tmp_path, "1")
+
+
+def test_a_damaged_file_is_named_although_another_one_has_a_part_of_its_entries(tmp_path):
+    past = Past(tmp_path)
+    for name in "abc":
+        past.send(f"SET {name} 1")
+    Files().unlink(past.archive.logs[-1].path)
+    past.archive.add_log(past.entries[1:], [], past.date_ms, past.date_ms, 2)
+    damage(past.archive.logs[-1])
+    with pytest.raises(StorageCorrupt, match=r"m2\.log is damaged .* --until 3"):
+        keys_at(tmp_path)
+
+
+def test_history_does_not_choose_one_of_two_clusters_that_have_written_since(tmp_path, history):
+    Past(tmp_path, "old").send("SET a 1", after_s=100)
+    Past(tmp_path, "new", at_s=200).send("FLUSHALL")
+    with pytest.raises(YourFault, match="Name one of them"):
+        history(since=f"@{BEGIN_S + 50}")
+    assert history(since=f"@{BEGIN_S + 150}") == ["2  removed 1 of 1 keys: FLUSHALL"]
+
+
+def test_before_takes_times_and_subcommands_and_shows_no_terminal_codes(tmp_path, capsys):
+    past = Past(tmp_path)
+    for line in ("SET a 1", "SET b 1", "script flush", "DEL a \x1b[2J"):
+        past.send(line)
+    assert keys_at(tmp_path, before=f"@{BEGIN_S + 3}") == [b"a", b"first"]
+    assert keys_at(tmp_path, before="SCRIPT FLUSH") == keys_at(tmp_path, before="DEL a") == [b"a", b"b", b"first"]
+    assert "DEL a \\x1b[2J" in capsys.readouterr().out
+    with pytest.raises(YourFault, match="FLUSHAL is no command that changes data"):
+        keys_at(tmp_path, before="FLUSHAL")
+
+
+@pytest.mark.parametrize("is_one_file", [False, True])
+def test_the_command_that_starts_the_member_has_the_number_of_databases(tmp_path, is_one_file):
+    backup = Past(tmp_path, databases=4).archive.backups[0]
+    source = backup.path if is_one_file else str(tmp_path)
+    output = CliRunner().invoke(app, ["restore", source, "--data", str(tmp_path / "new")]).output
+    assert output.endswith(" --redis-databases 4\n")
+
+
+def test_the_cluster_is_asked_before_the_archive_is_read(tmp_path, monkeypatch):
+    async def ask(*_):
+        raise NotDone("nobody answers")
+
+    monkeypatch.setattr(Carrier, "ask", ask)
+    result = CliRunner().invoke(app, ["restore", str(tmp_path), "--keys", "*", "--into", "cluster.invalid:1"])
+    assert "nobody answers" in f"{result.output} {result.exception}"
