@@ -123,7 +123,8 @@ def shown_words(words: Sequence[bytes]) -> str:
 
 
 def shown_command(sent: Sent) -> str:
-    return shown_words(sent.argv) + (f" (in database {sent.database})" if sent.database else "")
+    names_database = sent.database and sent.argv[0].lower() != b"flushall"
+    return shown_words(sent.argv) + (f" (in database {sent.database})" if names_database else "")
 
 
 def state_at(source: Path, until: str, before: str, machine_for: MachineFor) -> Replay:

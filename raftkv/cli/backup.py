@@ -187,7 +187,7 @@ def _replaced(index: int) -> NotDone:
 @contextlib.contextmanager
 def progress_bar(what: str, total: int, *, in_bytes: bool = True) -> Iterator[OnBytes]:
     """Show a progress bar on the error output, if that is a terminal."""
-    console = Console(stderr=True)
+    console = Console(stderr=True, soft_wrap=True)
     amounts = (DownloadColumn(), TransferSpeedColumn()) if in_bytes else (TaskProgressColumn(),)
     columns = (TextColumn("{task.description}"), BarColumn(), *amounts, TimeRemainingColumn())
     is_shown, shares_terminal = console.is_terminal, sys.stdout.isatty()

@@ -17,7 +17,7 @@ from raftkv.cli.archive import (
 )
 from raftkv.cli.backup import progress_bar
 from raftkv.cli.moments import moment_of, shown_date
-from raftkv.cli.tables import print_line, warn
+from raftkv.cli.tables import print_above_bar, print_line, warn
 from raftkv.commands.glob import glob_matcher
 from raftkv.errors import StorageCorrupt
 from raftkv.redis.machine import RedisMachine
@@ -46,7 +46,7 @@ def show_history(directory: Path, keys: str, since: str, until: str, machine_for
             for change in _changes(replay, _steps(archive, replay, last, damage), fits):
                 if change.index > after and (change.index >= first.index or change.date_ms >= first.date_ms):
                     count += 1
-                    print_line(_line(change))
+                    print_above_bar(_line(change))
             after = max(after, replay.state.applied)
         after = max(after, *(each.last for each in archive.backups if begin.includes(each)))
         later = (each for each in archive.backups if each.last > after and last.includes(each))

@@ -8,6 +8,7 @@ Texts may come from a server, so terminal codes in them are shown, and not obeye
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
@@ -53,8 +54,16 @@ def print_line(text: str, style: str = "") -> None:
     _console().print(Text(visible(text), style))
 
 
+def print_above_bar(text: str) -> None:
+    """Print a line while a progress bar may be shown. A console of its own would write into the line of the bar."""
+    print(visible(text), flush=True)
+
+
 def warn(text: str) -> None:
-    Console(stderr=True, soft_wrap=True, highlight=False).print(Text(visible(text), "yellow"))
+    console = Console(stderr=True, soft_wrap=True, highlight=False)
+    with console.capture() as captured:
+        console.print(Text(visible(text), "yellow"))
+    sys.stderr.write(captured.get())  # above a progress bar, too
 
 
 @contextmanager

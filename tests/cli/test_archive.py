@@ -1,5 +1,7 @@
 """`raftkv history` and `raftkv restore` with archives that the tests write themselves, so they can choose the dates."""
 
+import io
+
 import msgspec
 import pytest
 from typer.testing import CliRunner
@@ -153,3 +155,23 @@ def test_the_cluster_is_asked_before_the_archive_is_read(tmp_path, monkeypatch):
     monkeypatch.setattr(Carrier, "ask", ask)
     result = CliRunner().invoke(app, ["restore", str(tmp_path), "--keys", "*", "--into", "cluster.invalid:1"])
     assert "nobody answers" in f"{result.output} {result.exception}"
+
+
+def test_lines_and_warnings_do_not_run_into_the_progress_bar(tmp_path, monkeypatch):
+    class Terminal(io.StringIO):
+        def isatty(self):
+            return True
+
+    past, terminal = Past(tmp_path), Terminal()
+    for name in "abc":
+        past.send(f"SET {name} 1")
+    damage(past.archive.logs[-1])
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setattr("sys.stdout", terminal)
+    monkeypatch.setattr("sys.stderr", terminal)
+    show_history(tmp_path, "a", "", "", machine_maker("", None))
+    keys_at(tmp_path, before="SET b")
+    shown = [line.rpartition("\x1b[2K")[2] for line in terminal.getvalue().split("\n")]  # this code clears a line
+    told = [line for line in shown if "SET a 1" in line or "not searched" in line]
+    assert len(told) == 2
+    assert not any("━" in line for line in told)

@@ -153,7 +153,8 @@ def run(directory: Path, seconds: float, moments: int) -> str:
     assert {*acknowledged} <= {number for number, _ in journal}
     model: dict[str, Any] = {}
     random, done = Random(len(journal)), 0
-    for date_ms in sorted(random.randint(journal[0][1], journal[-1][1]) for _ in range(moments)):
+    # Each moment is at the very date of an entry, or a millisecond before one. There a wrong comparison shows.
+    for date_ms in sorted(random.choice(journal[1:])[1] - number % 2 for number in range(moments)):
         while done < len(journal) and journal[done][1] <= date_ms:
             carry_out(model, *command(journal[done][0]))
             done += 1

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftkv.cli.archive import machine_maker, state_at
 from raftkv.storage.archive import archives_in
 from raftkv.storage.files import Files
 from tests.integration.cluster import Cluster, Member, wait_until
@@ -34,6 +35,10 @@ def wait_written(archive: Path, member: Member) -> None:
     wait_until(
         "the archive has all", lambda: any(each.end.last >= commit for each in archives_in(Files(), str(archive)))
     )
+
+
+def values_at(archive: Path, until: str = "") -> dict[bytes, object]:
+    return state_at(archive, until, "", machine_maker("", None)).machine.keyspace.databases[0].values
 
 
 @pytest.fixture(scope="module")
@@ -140,8 +145,7 @@ def test_a_damaged_part_is_named_and_everything_before_it_can_be_used(accident, 
     assert (f"lacks the entries {accident.first + 1} to" if is_missing else f"{damaged} is damaged") in output
     assert f"use --until {accident.first}" in output
     assert "not listed" in raftkv("history", archive, code=1)
-    with restored(tmp_path / "new", archive, "--until", accident.first, serve=("--redis-databases", "4")) as new:
-        assert new("DBSIZE") == 303
+    assert len(values_at(archive, str(accident.first))) == 303
 
 
 def test_a_machine_of_your_own_and_old_backups_that_go(tmp_path):
@@ -215,5 +219,4 @@ def test_a_cluster_that_has_lost_entries_leaves_its_old_archive_alone(tmp_path, 
     assert {path: path.read_bytes() for path in old.iterdir()} == before
     assert f"{new}: from" in raftkv("restore", archive, "--data", tmp_path / "new", code=2)
     for folder, count in ((old, 20), (new, writes)):
-        with restored(tmp_path / "new", folder) as client:
-            assert client("GET", "n") == b"%d" % count
+        assert values_at(folder) == {b"n": b"%d" % count}
