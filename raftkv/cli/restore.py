@@ -16,6 +16,7 @@ from raftkv.cli.moments import shown_date
 from raftkv.cli.tables import spinner
 from raftkv.cluster.backup import check_empty, new_cluster_id, restore_backup, restore_state
 from raftkv.cluster.origin import ClusterOrigin, cluster_id
+from raftkv.errors import StorageCorrupt
 from raftkv.replay.replay import Replay
 from raftkv.settings import NAME_PATTERN, Settings, split_address
 from raftkv.storage.files import Files
@@ -66,7 +67,10 @@ def restore_replayed(replay: Replay, member: NewMember, flags: list[str]) -> Non
 def _machine_flags(path: str) -> list[str]:
     """The flags without which a member would refuse the data of this backup."""
     usual = {"machine.class": Settings().machine.class_, "redis.databases": str(Settings().redis.databases)}
-    unusual = {name: text for name, text in settings_for(path)[1].items() if text != usual[name]}
+    try:
+        unusual = {name: text for name, text in settings_for(path)[1].items() if text != usual[name]}
+    except StorageCorrupt:  # a single backup is only copied, so it may be of a newer version
+        return []
     return [word for name, text in unusual.items() for word in (f"--{name.replace('.', '-')}", text)]
 
 
