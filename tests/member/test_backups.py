@@ -4,7 +4,6 @@ import errno
 import threading
 
 import pytest
-import trio
 
 import raftkv
 from raftkv.cli.archive import machine_maker, state_at
@@ -18,9 +17,13 @@ from tests.support.waiting import let_run_until
 
 class Disk(Files):
     def __init__(self):
-        self.is_full = False
+        self.is_full, self.created = False, []
         self.answers = threading.Event()
         self.answers.set()
+
+    def create(self, path):
+        self.created.append(path)
+        return super().create(path)
 
     def pwritev(self, fd, buffers, offset):
         self.answers.wait()
@@ -78,14 +81,16 @@ async def test_a_disk_that_hangs_stops_neither_clients_nor_the_end_of_the_member
 async def test_a_busy_member_replaces_a_backup_that_somebody_has_removed(tmp_path, disk):
     async with member(tmp_path) as server:
         await archived(server)
+        disk.answers.clear()
+        await server.write("INCR", "n")
+        await let_run_until("a file is being written", lambda: any(tmp_path.glob("archive/*/*.tmp")))
         next(tmp_path.glob("archive/*/*.backup")).unlink()
-        count = 0
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(let_run_until, "there is a backup", lambda: any(tmp_path.glob("archive/*/*.backup")))
-            while nursery.child_tasks:  # never idle
-                count = await server.write("INCR", "n")
+        disk.created.clear()
+        await server.write("INCR", "n")  # so there is more to write
+        disk.answers.set()
         await archived(server)
-    assert value_at(tmp_path) == b"%d" % count
+    assert disk.created[0].endswith(".backup.tmp")
+    assert value_at(tmp_path) == b"2"
 
 
 async def test_an_entry_that_is_skipped_after_it_was_archived_is_not_restored(tmp_path, disk):
