@@ -729,9 +729,10 @@ NEWER_DIFFERENCES: Final = (
         _AS_IN_7,
     ),
     KeyDifference(
-        "notifications of a deadline in the past",
+        "notifications and WATCH with a deadline in the past",
         "SET sends `set` and `expire`; Redis 8 sends `del` or nothing. EXPIRE and its relatives send `del`; Valkey "
-        "sends `expired`. MSETEX sends `new` once for a repeated key",
+        "sends `expired`. MSETEX sends `new` once for a repeated key. SET of a missing key counts for WATCH; "
+        "there it does not",
         _AS_IN_7,
     ),
     KeyDifference(

@@ -210,8 +210,7 @@ def _mset(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
 def _increx(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
     [change], words = changes, {word.upper() for word in argv[2:]}
     if not change.exists:  # its time was over already
-        if change.existed:
-            yield "g", "del", change
+        yield "g", "del", change
         return
     yield from _changes("$", "incrbyfloat" if b"BYFLOAT" in words else "incrby")(argv, changes)
     if change.times > 1:  # the second change is that of the deadline

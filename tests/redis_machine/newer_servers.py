@@ -178,7 +178,10 @@ def prepared(server: Server, argv: Argv) -> Iterator[Argv]:
 
 
 def is_watched_alike(server: Server, argv: Argv) -> bool:
-    """Return False for HSETEX with a time in the past in Valkey, where this is no change if the fields are new."""
+    """Return False for SET with a time in the past, and for such an HSETEX in Valkey. There this is no change if the
+    key or the fields are new."""
+    if server.kind != "redis7" and argv[0].lower() == b"set" and _PAST & set(pairwise(argv)):
+        return False
     return not (server.kind == "valkey" and argv[0].lower() == b"hsetex" and _PAST & set(pairwise(argv)))
 
 

@@ -70,12 +70,16 @@ def increx(db: Database, argv: list[bytes]) -> Reply:
     deadline_ms = deadline_from_options(options, db.keyspace, "increx")
     before = string_for_write(db, name)
     text, reply = add_to(db, b"0" if before is None else before[:NUMBER_BYTES_MAX])
-    if text is not None:
+    if text is None:
+        return reply
+    if b"ENX" in options and name in db.expires:
+        deadline_ms = None
+    if deadline_ms is None or deadline_ms > db.keyspace.log_time_ms:  # otherwise a missing key does not change at all
         db.put(name, text)
-        if b"PERSIST" in options:
-            db.persist(name)
-        elif deadline_ms is not None and not (b"ENX" in options and name in db.expires):
-            db.expire_at(name, deadline_ms)
+    if deadline_ms is not None:
+        db.expire_at(name, deadline_ms)
+    elif b"PERSIST" in options:
+        db.persist(name)
     return reply
 
 
