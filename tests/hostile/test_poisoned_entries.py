@@ -56,8 +56,8 @@ def test_an_entry_that_kills_its_members_is_skipped_by_all(tmp_path: Path) -> No
         *skipping, last = cluster
         for member in skipping:
             assert recover(member, index) == 0
-        for member in cluster:
             member.start()
+        last.start("--machine-class", "redis")  # otherwise it may die at the entry before it meets the others
         wait_until(
             "the last one is told",
             lambda: f"stop member {last.id}, run `raftkv recover DIR --without-entry {index}`" in log_of(skipping),
