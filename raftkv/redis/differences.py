@@ -405,7 +405,8 @@ DIFFERENCES: Final = (
         "the steps of a script",
         "a call is a step, also a tail call. In a coroutine, a call takes 5 steps or more, and a `resume` with its "
         "`yield` 4. Translating takes about 400 steps for each line: the text of `loadstring` or `load`, and the whole "
-        "script when it first resumes a coroutine. More than 150 calls must not be under way at that moment",
+        "script when it first resumes a coroutine. More than 150 calls must not be under way at that moment. "
+        "After its first 100 keys, most commands of a script count up to 32 microseconds for each small collection",
         "all members must end a script at the same place",
     ),
     KeyDifference(
@@ -613,13 +614,33 @@ VALKEY_ERRORS: Final = (
 )
 """A part of an error text in raftkv, and what newer servers have in its place. A star stands for an argument."""
 
+_VALKEY_COUNT: Final = "ERR numfields should be greater than 0 and match"
+_VALKEY_CONDITIONS: Final = "ERR NX and XX, GT or LT options at the same time are not compatible"
+_NO_INTEGER: Final = "ERR value is not an integer or out of range"
+_SYNTAX: Final = "ERR syntax error"
+VALKEY_FIELD_ERRORS: Final = {
+    "ERR invalid expire time, must be >= 0": ("ERR invalid expire time in",),
+    "ERR Multiple condition flags specified": (_VALKEY_CONDITIONS,),
+    "ERR Only one of": (_SYNTAX,),
+    "ERR unknown argument": (_SYNTAX, _VALKEY_COUNT),
+    "ERR Mandatory argument FIELDS is missing": (_NO_INTEGER,),
+    "ERR FIELDS keyword specified multiple times": (_VALKEY_COUNT,),
+    "ERR Parameter `numFields` should be greater than 0": (_VALKEY_COUNT, _NO_INTEGER),
+    "ERR Number of fields must be a positive integer": (_VALKEY_COUNT, _NO_INTEGER, _SYNTAX),
+    "ERR invalid number of fields": (_VALKEY_COUNT, _NO_INTEGER),
+    "ERR The `numfields` parameter must match": (_VALKEY_COUNT, _SYNTAX),
+    "ERR wrong number of arguments": (_VALKEY_COUNT,),
+}
+"""For HEXPIRE and its relatives: how an error begins in raftkv -> how Valkey's error for the same mistake may begin."""
+
 _AS_IN_7: Final = "as in Redis 7.0"
 _STORED: Final = "scripts can store the reply, so it must be the same on members of all versions"
 NEWER_DIFFERENCES: Final = (
     KeyDifference(
         "HEXPIRE, HTTL, HGETEX, HSETEX and their relatives",
         "are those of Redis 8, and HSETEX also has Valkey's NX and XX. Valkey has other error texts, checks in another "
-        "order, accepts later times, wants options before the fields, and rounds seconds to the nearest",
+        "order, accepts later times, wants options before the fields, and rounds seconds to the nearest. Its commands "
+        "without options take any word for FIELDS",
         "Redis had them first",
     ),
     KeyDifference(

@@ -9,16 +9,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import Any, Final
 
 from raftkv.commands.replies import Error
 from raftkv.redis.commands import hash_expiry
-from raftkv.redis.differences import NEWER_ERRORS, NEWER_FIELDS, VALKEY_ERRORS
+from raftkv.redis.commands.arguments import EXPIRY_UNITS
+from raftkv.redis.differences import NEWER_ERRORS, NEWER_FIELDS, VALKEY_ERRORS, VALKEY_FIELD_ERRORS
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb.payload import FOOTER_BYTES, payload_of, value_of, with_footer
 from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES, HASH, HASH_LISTPACK, STREAMS, ZSET_LISTPACK
 from raftkv.redis.registry import COMMANDS
+from raftkv.redis.types.expiring_hash import DATE_MS_MAX
 from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.stream import Stream
 from tests.redis_machine.servers import Server
@@ -32,6 +34,7 @@ _HASHES_IN_VALKEY: Final = ((b"listpackex", b"listpack"), (b"listpackex", b"hash
 _EXPIRING_FIELDS: Final = frozenset(row.name.encode() for row in hash_expiry.command.rows)
 _PAST: Final = {(b"EX", b"0"), (b"PX", b"0"), (b"EXAT", b"1"), (b"PXAT", b"1")}
 _BAD_ARGUMENT: Final = ("ERR syntax error", "ERR value is not an integer")
+_BAD_TIME: Final = ("ERR invalid expire time", "ERR value is not an integer")
 
 
 def as_in_redis_7(server: Server, argv: Argv, ours: Any, theirs: Any) -> Any:
@@ -148,11 +151,10 @@ def _other_checks(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
                 ours in (0, -1) or here.startswith(("WRONGTYPE", *_BAD_ARGUMENT))
             )
         case [b"getex", *_] if kind == "valkey":
-            is_known = said.startswith(("ERR invalid expire time", "ERR value is not an integer")) and (
-                ours is None or here.startswith("WRONGTYPE")
-            )
+            is_known = said.startswith(_BAD_TIME) and (ours is None or here.startswith("WRONGTYPE"))
         case [name, *_] if kind == "valkey" and name in _EXPIRING_FIELDS:
-            is_known = bool(here) and (bool(said) or (name == b"hsetex" and theirs == 0))
+            is_known = _is_same_mistake(line, here, said) or _checks_time_in_other_order(line, here, said, theirs)
+            is_known |= here.startswith("ERR Mandatory argument FIELDS") and isinstance(theirs, list)
         case [b"lpos", *options]:
             is_known = b"-9223372036854775808" in options and said.startswith("ERR value is out of range")
         case [b"scan", cursor, *_] | [b"hscan" | b"sscan" | b"zscan", _, cursor, *_] if cursor[:1] in b"- ":
@@ -164,6 +166,28 @@ def _other_checks(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
         case _:
             is_known = False
     return ours if is_known else theirs
+
+
+def _is_same_mistake(line: Argv, here: str, said: str) -> bool:
+    """A line without the word FIELDS has several mistakes, and each server may name another one."""
+    if b"fields" not in line[2:]:
+        any_mistake = ("WRONGTYPE", *_BAD_TIME, *VALKEY_FIELD_ERRORS, *chain(*VALKEY_FIELD_ERRORS.values()))
+        return here.startswith(any_mistake) and said.startswith(any_mistake)
+    return any(here.startswith(ours) and said.startswith(theirs) for ours, theirs in VALKEY_FIELD_ERRORS.items())
+
+
+def _checks_time_in_other_order(line: Argv, here: str, said: str, theirs: Any) -> bool:
+    """Whether the line has a wrong time, and only one server has got as far as to check it. Valkey checks the time
+    before the type of the key. Only its HSETEX checks the type, NX and XX first."""
+    times = [text for unit, text in pairwise(line[2:]) if unit.upper() in EXPIRY_UNITS]
+    if not any(
+        not text.isdigit() or int(text) > DATE_MS_MAX for text in (line[2:3] if b"expire" in line[0] else times)
+    ):
+        return False
+    if line[0] != b"hsetex":
+        return here.startswith("WRONGTYPE") and said.startswith(_BAD_TIME)
+    is_stopped = said.startswith("WRONGTYPE") or (theirs == 0 and not {b"nx", b"xx"}.isdisjoint(line[2:]))
+    return here.startswith(_BAD_TIME) and is_stopped
 
 
 def prepared(server: Server, argv: Argv) -> Iterator[Argv]:

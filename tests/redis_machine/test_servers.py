@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import OK
 from tests.redis_machine.casework import Case, error, words
 from tests.redis_machine.newer_servers import as_in_redis_7
@@ -14,6 +15,7 @@ from tests.redis_machine.servers import REDIS_7, Server
 from tests.support.server_programs import server_program
 
 VALKEY = Server("valkey", frozenset({(b"lcs",), (b"set", b"keepttl")}))
+NEGATIVE_TIME = error("invalid expire time, must be >= 0")
 
 
 @pytest.mark.parametrize(
@@ -53,12 +55,28 @@ def test_a_case_can_name_its_servers() -> None:
         ),
         ("BLPOP l inf", error("timeout is negative"), error("timeout is out of range"), error("syntax error")),
         ("BITPOS a 1 x", -1, error("value is not an integer or out of range"), 3),
+        ("HEXPIRE h -1 FIELDS 1 f", NEGATIVE_TIME, error("invalid expire time in 'hexpire' command"), WRONG_TYPE),
+        ("HGETEX s EX x FIELDS 1 f", WRONG_TYPE, error("value is not an integer"), error("syntax error")),
+        ("HSETEX h XX EX -1 FIELDS 1 f v", NEGATIVE_TIME, 0, 1),
     ],
 )
 def test_a_known_difference_hides_no_other(line: str, ours: Any, known: Any, wrong: Any) -> None:
     assert as_in_redis_7(VALKEY, words(line), ours, known) == ours
     assert as_in_redis_7(VALKEY, words(line), ours, wrong) != ours
     assert as_in_redis_7(REDIS_7, words(line), ours, known) != ours
+
+
+@pytest.mark.parametrize(
+    ("line", "ours", "theirs"),
+    [
+        ("HEXPIRE h 5 FIELDS 1 f", WRONG_TYPE, error("value is not an integer")),
+        ("HSETEX h XX EX 5 FIELDS 1 f v", NEGATIVE_TIME, 0),
+        ("HSETEX h EX -1 FIELDS 1 f v", NEGATIVE_TIME, 0),
+        ("HTTL h FIELDS 0 f", error("the command has raised an exception"), error("syntax error")),
+    ],
+)
+def test_other_errors_about_fields_are_differences(line: str, ours: Any, theirs: Any) -> None:
+    assert as_in_redis_7(VALKEY, words(line), ours, theirs) == theirs
 
 
 def _program(path: Path, says: str) -> str:
