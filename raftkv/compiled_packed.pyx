@@ -33,7 +33,7 @@ cdef inline object _in_python(name, db, argv):
 # ---- the packed form
 
 cdef enum:
-    WORDS_MAX = 64  # More would make it too slow to unpack a value, and to pack it again.
+    WORDS_MAX = 64  # More would make it too slow to unpack a value, and `costs.counting_small` would not count that.
     WORD_BYTES_MAX = 255
     BYTES_MAX = 2048
     SCORE_BYTES = 8
@@ -53,7 +53,8 @@ cdef class Packed:
     # Methods with `cdef` would add a pointer to each object. So they are functions.
     cdef unsigned char *data
     cdef unsigned short size, words
-    cdef unsigned char kind, is_compact
+    cdef unsigned char kind
+    cdef readonly unsigned char is_compact
 
     def __dealloc__(self):
         PyMem_Free(self.data)
@@ -67,6 +68,17 @@ cdef class Packed:
 
     def pieces(self):
         return _add_words(self, 0, self.words, [] if self.kind == LIST else [ENCODINGS[self.kind][self.is_compact]])
+
+    def members(self):
+        cdef Py_ssize_t at = 0
+        cdef dict members = {}
+        while at < self.size:
+            if self.kind == HASH:
+                members[_field_name(self, at)] = _word(self, _behind(self, at))
+            else:
+                members[_word(self, at)] = <object>_score_at(self, at) if self.kind == SORTED_SET else None
+            at = _next_member(self, at)
+        return members
 
     def field(self, name):
         return _value_of(self, name) if self.kind == HASH else None
@@ -104,6 +116,17 @@ def from_pieces(type_name, list pieces not None):
     return packed
 
 
+def from_members(type_name, members, bint is_compact):
+    """Like `from_pieces`, from the parts of a `DictCollection`."""
+    cdef int kind = TYPE_NAMES.index(type_name)
+    cdef list pieces = [ENCODINGS[kind][is_compact]]
+    for name, value in members.items():
+        pieces.append(name)
+        if kind != SET:
+            pieces.append(value if kind == HASH else _score_word(value))
+    return from_pieces(type_name, pieces)
+
+
 cdef Packed _empty(int kind):
     cdef Packed packed = Packed.__new__(Packed)
     packed.kind, packed.is_compact = kind, True
@@ -124,6 +147,10 @@ cdef inline Py_ssize_t _behind(Packed packed, Py_ssize_t at) noexcept:
     return at + 1 + packed.data[at]
 
 
+cdef inline Py_ssize_t _next_member(Packed packed, Py_ssize_t at) noexcept:
+    return _behind(packed, _behind(packed, at) if _width(packed) == 2 else at)
+
+
 cdef inline object _word(Packed packed, Py_ssize_t at):
     return PyBytes_FromStringAndSize(<char *>packed.data + at + 1, packed.data[at])
 
@@ -142,7 +169,6 @@ cdef Py_ssize_t _find(Packed packed, name) except -2:
     """Return the position of a member, or -1."""
     cdef char *text
     cdef Py_ssize_t length, at = 0
-    cdef bint has_values = _width(packed) == 2
     PyBytes_AsStringAndSize(name, &text, &length)
     while at < packed.size:
         # Names often begin alike. So their last bytes are compared first.
@@ -152,9 +178,7 @@ cdef Py_ssize_t _find(Packed packed, name) except -2:
                 and not memcmp(packed.data + at + 1, text, length))
         ):
             return at
-        at = _behind(packed, at)
-        if has_values:
-            at = _behind(packed, at)
+        at = _next_member(packed, at)
     return -1
 
 
@@ -252,7 +276,7 @@ cdef inline object _get(values, key):
 cdef Packed _peek(db, key, int kind):
     """Like `Database.peek_as`. Return None if the key has no packed value of this kind."""
     value = _get(db.values, key)
-    if type(value) is Packed and (<Packed>value).kind == kind and not db.overdue:
+    if type(value) is Packed and (<Packed>value).kind == kind and not (db.overdue and db.is_due(key)):
         return <Packed>value
     return None
 
@@ -305,8 +329,16 @@ cdef object _discard(db, list argv, int kind, name):
 # ---- hashes (redis/commands/hashes.py)
 
 def hget(db, list argv not None):
+    """Also for a hash that is not packed."""
+    value = db.peek_stored(argv[1]) if db.overdue else _get(db.values, argv[1])
+    if value is None or getattr(value, "type_name", None) != "hash":
+        return _in_python("hget", db, argv)
+    return _value_of(<Packed>value, argv[2]) if type(value) is Packed else _get(value.members, argv[2])
+
+
+def hstrlen(db, list argv not None):
     cdef Packed packed = _peek(db, argv[1], HASH)
-    return _in_python("hget", db, argv) if packed is None else _value_of(packed, argv[2])
+    return _in_python("hstrlen", db, argv) if packed is None else len(_value_of(packed, argv[2]) or b"")
 
 
 def hmget(db, list argv not None):
@@ -318,16 +350,51 @@ def hmget(db, list argv not None):
 
 
 def hgetall(db, list argv not None):
-    cdef Py_ssize_t at = 0, value_at
+    cdef Packed packed = _peek(db, argv[1], HASH)
+    return _in_python("hgetall", db, argv) if packed is None else packed.members()
+
+
+def hkeys(db, list argv not None):
+    return _column(db, argv, False, "hkeys")
+
+
+def hvals(db, list argv not None):
+    return _column(db, argv, True, "hvals")
+
+
+cdef object _column(db, list argv, bint of_values, name):
+    cdef Py_ssize_t at = 0
     cdef Packed packed = _peek(db, argv[1], HASH)
     if packed is None:
-        return _in_python("hgetall", db, argv)
-    cdef dict fields = {}
+        return _in_python(name, db, argv)
+    cdef list words = []
     while at < packed.size:
-        value_at = _behind(packed, at)
-        fields[_field_name(packed, at)] = _word(packed, value_at)
-        at = _behind(packed, value_at)
-    return fields
+        words.append(_word(packed, _behind(packed, at) if of_values else at))
+        at = _next_member(packed, at)
+    return words
+
+
+def hscan(db, list argv not None):
+    """Only for a first page with no other option than COUNT."""
+    cdef int64_t count = 10
+    cdef Packed packed = _peek(db, argv[1], HASH)
+    cdef bint is_usual = len(argv) == 3 or (
+        len(argv) == 5 and argv[3].upper() == b"COUNT" and _integer(argv[4], &count) and count > 0
+    )
+    if packed is None or not packed.is_compact or not is_usual or argv[2] != b"0":
+        return _in_python("hscan", db, argv)
+    if _members(packed) > count and not db.keyspace.is_first_version:  # as in `scan._wanted`
+        db.keyspace.budget.add(_members(packed) - count)
+    return [b"0", _add_words(packed, 0, packed.words, [])]
+
+
+def _remaining(db, list argv not None, unit):
+    """HTTL and its variants (redis/commands/hash_expiry.py). No field of a packed hash has a deadline."""
+    cdef int64_t count
+    cdef Packed packed = _peek(db, argv[1], HASH)
+    if packed is None or argv[2].upper() != b"FIELDS" or not _integer(argv[3], &count) or count != len(argv) - 4:
+        return _python["_remaining"](db, argv, unit)
+    return [-2 if _find(packed, field) < 0 else -1 for field in argv[4:]]
 
 
 cdef list _field_names = [b""] * 256
@@ -538,7 +605,7 @@ cdef object _range_of_ranks(db, list argv, bint reverse):
     cdef list pairs = []
     while at < packed.size:
         pairs.append((_score_at(packed, at), _word(packed, at)))
-        at = _behind(packed, _behind(packed, at))
+        at = _next_member(packed, at)
     pairs.sort()
     if reverse:
         pairs.reverse()

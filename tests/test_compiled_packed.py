@@ -9,11 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.commands.replies import Error
 from raftkv.redis.engine import database
-from raftkv.redis.engine.packed import packed_from
+from raftkv.redis.engine.packed import packed_from, unpacked
 from raftkv.redis.engine.values import Packed
 from raftkv.redis.machine import RedisMachine
-from tests.redis_machine.casework import MachineClient, words
+from tests.redis_machine.casework import MachineClient, context, words
 
 
 def test_both_forms_give_the_same_replies_digests_and_snapshots() -> None:
@@ -39,7 +40,7 @@ def unpacked_in(machine: RedisMachine) -> int:
 @pytest.mark.parametrize(
     ("write", "read"),
     [
-        ("hset k a 1", "hkeys k"),
+        ("hset k a 1", "hrandfield k"),
         ("sadd k a", "sscan k 0"),
         ("zadd k 1 a 2 b", "zrank k a"),
         ("rpush k a", "lindex k 0"),
@@ -57,12 +58,73 @@ def test_only_the_collections_used_last_are_unpacked(write: str, read: str, monk
     assert unpacked_in(client.machine) == 0
 
 
-def test_commands_about_keys_unpack_nothing() -> None:
+@pytest.mark.parametrize("is_overdue", [False, True])
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "exists h; type h; expire h 9; ttl h; persist h; mget h; scan 0; memory usage h; randomkey",
+        "get h; incr h; setnx h 1; set h 1 nx; msetnx h 1; llen h; sadd h a; xlen h",
+        "hget h a; hkeys h; hvals h; hstrlen h a; hscan h 0; hscan h 0 count 5; httl h fields 1 a; lrange l 0 0",
+    ],
+    ids=["about keys", "of other types", "usual reads"],
+)
+def test_commands_that_unpack_nothing(lines: str, is_overdue: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(database, "SWEEP_KEYS_MAX", 0)
     client = MachineClient()
-    client.call(*words("hset h a 1"))
-    for line in ("exists h", "type h", "expire h 9", "ttl h", "persist h", "mget h", "scan 0", "memory usage h"):
+    for line in ("hset h a 1", "rpush l a", "rpush ended a", "pexpire ended 1"):
         client.call(*words(line))
+    client.advance(int(is_overdue))
+    for line in lines.split("; "):
+        client.call(*words(line))
+        client.call(b"eval", b"return redis.pcall(unpack(ARGV))", b"0", *words(line))
     assert unpacked_in(client.machine) == 0
+
+
+def with_sorted_sets(keys: int) -> MachineClient:
+    """Return a client whose keys "1", "2" and so on have 32 members each."""
+    client, pairs = MachineClient(), [b"%d" % (number // 2) for number in range(64)]
+    client.call(b"zadd", b"1", *pairs)
+    client.call(b"eval", b"for i = 2, ARGV[1] do redis.call('copy', 1, i) end", b"0", b"%d" % keys)
+    return client
+
+
+def steps_of(client: MachineClient, version: int, *argv: bytes) -> int:
+    client.index += 1
+    entry = context(client.index)
+    entry.version = version
+    [reply] = client.machine.handle_write(entry, [list(argv)])
+    assert not isinstance(reply, Error)
+    return client.machine.keyspace.budget.steps
+
+
+def test_a_script_pays_for_small_collections_only_if_it_goes_through_many() -> None:
+    client, script = with_sorted_sets(1100), b"for i = 1, 2200 do redis.call(ARGV[1], i % ARGV[2] + 1, 'a') end"
+    client.call(b"script", b"load", script)
+
+    def added_steps(command: str, keys: int) -> int:
+        first, other = (
+            steps_of(client, 11, b"eval", script, b"0", command.encode(), b"%d" % each) for each in (1, keys)
+        )
+        return other - first
+
+    assert added_steps("zrank", 100) == added_steps("zscore", 1100) == 0
+    assert added_steps("zrank", 1000) == 32 * 900
+    assert added_steps("zrank", 1100) > 32 * 1800
+
+
+def test_old_entries_pay_nothing_for_small_collections() -> None:
+    client, keys = with_sorted_sets(200), [b"%d" % number for number in range(201)]
+    script = b"for i = 1, 200 do redis.call('zrank', i, 'a') end"
+    for argv in ([b"eval", script, b"0"], [b"zinterstore", b"target", b"201", *keys]):
+        assert steps_of(client, 10, *argv) < 32 * 100 <= steps_of(client, 11, *argv)
+
+
+def test_a_key_that_a_command_names_again_is_unpacked_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(database, "UNPACKED_KEYS_MAX", 1)
+    client, seen = with_sorted_sets(5), []
+    monkeypatch.setattr(database, "unpacked", lambda value: seen.append(value) or unpacked(value))
+    client.call(b"zdiff", b"100", *[b"1", b"2", b"3", b"4", b"5"] * 20)
+    assert 0 < len(seen) <= 5
 
 
 def test_collections_that_one_command_has_used_together_are_packed_again(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,6 +17,7 @@ from raftkv.commands.command import Kind
 from raftkv.machine.interface import ReadContext, Waiter, changes_of
 from raftkv.machine.internal_commands import configure_command, exec_command, watch_command
 from raftkv.redis import snapshot
+from raftkv.redis.commands import costs
 from raftkv.redis.engine import database
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.machine import RedisMachine
@@ -31,17 +32,19 @@ hset H * N V; hset H N V; hset H N V N; hmset H * N V; hincrby H N I; hdel H * N
 hexists H N; hlen H; sadd S * N; sadd S * I; sadd S I; srem S * N; srem S * I; sismember S N; scard S; zadd Z F N
 zadd Z F N; zrem Z * N; zscore Z N; zcard Z; lpush L * V; rpush L * V; rpush L V; lpop L; rpop L; llen L; smembers S
 zincrby Z I N; zrange Z R R; zrevrange Z R R withscores; zrange Z R R rev; zrangebyscore Z R R; lrange L R R
+hkeys H; hvals H; hstrlen H N; hscan H 0; hscan H 0 count I; hscan H C novalues; hpttl H fields 1 N; httl H fields C * N
 """
 OTHERS = """
-hsetnx H N V; hincrbyfloat H N F; hkeys H; hscan H 0; hrandfield H C; spop S; spop S C; smove S S N
+hsetnx H N V; hincrbyfloat H N F; hscan H 0 match N; hrandfield H C; spop S; spop S C; smove S S N
 srandmember S C; sscan S 0; sunionstore S S S; sinter S S; zadd Z * F N; zincrby Z F N; zrange Z 0 -1 withscores
 zpopmin Z; zrandmember Z C; zscan Z 0; zunionstore Z 2 Z S; zrank Z N; lpop L C; lmove L L left right
 ltrim L 1 C; lset L 0 V; sort L alpha by h*->1 get h*->2 get s*->1; sort S alpha store L; object encoding K; dump K
 type K; exists K K; mget K K; get K; set K V; del K; rename K K; copy K K replace; move K 1; pexpire K 50; pttl K
 scan 0 type hash; swapdb 0 1; hpexpire H 50 fields 1 N; hpersist H fields 1 N; hsetex H px 50 fields 1 N V
-hgetdel H fields 1 N; hpttl H fields 1 N
+hgetdel H fields 1 N; hgetex H px 50 fields 1 N; zrank Z N withscore; lmovem L L left right count C bulk
+sunioncard 2 S S; sdiffcard 2 S S; zinter 3 Z S Z; zdiff 3 Z Z S; set K V nx; msetnx K V K V; strlen K; xlen K
 """
-WAITING = "blpop L L 0; blmove L L left right 0; bzpopmin Z 0"
+WAITING = "blpop L L 0; blmove L L left right 0; bzpopmin Z 0; blmovem L L left right 0 exactly 2 obo"
 
 KEYS = {letter: [b"%b%d" % (letter.lower().encode(), number) for number in range(1, 4)] for letter in "HSZL"}
 ALL_KEYS = [key for keys in KEYS.values() for key in keys]
@@ -82,6 +85,7 @@ def digest(replies) -> str:
 def run(chance: Random, entries: int) -> Iterator[str]:
     """Yield a line for each thing that can be seen of a new machine."""
     database.UNPACKED_KEYS_MAX = chance.choice((0, 0, 1, 3))
+    costs._FREE_KEYS = chance.choice((0, 100))
     snapshot.SLICE_KEYS_MAX = snapshot.SLICE_LISTED_MAX = chance.choice((2, 512))
     machine, time_ms, watched, parts, walk = RedisMachine(), START_MS, [], [], ()
     if chance.random() < 0.3:

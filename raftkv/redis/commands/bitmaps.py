@@ -229,7 +229,7 @@ def bitop(db: Database, argv: list[bytes]) -> Reply:
     strings = [string_for_write(db, name) or b"" for name in names]
     length = max(map(len, strings))
     if length == 0:
-        if db.fetch(target) is not None:
+        if db.fetch_stored(target) is not None:
             db.remove(target)
         return 0
     if length < ROPE_BYTES_MIN:

@@ -83,7 +83,7 @@ class Wait(ABC):
     def may_be_answered(self, db: Database) -> bool:
         """Whether an ordinary write would have a reply other than `nothing`: an element, or the error for a key of
         another type."""
-        return any(db.peek(name) is not None for name in self.keys)
+        return any(db.peek_stored(name) is not None for name in self.keys)
 
     def due_ms(self, db: Database) -> int | None:  # noqa: ARG002
         """Return the time from which a key is ready, though nothing changes. None: time alone makes none ready."""

@@ -68,7 +68,7 @@ def delex(db: Database, argv: list[bytes]) -> Reply:
     """``DELEX key [condition text]``. Without a condition, the key may have any type."""
     if len(argv) not in (2, 4):
         return wrong_arity("delex")
-    value = db.fetch(argv[1])
+    value = db.fetch_stored(argv[1])
     if value is None:
         return 0
     if len(argv) == 4:

@@ -28,8 +28,8 @@ from raftkv.commands.replies import Reply
 from raftkv.redis.commands.arguments import asks_for_names, remembering
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import NEW_BYTES_IN_STEP, edit_steps
-from raftkv.redis.engine.values import LISTED_MAX, Stored
-from raftkv.redis.engine.versions import DATABASES_COUNT_SINCE
+from raftkv.redis.engine.values import LISTED_MAX, Stored, type_name
+from raftkv.redis.engine.versions import DATABASES_COUNT_SINCE, SMALL_COLLECTIONS_SINCE
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.types.chunked_list import CHUNK_MAX
 from raftkv.redis.types.expiring_hash import ExpiringHash
@@ -145,6 +145,54 @@ def _count_option(argv: list[bytes], start: int, default: int) -> int:
 def _counted_keys(argv: list[bytes], count_position: int) -> list[bytes]:
     """The keys that follow their number: ``2 key1 key2``."""
     return argv[count_position + 1 : count_position + 1 + max(0, _number_at(argv, count_position))]
+
+
+# Small collections. A member may have to unpack them (engine/packed.py). All members count this work, whether they do
+# it or not.
+
+_WORDS_OF_MEMBER: Final = {"hash": 2, "zset": 2, "set": 1, "list": 1}
+_SMALL_WORDS_MAX: Final = 64
+_FREE_KEYS: Final = 100
+_USED_KEYS_MAX: Final = 1024
+
+_UNPACKING_GROUPS: Final = frozenset({"hash", "set", "sorted-set", "list", "geo"})
+_UNPACKING_OTHERS: Final = frozenset({"copy", "dump", "move", "object", "rename", "renamenx", "sort", "sort_ro"})
+_NEVER_UNPACKING: Final = frozenset(
+    {"hget", "hmget", "hgetall", "hexists", "hlen", "hstrlen", "hkeys", "hvals", "hdel"}
+    | {"srem", "sismember", "smembers", "scard", "zrem", "zscore", "zcard", "llen", "lrange"}
+)
+"""Their twins do every case. Like a cost function, these sets must not change within a version of the machine."""
+
+
+def _unpacking_steps(db: Database, name: bytes) -> int:
+    value = db.peek_stored(name)
+    width = _WORDS_OF_MEMBER.get(type_name(value))
+    if value is None or width is None or db.keyspace.is_before(SMALL_COLLECTIONS_SINCE):
+        return 0
+    words = width * len(value)
+    return words // 2 if words <= _SMALL_WORDS_MAX else 0
+
+
+def counting_small(row: Command, handler: Handler) -> Handler:
+    """Return a handler for scripts that first counts each small collection that the script has not used lately. A
+    script with few keys pays nothing. If a command has several keys, each of its words is taken for one."""
+    if row.name in _NEVER_UNPACKING or not (row.group in _UNPACKING_GROUPS or row.name in _UNPACKING_OTHERS):
+        return handler
+    end = 2 if row.keys == (1, 1, 1) and len(row.key_specs) == 1 else None
+
+    def count(db: Database, argv: list[bytes]) -> Reply:
+        used = db.keyspace.script_keys
+        for name in argv[1:end]:
+            if (key := (db.number, name)) not in used:
+                used.add(key)
+                if len(used) > _FREE_KEYS:
+                    if steps := _unpacking_steps(db, name):
+                        db.keyspace.budget.spend(steps)
+                    if len(used) > _USED_KEYS_MAX:
+                        used.clear()
+        return handler(db, argv)
+
+    return count
 
 
 # One collection
@@ -282,9 +330,16 @@ def sorted_set_union(count_position: int) -> CostFunction:
 
 def sorted_set_intersection(count_position: int) -> CostFunction:
     """The cost of looking for each member of the smallest sorted set in all the others."""
-    return _each_name(
+    searching = _each_name(
         lambda sizes: min(sizes, default=0) * len(sizes), lambda argv: _counted_keys(argv, count_position), _members
     )
+
+    def cost(db: Database, argv: list[bytes]) -> Cost:
+        found, names = searching(db, argv), set(_counted_keys(argv, count_position))
+        unpacking = sum(_unpacking_steps(db, name) for name in names) if len(names) > 2 else 0
+        return Cost(max(found.steps, unpacking), found.repeated)
+
+    return cost
 
 
 # Keys and databases

@@ -58,7 +58,7 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     _, name, ttl, payload, *words = argv
     options = _options(words)
     replace = b"REPLACE" in options
-    if not replace and db.fetch(name) is not None:
+    if not replace and db.fetch_stored(name) is not None:
         return _BUSY_KEY
     ttl_ms = integer(ttl)
     if ttl_ms < 0:

@@ -14,6 +14,7 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import SYNTAX, Refused, invalid_expire_time
 from raftkv.commands.replies import Error, Reply, wrong_arity
 from raftkv.commands.rows import Rows
+from raftkv.compiled import has_compiled
 from raftkv.redis.commands.arguments import EXPIRY_UNITS, at_least, integer
 from raftkv.redis.commands.expiry import NO_DEADLINE, NOT_THERE, allow
 from raftkv.redis.engine.database import Database, Keyspace
@@ -223,6 +224,7 @@ def _may_set(options: list[bytes], found: Hash | None, fields: list[bytes]) -> b
 # Read
 
 
+@has_compiled
 def _remaining(db: Database, argv: list[bytes], unit: bytes) -> Reply:
     """Seconds are rounded up."""
     found = db.peek_as(argv[1], Hash)

@@ -174,6 +174,7 @@ def hlen(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("hstrlen", 3, "readonly fast", keys="RO")
+@has_compiled
 def hstrlen(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     return 0 if found is None else len(found.members.get(argv[2], b""))
@@ -187,6 +188,7 @@ def hexists(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("hkeys", 2, "readonly", keys="RO access")
+@has_compiled
 def hkeys(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     if found is None:
@@ -197,6 +199,7 @@ def hkeys(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("hvals", 2, "readonly", keys="RO access")
+@has_compiled
 def hvals(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     if found is None:
@@ -225,6 +228,7 @@ def _lazy_items(db: Database, found: Hash) -> LazyItems:
 
 
 @command("hscan", -3, "readonly", keys="RO access", cost=costs.scan_members, new_options=NAMES_ONLY_OPTION)
+@has_compiled
 def hscan(db: Database, argv: list[bytes]) -> Reply:
     cursor, found, fields = scan_members(db, argv, Hash)
     if found is None:

@@ -58,7 +58,7 @@ def rename(db: Database, argv: list[bytes]) -> Reply:
 @command("renamenx", 3, "write fast", keys="RW access delete; OW insert at 2")
 def renamenx(db: Database, argv: list[bytes]) -> Reply:
     """Replies 0 if the new name exists. That is also the reply if both names are the same."""
-    if db.fetch(argv[1]) is None:
+    if db.fetch_stored(argv[1]) is None:
         return NO_SUCH_KEY
     return int(argv[1] != argv[2] and _rename(db, argv[1], argv[2], replace=False))
 

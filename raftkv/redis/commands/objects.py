@@ -76,7 +76,7 @@ def _known_use(db: Database) -> KeyUse | None:
 def idletime(db: Database, argv: list[bytes]) -> Reply:
     """The seconds since the last use that this member knows of. Always 0 unless the eviction policy asks for it."""
     use = _known_use(db)
-    if db.peek(argv[2]) is None:
+    if db.peek_stored(argv[2]) is None:
         return None
     if isinstance(use, UseCounts):
         return _IDLE_TIME_NOT_TRACKED
@@ -86,7 +86,7 @@ def idletime(db: Database, argv: list[bytes]) -> Reply:
 @command("object|freq", 3, "readonly", keys="RO at 2")
 def freq(db: Database, argv: list[bytes]) -> Reply:
     use = _known_use(db)
-    if db.peek(argv[2]) is None:
+    if db.peek_stored(argv[2]) is None:
         return None
     return use.rank(argv[2]) if isinstance(use, UseCounts) else _FREQUENCY_NOT_TRACKED
 

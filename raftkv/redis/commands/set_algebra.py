@@ -100,7 +100,7 @@ def _store(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[
     result = Set(members, is_compact=is_small and all(parse_integer(member) is not None for member in ever_added))
     if result:
         db.replace(argv[1], result)
-    elif db.fetch(argv[1]) is not None:
+    elif db.fetch_stored(argv[1]) is not None:
         db.remove(argv[1])
     return len(result)
 

@@ -123,7 +123,7 @@ def sort(db: Database, argv: list[bytes], *, may_store: bool = True) -> Reply:
         return [*values]
     if values:
         db.replace(options.target, List(ChunkedList(value or b"" for value in values)))
-    elif db.fetch(options.target) is not None:
+    elif db.fetch_stored(options.target) is not None:
         db.remove(options.target)
     return len(values)
 

@@ -152,7 +152,7 @@ def _set_with_options(db: Database, argv: list[bytes]) -> Reply:
     name = argv[1]
     if b"GET" in options:
         string_for_write(db, name)  # refuses other types. Without GET, SET replaces a value of any type.
-    before = db.fetch(name)
+    before = db.fetch_stored(name)
     is_allowed = (b"XX" if before is None else b"NX") not in options
     for condition in COMPARISONS.intersection(options):  # at most one
         is_allowed = holds(db, name, condition, options[condition])
@@ -191,7 +191,7 @@ def psetex(db: Database, argv: list[bytes]) -> Reply:
 
 @command("setnx", 3, "write denyoom fast", keys="OW insert", event="set")
 def setnx(db: Database, argv: list[bytes]) -> Reply:
-    if db.fetch(argv[1]) is not None:
+    if db.fetch_stored(argv[1]) is not None:
         return 0
     db.replace(argv[1], argv[2])
     return 1
@@ -211,7 +211,7 @@ def msetnx(db: Database, argv: list[bytes]) -> Reply:
     """Stores all strings, or none if any of the keys exists."""
     if len(argv) % 2 == 0:
         return wrong_arity("msetnx")
-    if any(db.fetch(name) is not None for name in argv[1::2]):
+    if any(db.fetch_stored(name) is not None for name in argv[1::2]):
         return 0
     mset(db, argv)
     return 1
@@ -228,7 +228,7 @@ def msetex(db: Database, argv: list[bytes]) -> Reply:
         return Error("ERR wrong number of key-value pairs")
     options = extended_options(argv, end, _MSETEX_OPTIONS)
     deadline_ms = deadline_from_options(options, db.keyspace, "msetex")
-    if any((b"XX" if db.fetch(name) is None else b"NX") in options for name in argv[2:end:2]):
+    if any((b"XX" if db.fetch_stored(name) is None else b"NX") in options for name in argv[2:end:2]):
         return 0
     for at in range(2, end, 2):
         _store(db, argv[at], argv[at + 1], deadline_ms, keeps_deadline=b"KEEPTTL" in options)

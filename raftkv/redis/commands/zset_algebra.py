@@ -75,7 +75,8 @@ def _read_request(db: Database, argv: list[bytes], at: int, allowed: frozenset[b
     names, words = argv[at + 1 : at + 1 + count], argv[at + 1 + count :]
     if len(names) < count:
         raise Refused(SYNTAX)
-    found = [_scores(db, name) for name in names]
+    scores_at = {name: _scores(db, name) for name in dict.fromkeys(names)}  # so no key is unpacked twice
+    found = [scores_at[name] for name in names]
     weights, with_scores, limit = [1.0] * count, False, 0
     aggregate = b"SUM"
     position = 0  # to cut off what was read would take hours if an option is repeated a million times

@@ -242,7 +242,7 @@ def store_sorted_set(db: Database, key_name: bytes, members: dict[bytes, float])
     if members:
         costs.add_bytes(db, members)  # those with the same score are compared
         db.replace(key_name, SortedSet.made_of(members, db.keyspace.thresholds))
-    elif db.fetch(key_name) is not None:
+    elif db.fetch_stored(key_name) is not None:
         db.remove(key_name)
     return len(members)
 

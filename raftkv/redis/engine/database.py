@@ -107,6 +107,7 @@ class Keyspace:
     entry: the entry that is being carried out, or None while reads are answered.
     budget: how much work the commands may still do.
     entry_budget: the same for the whole entry, also while a transaction or a script has a budget of its own.
+    script_keys: (number of the database, key) that the running script has used lately (`costs.counting_small`).
     script_seed: the seed for random numbers of the last script in this entry. Each script has another one.
     scripts: the scripts and function libraries that clients have loaded.
     use: when or how often keys were used on this member. None: the eviction policy does not ask. It is not a part of
@@ -136,6 +137,7 @@ class Keyspace:
         "on_stream_setting",
         "reading_budget",
         "ready",
+        "script_keys",
         "script_seed",
         "scripts",
         "stream_setting",
@@ -164,6 +166,7 @@ class Keyspace:
         self.host: Any = None
         self.use: KeyUse | None = None
         self.meter = Meter()
+        self.script_keys: set[tuple[int, bytes]] = set()
         self.script_seed = 0
         self.is_scripting = False
         self._reading_random = Random(0)
@@ -463,17 +466,20 @@ class Database:
         """Like `peek`, but raise Refused if the key holds another type."""
         if not self.overdue and type(usual := self.values.get(key)) is kind:
             return usual
-        value = self.peek(key)
-        if value is None or type(value) is kind or isinstance(value, kind):
-            return value
-        raise Refused(WRONG_TYPE)
+        value = self.peek_stored(key)
+        return None if value is None else self._as(key, value, kind)
 
     def fetch_as(self, key: bytes, kind: type[C]) -> C | None:
         """Like `fetch`, but raise Refused if the key holds another type."""
         if not self.has_observers and type(usual := self.values.get(key)) is kind:
             return usual
-        value = self.fetch(key)
-        if value is None or type(value) is kind or isinstance(value, kind):
+        value = self.fetch_stored(key)
+        return None if value is None else self._as(key, value, kind)
+
+    def _as(self, key: bytes, value: Stored, kind: type[C]) -> C:
+        if type(value) is Packed and value.type_name == kind.type_name:
+            value = self._unpack(key, value)
+        if type(value) is kind or isinstance(value, kind):
             return value
         raise Refused(WRONG_TYPE)
 
@@ -516,6 +522,8 @@ class Database:
     def touch(self, key: bytes) -> None:
         """Note that a collection was changed in place. Call this after each such change, where Redis signals a modified
         key. Do not call it after `put`, `remove` and the methods for deadlines, which note their changes themselves."""
+        if not self.has_observers:
+            return
         if key in self.watched:
             self.keyspace.watches.note_change(self.watched, key)
         if self.awaited and self.awaited.get(key):

@@ -1,8 +1,8 @@
 """Small hashes, sets, sorted sets and lists are stored packed: in one compiled object with one block of memory.
 
-A `Packed` has the pieces that a snapshot would have of its collection. So a type needs no code for packing, and a
-collection that is unpacked is like one that is restored. The form is no part of the state: members pack at different
-times, and without the compiled module they never do.
+A `Packed` has the pieces that a snapshot would have of its collection. So a collection that is unpacked is like one
+that is restored. The form is no part of the state: members pack at different times, and without the compiled module
+they never do.
 
 Handlers do not see this form. `Database.peek` and `fetch` unpack a value in its place. The collections that were
 unpacked or created last stay so, and each further one packs the oldest. So a key that is used all the time is rarely
@@ -28,7 +28,7 @@ UNPACKED_KEYS_MAX: Final = 1024
 
 _module: Final = compiled.module("packed")
 
-_TYPES: Final[dict[str, type[Collection]]] = {kind.type_name: kind for kind in (Hash, List, Set, SortedSet)}
+_TYPES: Final[dict[str, Any]] = {kind.type_name: kind for kind in (Hash, List, Set, SortedSet)}
 
 PACKED_TYPES: Final = frozenset(_TYPES.values() if _module else ())
 
@@ -40,13 +40,21 @@ def packed_from(type_name: str, pieces: list[bytes]) -> Packed | None:
 
 def packed(value: Any) -> Packed | None:
     """Like `packed_from`, for any value."""
-    if type(value) in PACKED_TYPES and len(value) <= _module.MEMBERS_MAX:
-        return packed_from(value.type_name, list(value.pieces()))
-    return None
+    if type(value) not in PACKED_TYPES or len(value) > _module.MEMBERS_MAX:
+        return None
+    if type(value) is List:
+        return packed_from(value.type_name, list(value.elements))
+    small: Packed | None = _module.from_members(value.type_name, value.members, value.is_compact)
+    return small
 
 
 def unpacked(value: Packed) -> Collection:
-    return _TYPES[value.type_name].from_pieces(value.pieces())
+    """Like `Collection.from_pieces`, but quicker."""
+    kind = _TYPES[value.type_name]
+    if kind is List:
+        return List.from_pieces(value.pieces())
+    collection: Collection = kind(value.members(), is_compact=bool(value.is_compact))
+    return collection
 
 
 def pack_oldest(values: MutableMapping[bytes, Stored], keys: OrderedDict[bytes, None]) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, ClassVar, Final, Self, final
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, final
 
 from raftkv import compiled
 from raftkv.redis.types.rope import String
@@ -96,12 +96,14 @@ if TYPE_CHECKING:
 
     @final
     class Packed:
-        """A small collection in one block of memory (packed.py). All but `field` are as in `Collection`."""
+        """A small collection in one block of memory (packed.py). All but `field` are as in the collection."""
 
         type_name: str
+        is_compact: int
 
         def __len__(self) -> int: ...
         def pieces(self) -> list[bytes]: ...
+        def members(self) -> dict[bytes, Any]: ...
         def copy(self) -> Self: ...
         def size_bytes(self, samples: int) -> int: ...
         def field(self, name: bytes) -> bytes | None:

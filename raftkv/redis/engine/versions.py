@@ -30,6 +30,9 @@ MEASURED_STEPS_SINCE: Final = 11
 DRAWN_PLACES_SINCE: Final = 11
 """SPOP draws a place in the order in which the members were added, also in large sets."""
 
+SMALL_COLLECTIONS_SINCE: Final = 11
+"""To go through many small collections counts as work (`costs.counting_small`)."""
+
 PUT_OFF_SINCE: Final = 11
 """An entry that is much work puts off its last commands."""
 

@@ -74,7 +74,7 @@ def _script_command(row: Row) -> ScriptCommand:
         handler = _sorted(handler)
     if row.name in ("xread", "xreadgroup"):
         handler = partial(row.handler, in_script=True)
-    handler = costs.spending(row, handler)
+    handler = costs.counting_small(row, costs.spending(row, handler))
     if row.name in DRAWS:
         handler = _drawing(handler)
     if row.script_walk:
@@ -116,7 +116,7 @@ def _working(handler: Handler, steps: int) -> Handler:
 
 def _walking(handler: Handler, elements: int) -> Handler:
     def walk(db: Database, argv: list[bytes]) -> Reply:
-        value = db.peek(argv[1])
+        value = db.peek_stored(argv[1])
         if value is not None:
             db.keyspace.budget.spend(costs.length_of(value) // elements)
         return handler(db, argv)
@@ -224,12 +224,12 @@ def _randomkey(db: Database, argv: list[bytes]) -> Reply:
         return None
     budget = db.keyspace.budget
     for tries, name in enumerate(_drawn(db)):
-        if db.peek(name) is not None:
+        if db.peek_stored(name) is not None:
             if tries:
                 budget.spend(tries * _DRAW_STEPS)
             return name
     budget.spend(_RANDOM_TRIES_MAX * _DRAW_STEPS + costs.random_key(db, argv).steps)
-    return min((name for name in db.values if db.peek(name) is not None), default=None)
+    return min((name for name in db.values if db.peek_stored(name) is not None), default=None)
 
 
 def _drawn(db: Database) -> Iterator[bytes]:

@@ -130,6 +130,8 @@ class Runner:
             return Error(f"ERR the script was ended {reason}. {kept}")
         finally:
             keyspace.is_scripting = False
+            if keyspace.script_keys:
+                keyspace.script_keys.clear()
             caller.database = None  # otherwise it would keep the whole old state after a `restore`
             steps = steps_max - runtime.steps.__length_hint__()
             work = budget.steps + steps // runtime.rules.steps_in_microsecond

@@ -29,9 +29,10 @@ UNORDERED_MAX: Final = 32
 """Up to this many deadlines are searched, and need no memory for an order. This limit is no part of the state."""
 
 _DEADLINE_BYTES: Final = 32
-_PASSED_IN_STEP: Final = 8
+_PASSED_IN_STEP: Final = 3
 """How many ended fields a read passes over in one step."""
 
+_DRAW_STEPS: Final = 8
 _DRAWS_MAX: Final = 100
 """How often a field is drawn, if the drawn ones have ended. Then the others are listed."""
 
@@ -227,7 +228,7 @@ class LivingHash(Hash):
             for _ in range(_DRAWS_MAX):
                 if (field := self._whole.draw(generator)) in self._living:
                     return field
-                self._living.spend(_PASSED_IN_STEP)
+                self._living.spend(_DRAW_STEPS)
             self._listed = list(self._living)
         return generator.choice(self._listed)
 

@@ -60,9 +60,8 @@ class SortedSet(DictCollection[float]):
 
     def __init__(self, members: dict[bytes, float] | None = None, *, is_compact: bool = True) -> None:
         super().__init__(members, is_compact=is_compact)
-        self._order: Any = (
-            sorted([(score, name) for name, score in self.members.items()]) if is_compact else Order(members)
-        )
+        scores = self.members
+        self._order: Any = sorted(zip(scores.values(), scores, strict=True)) if is_compact else Order(members)
 
     @classmethod
     def made_of(cls, members: dict[bytes, float], thresholds: Thresholds) -> Self:

@@ -11,7 +11,7 @@ from raftkv.redis.types.rope import Rope, String
 
 def string_at(db: Database, name: bytes) -> String | None:
     """Return the string, or None. Raises Refused for another type. This changes nothing."""
-    value = db.peek(name)
+    value = db.peek_stored(name)
     if value is None or type(value) is bytes or type(value) is Rope:
         return value
     raise Refused(WRONG_TYPE)
@@ -19,7 +19,7 @@ def string_at(db: Database, name: bytes) -> String | None:
 
 def string_for_write(db: Database, name: bytes) -> String | None:
     """Like `string_at`, but for commands that write: an overdue key is removed."""
-    value = db.fetch(name)
+    value = db.fetch_stored(name)
     if value is None or type(value) is bytes or type(value) is Rope:
         return value
     raise Refused(WRONG_TYPE)
