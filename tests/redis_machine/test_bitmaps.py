@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import permutations
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.commands.replies import OK, Error
+from raftkv.redis.commands import bitmaps
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, Case, MachineClient, cases, error, run_on_machine
 
 WRONG_TYPE = Error("WRONGTYPE Operation against a key holding the wrong kind of value")
@@ -132,3 +135,19 @@ def test_ranges_agree_with_a_text_of_zeros_and_ones(data: bytes, start: int, end
     for bit in "01":
         place = cut.find(bit)
         assert client.call(b"BITPOS", b"b", bit.encode(), *words) == (place + first if place >= 0 else -1)
+
+
+@pytest.mark.parametrize("operation", [b"AND", b"OR", b"XOR", b"DIFF", b"DIFF1", b"ANDOR", b"ONE"])
+def test_bitop_stops_looking_at_strings_that_have_ended(operation: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a long string and many missing keys would take hours on each member."""
+    client, counts, result = MachineClient(), [], bitmaps._result
+    strings = {b"short": b"\x0f" * 1500, b"long": b"\x33" * 40_000, b"half": b"\x55" * 20_000}
+    for name, text in strings.items():
+        client.call(b"SET", name, text)
+    monkeypatch.setattr(bitmaps, "_result", lambda word, blocks: counts.append(len(blocks)) or result(word, blocks))
+    for names in permutations(strings):
+        client.call(b"BITOP", operation, b"to", names[0], *[b"missing"] * 1000, *names[1:])
+        assert client.machine.keyspace.databases[0].values[b"to"][:] == result(
+            operation, [*map(strings.get, names), b""]
+        )
+    assert max(counts) == 4

@@ -241,7 +241,10 @@ def bitop(db: Database, argv: list[bytes]) -> Reply:
 
 def _combined_blocks(operation: bytes, strings: list[String], length: int) -> Iterator[bytes]:
     of_zeros = _ONES if operation == b"NOT" else _ZEROS
+    strings = [strings[0], *sorted(strings[1:], key=len, reverse=True)]  # only the place of the first one matters
     for at in range(0, length, BLOCK_BYTES):
+        while len(strings) > 2 and len(strings[-2]) <= at:  # one string that has ended stands for any number of them
+            strings.pop()
         blocks: list[bytes] = [*map(itemgetter(slice(at, at + BLOCK_BYTES)), strings)]
         # Most long strings have many zeros.
         yield of_zeros if blocks.count(_ZEROS) + blocks.count(b"") == len(blocks) else _result(operation, blocks)
