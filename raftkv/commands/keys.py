@@ -20,8 +20,10 @@ _SORT_VALUES: Final = {b"limit": 2, b"get": 1, b"by": 1}
 """Option of SORT -> how many words after it belong to it. STORE is not here: `_target_of_sort` handles it, word by word
 as in Redis."""
 
-_READ_OPTIONS: Final = {b"block": 1, b"count": 1, b"group": 2, b"noack": 0}
-"""Option of XREAD or XREADGROUP -> how many words after it belong to it."""
+OLD_READ_OPTIONS: Final = {b"block": 1, b"count": 1, b"group": 2, b"noack": 0}
+_READ_OPTIONS: Final = {**OLD_READ_OPTIONS, b"claim": 1, b"maxcount": 1, b"maxsize": 1}
+"""Option of XREAD or XREADGROUP -> how many words after it belong to it. An option that is missing here hides the keys
+from the rules of users."""
 
 Keys = list[tuple[bytes, list[str]]]
 """(key, flags of its key spec that say what the command does with it)"""
@@ -40,7 +42,7 @@ def keys_of(row: Command, argv: list[bytes]) -> Keys | None:
         if _is_target_of_sort(row, spec):
             positions: range | None = _target_of_sort(argv)
         elif row.name in ("xread", "xreadgroup"):
-            positions = _streams_to_read(argv)
+            positions = streams_to_read(argv)
         else:
             positions = _positions(spec, argv)
         if positions is None:
@@ -65,12 +67,12 @@ def _target_of_sort(argv: list[bytes]) -> range:
     return found
 
 
-def _streams_to_read(argv: list[bytes]) -> range | None:
+def streams_to_read(argv: list[bytes], options: Mapping[bytes, int] = _READ_OPTIONS) -> range | None:
     """Return the positions of the keys of XREAD: the first half of the words after STREAMS. None: the options before it
     make no sense."""
     position = 1
-    while position < len(argv) and (option := argv[position].lower()) in _READ_OPTIONS:
-        position += 1 + _READ_OPTIONS[option]
+    while position < len(argv) and (option := argv[position].lower()) in options:
+        position += 1 + options[option]
     words = len(argv) - position - 1
     if position >= len(argv) or argv[position].lower() != b"streams" or words < 2 or words % 2:
         return None

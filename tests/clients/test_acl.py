@@ -697,6 +697,33 @@ def test_the_rules_of_a_user_are_read_when_somebody_needs_them(cluster: Cluster)
     assert list(accounts._used) == [b"default"]
 
 
+@pytest.mark.parametrize(
+    ("line", "needs"),
+    [
+        ("xdelex s acked ids 1 1", "%W~s"),
+        ("xackdel s g delref ids 1 1", "%W~s"),
+        ("xnack s g fail ids 1 1", "%W~s"),
+        ("xcfgset s idmp-maxsize 5", "%W~s"),
+        ("xadd s idmp t t * f v", "%W~s"),
+        ("xreadgroup group g c claim 0 maxcount 1 streams s >", "%R~s"),
+        ("xread maxsize 1 streams s +", "%R~s"),
+    ],
+)
+def test_rights_for_the_newer_commands_of_streams(make_cluster: MakeCluster, line: str, needs: str) -> None:
+    cluster = make_cluster(newest=True)
+    client, admin = logged_in(cluster, f"{needs} +@stream"), cluster.connect()
+    admin.pipeline("xadd s 1 f v", "xgroup create s g 0")
+    assert not isinstance(client.ask(line), Error)
+    other_half = "%R~s" if needs == "%W~s" else "%W~s"
+    for rules, refusal in (
+        (f"resetkeys ~t {other_half}", NO_KEY),
+        ("~s db=1", NO_DATABASE),
+        ("alldbs +@all -@stream", no_command(line.split()[0])),
+    ):
+        assert admin.ask(f"acl setuser app {rules}") == OK
+        assert client.ask(line) == refusal
+
+
 # ---- databases
 
 NO_DATABASE = Error("NOPERM No permissions to access database")

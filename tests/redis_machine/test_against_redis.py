@@ -6,7 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftkv.redis.registry import ROWS
+from raftkv.commands.keys import keys_of
+from raftkv.commands.replies import Error
+from raftkv.redis.registry import COMMANDS, ROWS
 from tests.redis_machine import (
     test_bitmaps,
     test_dumping,
@@ -29,7 +31,7 @@ from tests.redis_machine import (
     test_strings,
     test_zsets,
 )
-from tests.redis_machine.casework import Case, run_on_connection
+from tests.redis_machine.casework import Case, run_on_connection, words
 from tests.redis_machine.servers import REDIS_7, Server
 from tests.support.redis_server import RespConnection, start_redis_server
 
@@ -81,6 +83,14 @@ def test_case(case: Case, port: int, protocol: int) -> None:
 
 def test_the_rows_say_what_redis_7_lacks(port: int) -> None:
     assert Server.at(port) == REDIS_7, "a newer command needs `in_redis=False`, and a newer option its version"
+
+
+def test_the_keys_of_each_correct_line_are_found() -> None:
+    """The rules of users let a line pass if its keys cannot be found. They rely on the command to refuse it."""
+    for argv in (words(line) for case in CASES for line, reply in case.steps if not isinstance(reply, Error)):
+        row = COMMANDS.get(argv[0].lower())
+        if row is not None and row.name != "pfmerge":  # users/rights.py finds its key in another way
+            assert keys_of(row.meant(argv), argv) is not None, argv
 
 
 def test_every_command_has_a_case() -> None:

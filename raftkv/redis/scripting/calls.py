@@ -14,6 +14,7 @@ from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
 from raftkv.commands.command import Command, Kind, command_table
+from raftkv.commands.keys import OLD_READ_OPTIONS, streams_to_read
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, LazyItems, Reply, Simple
 from raftkv.commands.rows import Row
@@ -92,6 +93,16 @@ def known_in(version: int, commands: Mapping[bytes, ScriptCommand]) -> dict[byte
         known |= {name: each._replace(arity=3) for name, each in known.items() if name.lower() in _WITHSCORE}
         known |= {name: ScriptCommand(_refuse, -1) for name in known if name.lower() in _BLOCKING}
     return known
+
+
+def was_unchecked(argv: list[bytes], reason: str) -> bool:
+    """Whether members without the new options have no such reason to deny a line, because it makes no sense to them."""
+    name = argv[0].lower()
+    if name in (b"xread", b"xreadgroup"):
+        return reason == "key" and streams_to_read(argv, OLD_READ_OPTIONS) is None
+    if name in _WITHSCORE:
+        return reason == "key" and len(argv) != 3
+    return name == b"script" and len(argv) > 1 and argv[1].lower() == b"show"
 
 
 _WITHSCORE: Final = (b"zrank", b"zrevrank")

@@ -26,7 +26,15 @@ from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, Runtime, Tab
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
-from raftkv.redis.scripting.calls import NO_RIGHTS, READ_ONLY, UNKNOWN, WRONG_ARITY, ScriptCommand, known_in
+from raftkv.redis.scripting.calls import (
+    NO_RIGHTS,
+    READ_ONLY,
+    UNKNOWN,
+    WRONG_ARITY,
+    ScriptCommand,
+    known_in,
+    was_unchecked,
+)
 from raftkv.redis.scripting.conversions import LONG_BYTES, error_table, lua_value
 from raftkv.users.rights import Denial, Rights
 
@@ -176,7 +184,10 @@ class Caller:
         return self._denial(argv) is None
 
     def _denial(self, argv: list[bytes]) -> Denial | None:
-        return None if self.rights is None else self.rights.denial(argv, self.database.number)
+        denial = None if self.rights is None else self.rights.denial(argv, self.database.number)
+        if denial is None or self.database.keyspace.has_new_options:
+            return denial
+        return None if was_unchecked(argv, denial.reason) else denial
 
 
 @has_compiled
