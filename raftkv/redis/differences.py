@@ -59,6 +59,15 @@ LEFT_OUT: Final = {
 }
 """Commands of Redis that raftkv refuses -> why, or what to do in their place. Clients get this text, too."""
 
+NEWER_LEFT_OUT: Final = {
+    "vector sets, arrays, search, JSON, time series, Bloom filters, HIMPORT": "each is a project of its own",
+    "BACKUP": "use `raftkv backup`",
+    "CLIENT IMPORT-SOURCE": "`raftkv import` does not need it",
+    "CLUSTER SYNCSLOTS, TRIMSLOTS, XIDMPRECORD": "servers use them among themselves",
+    "EXEC with conditions": "Valkey 9.1 does not have it yet; use WATCH or a script",
+}
+"""What servers after Redis 7.0 have, and raftkv has not -> why, or what to do in its place."""
+
 OWN_WORDS: Final = frozenset({"summary", "complexity", "notes", "replaced_by"})
 """Fields of the command table with the same meaning in other words. (In `history` the version numbers are the same.)"""
 
@@ -531,6 +540,12 @@ DIFFERENCES: Final = (
         "each member carries out the command, and to deliver a million entries takes seconds",
     ),
     KeyDifference(
+        "XREADGROUP, XCLAIM, XAUTOCLAIM that deliver nothing, XINFO CONSUMERS",
+        "as in newer versions of Redis, they create the consumer and reset its `idle`. `inactive` tells for how long "
+        "it has got no entry",
+        "INFO names Redis 7.4",
+    ),
+    KeyDifference(
         "XREADGROUP with CLAIM",
         "entries that were delivered in the same millisecond come in the order of their IDs. If it meets more than 100 "
         "pending entries that were deleted, it removes them as XAUTOCLAIM does; a waiting client may then get null",
@@ -671,7 +686,8 @@ NEWER_DIFFERENCES: Final = (
     KeyDifference(
         "DUMP, FUNCTION DUMP",
         "the payload has version 10 and the forms of Redis 7.0, also for streams and for the texts of scores. "
-        "Only what Redis 7.0 cannot have gets a newer form: fields that expire, IDMP, XNACK",
+        "Only what Redis 7.0 cannot have gets a newer form: fields that expire, IDMP, XNACK. In the old form, a "
+        "consumer's `active-time` becomes its `seen-time`",
         "every server from Redis 7.0 on can restore it",
     ),
     KeyDifference(
@@ -687,8 +703,7 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "XINFO",
-        "`inactive` equals `idle`, and `active-time` equals `seen-time`: asking for new entries in vain does not count."
-        " Lacks `nacked-count`. Fields about producers come after IDMP or XCFGSET",
+        "lacks `nacked-count`. Fields about producers come after IDMP or XCFGSET",
         _AS_IN_7,
     ),
     KeyDifference(
@@ -698,9 +713,9 @@ NEWER_DIFFERENCES: Final = (
         _AS_IN_7,
     ),
     KeyDifference(
-        "XREADGROUP, XCLAIM, XAUTOCLAIM that deliver nothing",
-        "do not always create the consumer; there they do",
-        _AS_IN_7,
+        "XREADGROUP with BLOCK that waits in vain",
+        "does not create the consumer, and does not reset its `idle`; there it does both",
+        "waiting writes nothing to the log",
     ),
     KeyDifference(
         "some error texts",
@@ -771,6 +786,16 @@ NEWER_DIFFERENCES: Final = (
         "ACL LIST, ACL GETUSER, in Valkey",
         "do not show `alldbs`",
         "older members and Redis must be able to read the rules",
+    ),
+    KeyDifference(
+        "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT",
+        "are refused, and the lists of migrations are always empty",
+        "the cluster is one group, and each member has all slots",
+    ),
+    KeyDifference(
+        "CLIENT CAPA",
+        "`redirect` is only shown by CLIENT LIST; no member replies `-REDIRECT`",
+        "`client.routing` decides whether a follower redirects",
     ),
     KeyDifference(
         "CLUSTERSCAN",

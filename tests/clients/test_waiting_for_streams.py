@@ -226,3 +226,19 @@ def test_a_waiting_read_keeps_its_limits(cluster: Cluster) -> None:
     cluster.connect().pipeline("MULTI", "XADD s 1 a b", "XADD s 2 a b", "EXEC")
     cluster.run()
     assert (claimed(limited), claimed(newest)) == ([b"1-0"], [b"2-0"])
+
+
+def test_a_claim_at_a_follower_outlasts_the_leader(make_cluster: Callable[..., Cluster]) -> None:
+    """The new leader must find out by itself when the entry is old enough."""
+    cluster = make_cluster(voters=3, at=2, newest=True)
+    producer = cluster.connect()
+    producer.pipeline("XADD s 1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g ann STREAMS s >")
+    client = wait_for(cluster, "XREADGROUP GROUP g bob BLOCK 0 CLAIM 6000 STREAMS s >")
+    cluster.cut_off = {1}
+    cluster.advance(5000, step_ms=50)
+    assert cluster.replicas[2].leads or cluster.replicas[3].leads
+    assert client.is_silent
+    cluster.advance(5000, step_ms=50)
+    assert claimed(client) == [b"1-0"]
+    [(_, consumer, _, deliveries)] = producer.ask("XPENDING s g - + 9")
+    assert (consumer, deliveries) == (b"bob", 2)

@@ -204,7 +204,9 @@ def changes(random: Random, keys: int) -> list[tuple[Any, ...]]:
             return [("XADD", stream, "MAXLEN", 30, "*", "a", value), ("XGROUP", "CREATE", stream, "group", 0)]
         case 8:
             read = ("XREADGROUP", "GROUP", "group", "me", "COUNT", 2, "STREAMS", stream, ">")
-            return [read, ("XAUTOCLAIM", stream, "group", "you", 0, 0, "COUNT", 1)]
+            # For a trimmed entry, Redis 7.0 sends XCLAIM without creating the consumer. raftkv would create it.
+            create = ("XGROUP", "CREATECONSUMER", stream, "group", "you")
+            return [read, create, ("XAUTOCLAIM", stream, "group", "you", 0, 0, "COUNT", 1)]
         case 9:
             return [("MULTI",), ("INCR", "count"), ("SET", string, value), ("EXEC",)]
         case 10:

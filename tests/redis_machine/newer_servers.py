@@ -191,8 +191,8 @@ def _checks_time_in_other_order(line: Argv, here: str, said: str, theirs: Any) -
 
 
 def prepared(server: Server, argv: Argv) -> Iterator[Argv]:
-    """Yield the lines after which a newer server has the same data as raftkv has after `argv`."""
-    match [word.lower() for word in argv[:2]] if server.kind != "redis7" else []:
+    """Yield the lines after which the server has the same data as raftkv. Redis 7.0 may not create a consumer."""
+    match [word.lower() for word in argv[:2]] if server.kind == "redis7" else []:
         case [b"xreadgroup", b"group"] if b"STREAMS" in argv[4:]:
             rest = argv[argv.index(b"STREAMS", 4) + 1 :]
             yield from ([b"XGROUP", b"CREATECONSUMER", key, *argv[2:4]] for key in rest[: len(rest) // 2])

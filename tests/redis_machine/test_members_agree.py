@@ -172,7 +172,9 @@ def _inside(value: Value) -> Any:
 
 
 def _inside_group(group: ConsumerGroup) -> Any:
-    consumers = {name: (each.seen_ms, list(each.pending.items())) for name, each in group.consumers.items()}
+    consumers = {
+        name: (each.seen_ms, each.active_ms, list(each.pending.items())) for name, each in group.consumers.items()
+    }
     return group.last_id, group.entries_read, consumers, list(group.pending.items())
 
 

@@ -13,6 +13,7 @@ import pytest
 
 from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import Error, unknown_command
+from raftkv.machine.internal_commands import limited_command
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.registry import COMMANDS, ROWS
 from raftkv.redis.scripting.calls import NOT_ALLOWED, UNKNOWN, WRONG_ARITY
@@ -112,6 +113,14 @@ def test_a_script_in_an_old_entry_gets_the_old_error(line: str) -> None:
     assert carried_out([b"EVAL", script, b"0", *words(line)], SECOND_RELEASE) == (wanted, True)
 
 
+@pytest.mark.parametrize("line", ["'xread', 'maxcount', 1, 'streams', 's', 0", "'zrank', 'z', 'a', 'withscore'"])
+def test_old_entries_find_no_keys_in_lines_with_new_options(line: str) -> None:
+    """A script can store what the rules of its user say, so all members must say the same."""
+    script = f"return tostring(redis.acl_check_cmd({line}))".encode()
+    argv = limited_command(b"on ~other +@all", [b"EVAL", script, b"0"])
+    assert [carried_out(argv, version)[0] for version in (SECOND_RELEASE, NEWEST)] == [b"true", b"false"]
+
+
 def test_scripts_get_what_redis_7_4_has_only_in_new_entries() -> None:
     pop = [b"EVAL", b"return redis.pcall('bzpopmin', 'z', 0)", b"0"]
     assert carried_out(pop, SECOND_RELEASE) == (NOT_ALLOWED, True)
@@ -122,7 +131,7 @@ def test_scripts_get_what_redis_7_4_has_only_in_new_entries() -> None:
         return cjson.encode({redis.call('xinfo', 'consumers', 'n', 'g'), redis.call('xinfo', 'stream', 'n', 'full')})"""
     for version in (SECOND_RELEASE, NEWEST):
         shown, _ = carried_out([b"EVAL", script, b"0"], version)
-        assert (b'"idle",0,"inactive",0' in shown, b"active-time" in shown) == (version == NEWEST,) * 2
+        assert (b'"idle",0,"inactive",-1' in shown, b"active-time" in shown) == (version == NEWEST,) * 2
 
 
 @pytest.fixture

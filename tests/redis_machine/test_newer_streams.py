@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
+import msgspec
 import pytest
 
 from raftkv.commands.numbers import INT64_MAX
@@ -12,6 +13,7 @@ from raftkv.commands.refusals import NO_SUCH_KEY, WRONG_TYPE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, KeyedReplies
 from raftkv.machine.internal_commands import configure_command
 from raftkv.redis.commands import costs, streams
+from raftkv.redis.commands.blocking import wait_of
 from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
@@ -361,3 +363,73 @@ def test_an_old_entry_counts_deliveries_beyond_the_highest_number() -> None:
     entry.version = SECOND_RELEASE
     client.machine.handle_write(entry, [b"XCLAIM s g ann 0 1".split()])
     assert ask(client, "XPENDING s g - + 1") == [[b"1-0", b"ann", 0, INT64_MAX + 1]]
+
+
+def activity(client: MachineClient, key: str = "s") -> dict[bytes, tuple[int, int]]:
+    shown: Any = ask(client, f"XINFO CONSUMERS {key} g")
+    return {each[b"name"]: (each[b"idle"], each[b"inactive"]) for each in shown}
+
+
+IN_VAIN = (
+    "XREADGROUP GROUP g ann STREAMS s >",
+    "XREADGROUP GROUP g ann CLAIM 999 STREAMS s >",
+    "XCLAIM s g ann 999 1",
+    "XAUTOCLAIM s g ann 999 0",
+)
+
+
+def with_pending_entry() -> MachineClient:
+    client = MachineClient()
+    for line in ("XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g bob STREAMS s >"):
+        ask(client, line)
+    client.advance(100)
+    return client
+
+
+@pytest.mark.parametrize("line", IN_VAIN)
+def test_a_consumer_that_gets_nothing_is_seen_but_not_active(line: str) -> None:
+    client = with_pending_entry()
+    ask(client, line)
+    ask(client, line.replace("ann", "bob"))
+    assert activity(client) == {b"ann": (0, -1), b"bob": (0, 100)}
+    ask(client, "XADD s 2 f v")
+    ask(client, line.replace("999", "0"))
+    assert activity(client)[b"ann"] == (0, 0)
+
+
+def test_history_and_noack_are_no_activity() -> None:
+    client = with_pending_entry()
+    for line in ("XADD s 2 f v", "XREADGROUP GROUP g ann NOACK STREAMS s >", "XREADGROUP GROUP g bob STREAMS s 0"):
+        ask(client, line)
+    assert activity(client) == {b"ann": (0, -1), b"bob": (0, 100)}
+    shown: Any = ask(client, "XINFO STREAM s FULL")
+    assert [each[b"active-time"] for each in shown[b"groups"][0][b"consumers"]] == [-1, START_MS]
+
+
+def test_snapshots_and_copies_keep_the_activity() -> None:
+    client, machine = with_pending_entry(), RedisMachine()
+    client.date_ahead_ms = 5000
+    for line in (IN_VAIN[0], "XCLAIM s g bob 999 1", "XCFGSET s IDMP-MAXSIZE 5", "COPY s copied"):
+        ask(client, line)
+    client.call(b"RESTORE", b"restored", b"0", client.call(b"DUMP", b"s"))
+    machine.restore(client.machine.snapshot())
+    for key in ("s", "copied", "restored"):
+        assert activity(MachineClient(machine, client.time_ms), key) == {b"ann": (0, -1), b"bob": (0, 100)}
+
+
+def test_old_entries_keep_one_time_for_each_consumer() -> None:
+    """Older members do not know the second time, so it must not be in a snapshot."""
+    client = with_pending_entry()
+    lines = [*IN_VAIN, "XGROUP CREATECONSUMER s g eve", "XREADGROUP GROUP g bob STREAMS s 0"]
+    entry = context(client.index + 1, client.time_ms)
+    entry.version = SECOND_RELEASE
+    client.machine.handle_write(entry, [line.encode().split() for line in lines])
+    assert activity(client) == {b"bob": (0, 0), b"eve": (0, 0)}
+    group = client.machine.keyspace.databases[0].values[b"s"].groups[b"g"]
+    assert msgspec.msgpack.encode((b"eve", client.time_ms, 0)) in group.pieces(b"g")
+
+
+def test_a_waiting_claim_looks_at_a_repeated_stream_once() -> None:
+    wait = wait_of(b"XREADGROUP GROUP g ann BLOCK 0 CLAIM 5 STREAMS s t s > > >".split())
+    assert wait is not None
+    assert wait.keys == [b"s", b"t"]

@@ -10,6 +10,7 @@ clients have got which replies.
 
 from __future__ import annotations
 
+import re
 import select
 from collections.abc import Callable, Collection, Iterable
 from contextlib import closing
@@ -207,6 +208,11 @@ def _may_wait(step: Step) -> bool:
     return len(step) == 1 and (step[0][0].startswith(b"B") or b"BLOCK" in step[0])
 
 
+def _comparable(heard: Heard) -> str:
+    """Leave out how many consumers a group has: Redis 7.0 does not create one that gets nothing."""
+    return re.sub(r"b'consumers', \d+", "", repr(sorted(heard.items())))
+
+
 class Play:
     """One sequence, sent to two sides. `served` counts the clients that were served after waiting."""
 
@@ -232,7 +238,7 @@ class Play:
         self.told.append((client, step))
         theirs = self._theirs.tell(client, step)
         ours = self._ours.tell(client, step, theirs.keys())
-        assert repr(sorted(ours.items())) == repr(sorted(theirs.items())), self._story(ours, theirs)
+        assert _comparable(ours) == _comparable(theirs), self._story(ours, theirs)
         if client not in theirs:
             self._waiting[client] = step
         for number in theirs:

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftkv.clients.command_table import LOCAL_COMMANDS
-from raftkv.redis.differences import DIFFERENCES, LEFT_OUT, NEWER_DIFFERENCES
-from raftkv.redis.registry import ONLY_HERE, ROWS
+from raftkv.redis.differences import DIFFERENCES, LEFT_OUT, NEWER_DIFFERENCES, NEWER_LEFT_OUT
+from raftkv.redis.registry import ROWS
 
 LIST = Path(__file__).with_name("redis_commands.txt")
 DOCUMENT = Path(__file__).parents[2] / "docs" / "redis-compatibility.md"
@@ -63,22 +63,34 @@ def _meant(about: str, ours: set[str]) -> set[str]:
     return names - {name.partition("|")[0] for name in names if "|" in name}
 
 
-def _shown(entry: Entry) -> str:
-    return f"`{entry.name.upper().replace('|', ' ')}`"
+def _shown(name: str) -> str:
+    return f"`{name.upper().replace('|', ' ')}`"
+
+
+def _newer_commands(old: set[str]) -> list[str]:
+    """Return the section about the commands that are not among the `old` ones."""
+    newer = {name for name in _our_names() - old if not name.startswith(("raft.", "sentinel", "dirtyget"))}
+    names = ", ".join(_shown(name) for name in sorted(newer) if "|" not in name or name.partition("|")[0] in old)
+    return [
+        *("", "## Newer commands", ""),
+        "Older commands also have the options of Redis 8.10 and Valkey 9.1, such as `SET ... IFEQ`.",
+        "",
+        f"- there: {names}",
+        *(f"- left out: {what}: {reason}" for what, reason in NEWER_LEFT_OUT.items()),
+    ]
 
 
 def document() -> str:
     every = entries()
     states = ["done", "different", "not yet", "refused"]
     counts = ", ".join(f"{sum(each.state == state for each in every)} {state}" for state in states)
-    more = ", ".join(sorted(map(str.upper, ONLY_HERE)))
     lines = [
         "# Redis compatibility",
         "",
         "Made from the command table by `make fix`; a test fails when it is not up to date. Subcommands count too.",
         "",
         f"Of the {len(every)} commands of Redis 7.0: {counts}.",
-        f"Beside them: {more} and RAFT.* (`raftkv help`).",
+        "Beside them: [newer commands](#newer-commands), SENTINEL, DIRTYGET and RAFT.* (`raftkv help`).",
         "",
         "*Done* means: compared with a real redis-server 7.0 by tables of cases and by random sequences, reply for",
         "reply, in RESP2 and RESP3 (the connection's own commands: by tables). *Different* means: compared in the same",
@@ -89,8 +101,9 @@ def document() -> str:
         lines += ["", f"## {group}", ""]
         for state in states:
             for reason in dict.fromkeys(each.reason for each in mine if each.state == state):
-                names = ", ".join(_shown(each) for each in mine if (each.state, each.reason) == (state, reason))
+                names = ", ".join(_shown(each.name) for each in mine if (each.state, each.reason) == (state, reason))
                 lines.append(f"- {state}: {names}{f': {reason}' if reason else ''}")
+    lines += _newer_commands({each.name for each in every})
     tables = {"All differences": DIFFERENCES, "Further differences from Redis 8 and Valkey 9": NEWER_DIFFERENCES}
     for title, table in tables.items():
         lines += ["", f"## {title}", "", "| about | here | why |", "|---|---|---|"]

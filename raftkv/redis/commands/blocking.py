@@ -192,7 +192,9 @@ class _GroupEntries(Wait):
     value_type = Stream
 
     def __init__(self, options: ReadOptions) -> None:
-        super().__init__(options.names, options.timeout_ms or 0)
+        # CLAIM reads entries to see whether a stream is ready, so it must not do that for each repeated name.
+        names = options.names if options.claim_ms is None else [*dict.fromkeys(options.names)]
+        super().__init__(names, options.timeout_ms or 0)
         self._options = options
 
     @property

@@ -17,7 +17,7 @@ from raftkv.commands.replies import (
 )
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.stream_groups import DELIVERED_MAX, active_consumer, found_group, once_more
+from raftkv.redis.commands.stream_groups import DELIVERED_MAX, found_group, note_attempt, note_consumer, once_more
 from raftkv.redis.commands.stream_ids import parse_id
 from raftkv.redis.commands.stream_reading import ReadOptions, Room, has_new_read_option, read_options
 from raftkv.redis.engine.database import Database
@@ -65,10 +65,11 @@ def read_as_group(db: Database, options: ReadOptions) -> Reply:
     if options.limits is not None:
         count = min(count, options.limits[0])
     for name, stream, group, after in reads:
+        note_attempt(db, name, group, options.consumer)
         if room is not None and room.is_full:
-            break
+            continue
         if after is not None:
-            active_consumer(db, name, group, options.consumer)
+            note_consumer(db, name, group, options.consumer, is_active=False)
             found.append((name, _deliver_again(db, stream, group, options.consumer, after, count, room)))
             continue
         if options.claim_ms is None:
@@ -92,7 +93,7 @@ def _deliver(
     entries = list(news if room is None else room.take(news))
     if not entries:
         return []
-    active_consumer(db, key, group, options.consumer)
+    note_consumer(db, key, group, options.consumer, is_active=not options.no_ack)
     ids = [entry[0] for entry in entries]
     if group.entries_read is not None and not stream.may_lack_entries_after(ids[0]):
         group.entries_read += len(ids)
@@ -156,7 +157,7 @@ def _claim(
     for entry_id, fields in entries if room is None else room.take(entries):
         pending = group.pending.get(entry_id)
         assert pending is not None
-        active_consumer(db, key, group, options.consumer)
+        note_consumer(db, key, group, options.consumer, is_active=True)
         group.deliver(entry_id, options.consumer, now_ms, once_more(db, pending.deliveries))
         idle_ms = now_ms + db.keyspace.date_ahead_ms - pending.date_ms(db.keyspace.date_ahead_ms)
         claimed.append([stream_id_text(entry_id), as_replies(fields), idle_ms, pending.deliveries])

@@ -29,7 +29,7 @@ from raftkv.redis.commands.stream_ids import counted_ids, parse_id, parse_interv
 from raftkv.redis.commands.stream_reading import range_reply
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, REDIS_7_4_SINCE, SECOND_RELEASE
 from raftkv.redis.types.stream import ID_MAX, Stream
 from raftkv.redis.types.stream_groups import Consumer, ConsumerGroup, Pending, PendingTable
 
@@ -70,15 +70,23 @@ def found_group(
     return stream, group
 
 
-def active_consumer(db: Database, key: bytes, group: ConsumerGroup, name: bytes) -> Consumer:
-    """Return a consumer that asks for entries of the stream `key` now. It is made if it is new."""
+def note_consumer(db: Database, key: bytes, group: ConsumerGroup, name: bytes, *, is_active: bool) -> None:
+    """Note that a consumer asks for entries of the stream `key`. It is made if it is new. `is_active`: whether it gets
+    a new or claimed entry to acknowledge."""
     now_ms = db.keyspace.log_time_ms
     if name not in group.consumers:
-        group.consumers[name] = Consumer(now_ms)
+        group.consumers[name] = Consumer(now_ms, None)
         db.tell(key, b"xgroup-createconsumer")
     consumer = group.own_consumer(name)
     consumer.seen_ms = now_ms
-    return consumer
+    if is_active or db.keyspace.is_before(REDIS_7_4_SINCE):
+        consumer.active_ms = now_ms
+
+
+def note_attempt(db: Database, key: bytes, group: ConsumerGroup, name: bytes) -> None:
+    """Note a consumer that may get nothing. Older versions note it only when it gets something."""
+    if not db.keyspace.is_before(REDIS_7_4_SINCE):
+        note_consumer(db, key, group, name, is_active=False)
 
 
 def once_more(db: Database, deliveries: int) -> int:
@@ -174,7 +182,7 @@ def create_consumer(db: Database, argv: list[bytes]) -> Reply:
     group = _group_of(_stream_of_group(db, argv), argv)
     if argv[4] in group.consumers:
         return 0
-    active_consumer(db, argv[2], group, argv[4])
+    note_consumer(db, argv[2], group, argv[4], is_active=False)
     return 1
 
 
@@ -318,6 +326,7 @@ def xclaim(db: Database, argv: list[bytes]) -> Reply:
     group.last_id = max(group.last_id, last_id)
     if delivered_ms > now_ms or delivered_ms + db.keyspace.date_ahead_ms < 0:
         delivered_ms = now_ms
+    note_attempt(db, name, group, consumer_name)
     claimed: list[Reply] = []
     for entry_id, fields in zip(ids, stream.find_all(ids), strict=True):
         pending = group.pending.get(entry_id)
@@ -328,7 +337,7 @@ def xclaim(db: Database, argv: list[bytes]) -> Reply:
         elif pending is None or now_ms - pending.delivered_ms >= idle_ms_min:
             before = pending.deliveries if pending else 1
             counted = deliveries if deliveries >= 0 else before if just_ids else once_more(db, before)
-            active_consumer(db, name, group, consumer_name)
+            note_consumer(db, name, group, consumer_name, is_active=True)
             group.deliver(entry_id, consumer_name, delivered_ms, counted)
             claimed.append(stream_id_text(entry_id) if just_ids else (entry_id, fields))
     return claimed
@@ -354,6 +363,7 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
         at += 1
     db.fetch_as(name, Stream)
     stream, group = found_group(db, name, group_name)
+    note_attempt(db, name, group, consumer_name)
     now_ms = db.keyspace.log_time_ms
     claimed: list[Reply] = []
     deleted: list[Reply] = []
@@ -366,7 +376,7 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
             group.acknowledge(entry_id)
             deleted.append(stream_id_text(entry_id))
         elif pending.delivered_ms <= newest_ms:
-            active_consumer(db, name, group, consumer_name)
+            note_consumer(db, name, group, consumer_name, is_active=True)
             counted = pending.deliveries if just_ids else once_more(db, pending.deliveries)
             group.deliver(entry_id, consumer_name, now_ms, counted)
             claimed.append(stream_id_text(entry_id) if just_ids else (entry_id, fields))
@@ -454,9 +464,11 @@ def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, i
             [stream_id_text(at), each.delivered_ms + ahead_ms, each.deliveries]
             for at, each in pending(consumer.pending)
         ]
+        active_ms = -1 if consumer.active_ms is None else consumer.active_ms + ahead_ms
         return {
             b"name": name,
-            **dict.fromkeys((b"seen-time", b"active-time") if is_new else (b"seen-time",), consumer.seen_ms + ahead_ms),
+            b"seen-time": consumer.seen_ms + ahead_ms,
+            **({b"active-time": active_ms} if is_new else {}),
             b"pel-count": len(consumer.pending),
             b"pending": own,
         }
@@ -512,8 +524,11 @@ def info_groups(db: Database, argv: list[bytes]) -> Reply:
 @command("xinfo|consumers", 4, "readonly", keys="RO access at 2")
 def info_consumers(db: Database, argv: list[bytes]) -> Reply:
     group = _group_of(_stream_to_show(db, argv), argv, only_reads=True)
-    now_ms = db.keyspace.clock_ms
-    times = (b"idle", b"inactive") if db.keyspace.has_new_options else (b"idle",)
+    now_ms, is_new = db.keyspace.clock_ms, db.keyspace.has_new_options
+
+    def since(time_ms: int | None) -> int:
+        return -1 if time_ms is None else max(0, now_ms - time_ms)
+
     return _listed(
         len(group.consumers),
         group,
@@ -521,7 +536,8 @@ def info_consumers(db: Database, argv: list[bytes]) -> Reply:
             {
                 b"name": name,
                 b"pending": len(consumer.pending),
-                **dict.fromkeys(times, max(0, now_ms - consumer.seen_ms)),
+                b"idle": since(consumer.seen_ms),
+                **({b"inactive": since(consumer.active_ms)} if is_new else {}),
             }
             for name, consumer in sorted(group.consumers.items())
         ),

@@ -39,7 +39,7 @@ from itertools import chain
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX, parse_integer
-from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE
+from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, REDIS_7_4_SINCE
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
 from raftkv.redis.types.stream import SEQUENCE_BITS, SEQUENCE_MAX, Entry, Node, Stream, packed_node, relative_id
@@ -50,6 +50,9 @@ _DELETED, _SAME_FIELDS = 1, 2
 _ID_BYTES: Final = 16
 _NOT_KNOWN: Final = 2**64 - 1
 """The number of entries read, if nobody can tell it."""
+
+_NEVER: Final = -1
+"""The date of the last delivery to a consumer that has never got an entry."""
 
 
 # Write
@@ -83,7 +86,7 @@ def simplify(stream: Stream, date_ahead_ms: int) -> None:
     stream.producers = None
     for group in stream.groups.values():
         for entry_id, pending in list(group.without_consumer()):
-            group.consumers.setdefault(b"", Consumer(-date_ahead_ms))
+            group.consumers.setdefault(b"", Consumer(-date_ahead_ms, None))
             group.deliver(entry_id, b"", -date_ahead_ms, pending.deliveries)
 
 
@@ -124,7 +127,7 @@ def _write_group(writer: FieldWriter, group: ConsumerGroup, *, is_new: bool) -> 
         writer.put_string(name)
         writer.put_date(consumer.seen_ms)
         if is_new:
-            writer.put_date(consumer.seen_ms)
+            writer.put_date(_NEVER - writer.date_ahead_ms if consumer.active_ms is None else consumer.active_ms)
         _put_ids(writer, consumer.pending.items())
     if is_new:
         _put_ids(writer, group.without_consumer())
@@ -231,6 +234,15 @@ def _time(reader: FieldReader) -> int:
     return time_ms
 
 
+def _active_time(reader: FieldReader, seen_ms: int) -> int | None:
+    """Read the time of a consumer's last delivery. Older versions ignore it."""
+    if reader.machine_version < REDIS_7_4_SINCE:
+        reader.date()
+        return seen_ms
+    time_ms = _time(reader)
+    return None if time_ms + reader.date_ahead_ms == _NEVER else time_ms
+
+
 def _node_from(first: int, packed: bytes, reader: FieldReader) -> Node:
     words = iter(reader.members_of(listpack.unpack, packed))
 
@@ -300,11 +312,10 @@ def _group_from(reader: FieldReader, stream: Stream, type_number: int) -> Consum
         waiting[id_bytes] = _time(reader), _counter(reader)
     for _ in range(reader.count()):
         name, seen_ms = reader.string(), _time(reader)
-        if type_number >= type_numbers.STREAM_3:
-            reader.date()
+        active_ms = _active_time(reader, seen_ms) if type_number >= type_numbers.STREAM_3 else seen_ms
         if name in group.consumers:
             raise Malformed("a consumer comes twice")
-        consumer = group.consumers[name] = Consumer(seen_ms)
+        consumer = group.consumers[name] = Consumer(seen_ms, active_ms)
         for entry_id, delivered_ms, deliveries in _read_pending(reader, waiting):
             pending = Pending(name, delivered_ms, deliveries)
             consumer.pending.put(entry_id, pending)

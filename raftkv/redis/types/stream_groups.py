@@ -226,13 +226,16 @@ class PendingTable:
 
 
 class Consumer:
-    """seen_ms: when this consumer last asked for entries. pending: the entries that it has not acknowledged. owner: see
-    `ConsumerGroup.own_consumer`."""
+    """seen_ms: when this consumer last asked for entries.
+    active_ms: when it last got a new or claimed entry to acknowledge. None: never.
+    pending: the entries that it has not acknowledged.
+    owner: see `ConsumerGroup.own_consumer`.
+    """
 
-    __slots__ = ("owner", "pending", "seen_ms")
+    __slots__ = ("active_ms", "owner", "pending", "seen_ms")
 
-    def __init__(self, seen_ms: int) -> None:
-        self.seen_ms = seen_ms
+    def __init__(self, seen_ms: int, active_ms: int | None) -> None:
+        self.seen_ms, self.active_ms = seen_ms, active_ms
         self.pending = PendingTable()
         self.owner: object = None
 
@@ -268,7 +271,7 @@ class ConsumerGroup:
         very many."""
         consumer = self.consumers[name]
         if consumer.owner is not self._owner:
-            shared, consumer = consumer, Consumer(consumer.seen_ms)
+            shared, consumer = consumer, Consumer(consumer.seen_ms, consumer.active_ms)
             consumer.pending, consumer.owner = shared.pending.copy(), self._owner
             self.consumers[name] = consumer
         return consumer
@@ -343,7 +346,8 @@ class ConsumerGroup:
         yield _encode((*head, self.given_back) if self.given_back else head)
         for consumer_name in sorted(self.consumers):
             consumer = self.consumers[consumer_name]
-            yield _encode(_ConsumerHead(consumer_name, consumer.seen_ms, len(consumer.pending)))
+            own = consumer_name, consumer.seen_ms, len(consumer.pending)
+            yield _encode(own if consumer.active_ms == consumer.seen_ms else (*own, consumer.active_ms))
             yield from _pending_pieces(consumer.pending.items())
         if self.given_back:
             yield from _pending_pieces(self.without_consumer())
@@ -359,7 +363,9 @@ class ConsumerGroup:
             pending: list[tuple[int, Pending]] = []
             for _ in range(head.consumers):
                 consumer_head = _decode_consumer(next(pieces))
-                consumer = group.consumers[consumer_head.name] = Consumer(consumer_head.seen_ms)
+                seen_ms, active_ms = consumer_head.seen_ms, consumer_head.active_ms
+                consumer = Consumer(seen_ms, seen_ms if active_ms is msgspec.UNSET else active_ms)
+                group.consumers[consumer_head.name] = consumer
                 while len(consumer.pending) < consumer_head.pending:
                     for item in _pending_from(next(pieces), consumer_head.name):
                         consumer.pending.put(*item)
@@ -395,9 +401,12 @@ class _GroupHead(msgspec.Struct, array_like=True, gc=False):
 
 
 class _ConsumerHead(msgspec.Struct, array_like=True, gc=False):
+    """`active_ms` is left out if it equals `seen_ms`, as it always does in version 10 of the machine."""
+
     name: bytes
     seen_ms: int
     pending: int
+    active_ms: int | msgspec.UnsetType | None = msgspec.UNSET
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode

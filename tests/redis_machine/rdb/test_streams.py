@@ -9,8 +9,10 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK, Error
+from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import listpack
+from raftkv.redis.rdb.payload import FOOTER_BYTES, with_footer
 from tests.redis_machine.casework import START_MS, MachineClient, context
 from tests.redis_machine.newer_servers import without_activity
 from tests.redis_machine.rdb.made import length, payload, string
@@ -231,3 +233,12 @@ def test_incomplete_streams_do_no_harm(type_number: int) -> None:
             client.call(*b"XRANGE s - +".split())
             client.call(*b"XINFO STREAM s FULL".split())
             assert client.call(*b"XADD s 6-1 f v".split()) == b"6-1"
+
+
+@pytest.mark.parametrize(("version", "inactive_ms"), [(SECOND_RELEASE, 0), (NEWEST, -1)])
+def test_only_new_entries_read_the_time_of_the_last_delivery(version: int, inactive_ms: int) -> None:
+    never = with_footer(stream(21)[:-FOOTER_BYTES].replace(2 * date(START_MS), date(START_MS) + date(-1)))
+    client, entry = MachineClient(), context(1)
+    entry.version = version
+    assert client.machine.handle_write(entry, [[b"RESTORE", b"s", b"0", never]]) == [OK]
+    assert client.call(b"XINFO", b"CONSUMERS", b"s", b"g")[0][b"inactive"] == inactive_ms
