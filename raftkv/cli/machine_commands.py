@@ -48,7 +48,7 @@ def _rows(machine: str) -> dict[str, Command]:
     if machine == "redis":  # the commands of one's own machine would be lost among the others
         tables += [LOCAL_COMMANDS, SYSTEM_COMMANDS]
     rows = [row for table in tables for whole in table.values() for row in whole.subcommands or (whole,)]
-    return {row.name.replace("|", " "): row for row in sorted(rows, key=lambda row: row.name)}
+    return {row.name.replace("|", " "): row for row in sorted(rows, key=lambda row: row.name.split("|"))}
 
 
 def _list(console: Console, rows: Iterable[Command]) -> None:

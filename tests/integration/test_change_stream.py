@@ -13,5 +13,9 @@ pytestmark = [pytest.mark.processes]
 
 def test_the_stream_has_each_change_once_when_the_leader_dies(cluster: Cluster, leader: Member) -> None:
     kill_once = KillOnce(cluster, leader)
-    account_for(cluster, 2000, kill_once)
+    try:
+        account_for(cluster, 2000, kill_once)
+    finally:  # other tests share these members
+        with cluster.wait_leader().client() as client:
+            client("CONFIG", "SET", "notify-stream", "")
     assert kill_once.killed
