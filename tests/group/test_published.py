@@ -26,12 +26,12 @@ def test_scripts_publish_in_order_and_always_get_0_subscribers() -> None:
     assert messages(member) == [(b"a", b"one", False), AFTER, (b"a", b"two", False), AFTER]
 
 
-@pytest.mark.parametrize(("version", "reply"), [(3, b"Unknown Redis command called from script"), (4, 0)])
-def test_older_members_do_not_know_spublish(version: int, reply: object) -> None:
+@pytest.mark.parametrize("version", [10, 11])
+def test_scripts_of_all_releases_know_spublish(version: int) -> None:
     """All members must carry out a script in the same way during a rolling upgrade."""
     context = Context(index=1, term=1, time_ms=1, seed=1, version=version)
     script = b"local reply = redis.pcall('SPUBLISH', 'a', 'b') return reply == 0 and 0 or string.sub(reply.err, 5)"
-    assert RedisMachine().handle_write(context, [[b"EVAL", script, b"0"]]) == [reply]
+    assert RedisMachine().handle_write(context, [[b"EVAL", script, b"0"]]) == [0]
 
 
 def test_a_restart_does_not_publish_old_messages_again() -> None:
