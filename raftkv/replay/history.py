@@ -12,7 +12,8 @@ from typing import Final
 
 import msgspec
 
-from raftkv.machine.interface import Context, changes_of
+from raftkv.machine.interface import Context, StateMachine, changes_of
+from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
 from raftkv.replay.replay import Replay, Step
 from raftkv.replay.search import Sent, writes_in
@@ -60,16 +61,18 @@ def changes_of_keys(replay: Replay, steps: Iterable[Step], fits: Callable[[bytes
             named = (sent for sent in writes_in(step, replay.machine) if any(map(fits, sent.argv[1:] or [b" "])))
             yield from (Change(sent.index, sent.date_ms, [], "", sent) for sent in named)
         elif context.changed:
-            yield from _explained(step, context, list(writes_in(step, replay.machine)))
+            yield from _explained(step, context, replay.machine)
 
 
-def _explained(step: Step, context: Context, writes: list[Sent]) -> Iterator[Change]:
-    """Yield the changes of one entry, in the order of its commands."""
+def _explained(step: Step, context: Context, machine: StateMachine) -> Iterator[Change]:
+    """Yield the changes of one entry, in the order of its commands. Entries of `notify-stream` are left out."""
     change = partial(Change, context.index, step.date_ms)
     keys = dict.fromkeys(key for key, _ in context.changed)
-    if removed := [key for key in context.removed if key in keys]:
-        yield change(removed, "expired or evicted", None)
-    explained = set(removed)
+    writes = list(writes_in(step, machine))
+    explained = {key for _, key in stream_keys(machine.keyspace)} if isinstance(machine, RedisMachine) else set()
+    if removed := [key for key in dict.fromkeys(context.removed) if key in keys and key not in explained]:
+        yield change(removed, "expired (the key or fields) or evicted", None)
+    explained.update(removed)
     for sent in writes:
         named = [word for word in dict.fromkeys(sent.argv[1:]) if word in keys]
         if None in keys and sent.argv[0].lower() in _WHOLE_DATABASES:

@@ -52,6 +52,7 @@ def accident(tmp_path_factory):
         with member.client() as client:
             client("MSET", *(word for number in range(300) for word in (f"users:{number}", number)))
             client("HSET", "orders:1", "item", "book")
+            client("HEXPIRE", "orders:1", 100_000, "FIELDS", 1, "item")
             client("RPUSH", "orders:long", *range(50_000))
             client("SET", "orders:2", "lamp", "EX", 100_000)
             client("SET", "orders:short", "gone", "PX", 1)
@@ -91,8 +92,9 @@ def test_history_of_keys_has_scripts_and_deadlines_and_no_terminal_codes(acciden
     output = raftkv("history", accident.archive, "--keys", "orders:[1s\x1b]*")
     assert [re.sub(r".* entry \d+  ", "", line)[:38] for line in output.splitlines()[1:-1]] == [
         "orders:1: HSET orders:1 item book",
+        "orders:1: HEXPIRE orders:1 100000 FIEL",
         "orders:short: SET orders:short gone PX",
-        "orders:short: expired or evicted",
+        "orders:short: expired (the key or fiel",
         "orders:1: EVAL \"redis.call('HSET', 'or",
         "orders:\\x1b[2J: SET orders:\\x1b[2J las",
         "all keys: FLUSHALL",
@@ -112,6 +114,7 @@ def test_some_keys_go_back_into_the_running_cluster(accident):
         assert sorted(client("KEYS", "*")) == [b"orders:1", b"orders:2", b"orders:long"]
         assert (client("GET", "orders:2"), client("LLEN", "orders:long")) == (b"new", 50_000)
         assert client("FUNCTION", "LIST") == []
+        assert client("HTTL", "orders:1", "FIELDS", 1, "item")[0] > 99_000
         raftkv(*words, "--replace")
         assert client("GET", "orders:2") == b"lamp"
         assert client("TTL", "orders:2") > 99_000

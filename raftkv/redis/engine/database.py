@@ -4,14 +4,7 @@ A database has three parts:
 
     values       key -> value
     expires      key -> deadline, for keys that expire
-    deadlines    heap of (time, key), to find the next deadline
-
-The heap may be out of date. One rule always holds: each key that expires has an entry in the heap that is not later
-than its deadline. So a later deadline does not touch the heap. (A session that is renewed at each visit does this all
-the time.) The entry is corrected when it reaches the top of the heap. Entries of keys that are gone, or that no longer
-expire, are dropped there too. If they outnumber the live entries, the heap is cleaned: all entries go to a second heap,
-`old_deadlines`, and from there the live ones come back, a few at a time. (To build a new heap for a million keys would
-take half a second.) Meanwhile, the first entry of the second heap is in the first heap, too, and stands for all others.
+    deadlines    heap of (time, key), to find the next deadline (deadlines.py)
 
 The time comes from the log: a key is gone if its deadline <= the time of the last applied entry. Each entry first
 removes keys whose deadline has passed, and then runs its commands. It removes SWEEP_KEYS_MAX keys at most. Otherwise a
@@ -41,7 +34,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Container, Iterable, MutableMapping
-from heapq import heapify, heappop, heappush, heapreplace
+from heapq import heappush
 from random import Random
 from typing import Any, Final, TypeVar
 
@@ -50,6 +43,7 @@ from raftkv.commands.replies import LazyItems, Reply
 from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
 from raftkv.redis.engine import lazy_free
+from raftkv.redis.engine.deadlines import Deadlines
 from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
@@ -81,12 +75,6 @@ MERGE_KEYS_MAX: Final = 1000
 
 _DEADLINE_BYTES: Final = 32 + 8 + 56
 """The memory for a deadline: the number, a slot of the heap, and the heap's pair of deadline and key."""
-
-_STALE_SPARE: Final = 1024
-"""The heap may always have this many entries more than it needs."""
-
-_CLEANED_ENTRIES: Final = 8
-"""Each new or removed deadline cleans this many entries, if there are too many."""
 
 
 class Keyspace:
@@ -337,22 +325,18 @@ class OldContents:
         self.held_bytes = 0
 
 
-class Database:
+class Database(Deadlines):
     """One numbered database. Handlers may read `values` and `expires`. To change them they must use the methods. The
     one exception is the fast path of SET, which has its own copy of `replace`."""
 
     __slots__ = (
         "awaited",
-        "deadline_sum_ms",
-        "deadlines",
-        "expires",
         "has_observers",
         "hashes",
         "index",
         "keyspace",
         "number",
         "old_contents",
-        "old_deadlines",
         "overdue",
         "unpacked_keys",
         "values",
@@ -391,10 +375,7 @@ class Database:
         self.unpacked_keys: OrderedDict[bytes, None] = OrderedDict()
         """Keys whose collections are to be packed later, the oldest first."""
 
-        self.expires: dict[bytes, int] = {}
-        self.deadlines: list[tuple[int, bytes]] = []
-        self.old_deadlines: list[tuple[int, bytes]] = []
-        self.deadline_sum_ms = 0
+        self._reset_deadlines()
         self.hashes = HashQueue()
         self.overdue = False
         self.index: KeyIndex | None = None
@@ -807,24 +788,6 @@ class Database:
         self._limit_stale_entries()
         return True
 
-    def first_deadline_ms(self) -> int | None:
-        """Return the exact earliest deadline of this database. This corrects the top of the heap."""
-        heap, expires, old = self.deadlines, self.expires, self.old_deadlines
-        while heap:
-            queued_ms, key = heap[0]
-            deadline_ms = expires.get(key)
-            if deadline_ms == queued_ms:
-                return queued_ms
-            if old and old[0] is heap[0]:
-                heappop(old)
-                if old:
-                    heappush(heap, old[0])
-            if deadline_ms is None or deadline_ms < queued_ms:  # no longer expires, or an earlier entry stands for it
-                heappop(heap)
-            else:
-                heapreplace(heap, (deadline_ms, key))
-        return None
-
     def sweep(self, budget: int) -> int:
         """Remove overdue keys, at most `budget`: the earliest deadline first, and keys with the same deadline in the
         order of their names. Return the rest of the budget. With a budget of 0 this only updates `overdue`."""
@@ -837,34 +800,6 @@ class Database:
                 return budget
             self._remove_overdue(self.deadlines[0][1])
             budget -= 1
-
-    def stale_entries(self) -> int:
-        """Return about how many entries of the heaps are out of date."""
-        return max(0, len(self.deadlines) + len(self.old_deadlines) - len(self.expires))
-
-    def _limit_stale_entries(self) -> None:
-        # Otherwise a key that is set and deleted a million times would leave a million entries until their time comes.
-        if self.old_deadlines:
-            self._clean_heap()
-        elif len(self.deadlines) > 2 * len(self.expires) + _STALE_SPARE:
-            self.old_deadlines = self.deadlines
-            self.deadlines = [self.old_deadlines[0]]
-
-    def _clean_heap(self) -> None:
-        """Take some entries from the second heap. The end of a heap can be cut off, and the rest is still a heap."""
-        old, expires = self.old_deadlines, self.expires
-        taken = old[-_CLEANED_ENTRIES:]
-        del old[-_CLEANED_ENTRIES:]
-        for queued_ms, key in taken:
-            deadline_ms = expires.get(key)
-            if deadline_ms is not None and deadline_ms >= queued_ms:
-                heappush(self.deadlines, (deadline_ms, key))
-        if not old and len(self.deadlines) > 2 * len(expires) + _STALE_SPARE:
-            self._rebuild_heap()  # some keys have many entries, because their deadline went to and fro
-
-    def _rebuild_heap(self) -> None:
-        self.deadlines = [(deadline_ms, key) for key, deadline_ms in self.expires.items()]
-        heapify(self.deadlines)
 
     # Deadlines of fields
 

@@ -13,20 +13,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from heapq import heappop, heappush, heapreplace
-from typing import Final
 
+from raftkv.redis.engine.deadlines import CLEANED_ENTRIES, STALE_SPARE
 from raftkv.redis.engine.lazy_free import free_later
 from raftkv.redis.engine.values import Stored
 from raftkv.redis.types.expiring_hash import ExpiringHash
 
 _Entry = tuple[int, bytes]
 """(time, key)"""
-
-_STALE_SPARE: Final = 1024
-"""The heap may always have this many entries more than it needs."""
-
-_CLEANED_ENTRIES: Final = 8
-"""Each new entry cleans this many entries, if there are too many."""
 
 
 class HashQueue:
@@ -60,11 +54,11 @@ class HashQueue:
         value.entry = (first_ms, key)
         heappush(self._heap, value.entry)
         if self._old_heap:
-            for entry in self._old_heap[-_CLEANED_ENTRIES:]:  # without its end, a heap is still a heap
+            for entry in self._old_heap[-CLEANED_ENTRIES:]:  # without its end, a heap is still a heap
                 if _owner(values, entry) is not None:
                     heappush(self._heap, entry)
-            del self._old_heap[-_CLEANED_ENTRIES:]
-        elif len(self._heap) > 2 * self.count + _STALE_SPARE:
+            del self._old_heap[-CLEANED_ENTRIES:]
+        elif len(self._heap) > 2 * self.count + STALE_SPARE:
             self._heap, self._old_heap = [], self._heap
 
     def first(self, values: Mapping[bytes, Stored]) -> tuple[int, bytes, ExpiringHash] | None:
