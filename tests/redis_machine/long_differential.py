@@ -62,7 +62,13 @@ def play_random(port: int, server: Server, mode: Mode, family: str, seed_number:
     is_shrinking = False
 
     @seed(seed_number)
-    @settings(max_examples=most, deadline=None, database=None, suppress_health_check=list(HealthCheck))
+    @settings(
+        max_examples=most,
+        deadline=None,
+        database=None,
+        report_multiple_bugs=False,
+        suppress_health_check=list(HealthCheck),
+    )
     @given(sequence=families(server)[family], marks=MARKS)
     def play(sequence: Sequence, marks: Marks) -> None:
         nonlocal is_shrinking
