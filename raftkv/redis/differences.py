@@ -733,10 +733,22 @@ NEWER_DIFFERENCES: Final = (
         _AS_IN_7,
     ),
     KeyDifference(
-        "LINDEX, LSET and the RANK of LPOS with -9223372036854775808",
-        "the index is out of range, and the rank counts from the end. There the index can mean the first element, and "
-        "the rank is refused",
+        "LINDEX, LREM and the RANK of LPOS with -9223372036854775808",
+        "the index is out of range, and the count and the rank count from the end. There the index can mean the first "
+        "element, and the count and the rank are refused",
         "no list is that long",
+    ),
+    KeyDifference(
+        "LSET and LREM with a number that needs more than 32 bits",
+        "use the whole number. There only its lowest 32 bits may count, so that `LSET l 4294967296 x` replaces the "
+        "first element of a short list",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "ZADD and GEOADD that name members and do not add them, as with XX",
+        "a small sorted set stays a `listpack`. There it becomes a `skiplist` if the command names more members than a "
+        "`listpack` may have, and in Valkey also if one of them is too long",
+        _AS_IN_7,
     ),
     KeyDifference(
         "SET with IFEQ or a relative, in Redis 8.8",

@@ -113,7 +113,7 @@ def sequences_about(module: Any, server: Server | None) -> st.SearchStrategy[lis
     weighted = [filling] * 4 + [own] * 7 + [_GENERIC] * 3 + [one_of(LINES), _WRONG_COUNTS]
     lines = st.sampled_from(weighted).flatmap(lambda group: group)
     drawn = st.lists(st.tuples(_SELECTED, lines), min_size=20, max_size=80)
-    return drawn.map(lambda sequence: [(database, argv) for database, argv in sequence if has(argv)])
+    return drawn.map(lambda sequence: list(sequence if server is None else server.lines_of(sequence)))
 
 
 @cache

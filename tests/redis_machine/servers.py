@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, Self
 
+from raftkv.redis.math.partial_sort import LIKE_REDIS_MAX
 from raftkv.redis.rdb.type_numbers import HASH_LISTPACK_WITH_DATES, HASH_WITH_TIMES
 from raftkv.redis.registry import COMMANDS, ONLY_HERE, ROWS
 from tests.redis_machine.rdb.made import REFUSED
@@ -31,6 +32,10 @@ _DAMAGED: Final = frozenset(REFUSED.values())
 
 _HASHES_OF_REDIS: Final = (bytes([HASH_WITH_TIMES]), bytes([HASH_LISTPACK_WITH_DATES]))
 """The first bytes of payloads that Valkey cannot read."""
+
+_COMPACT_MEMBERS_MAX: Final = 128
+_COMPACT_BYTES_MAX: Final = 64
+"""The default limits of a sorted set that is a `listpack`."""
 
 _RUN_LINES: Final = frozenset(b"eval evalsha eval_ro evalsha_ro fcall fcall_ro".split())
 """Their arguments may end with another line, which the script runs."""
@@ -73,6 +78,17 @@ class Server(NamedTuple):
         inner = range(3, len(argv)) if name in _RUN_LINES else ()
         return all(self.has(argv[at:]) for at in inner if argv[at].lower() in COMMANDS)
 
+    def lines_of(self, sequence: list[tuple[int, list[bytes]]]) -> Iterator[tuple[int, list[bytes]]]:
+        """Yield the (database, line) that may be sent to the server. Once there are many places, a newer server gets no
+        search that picks among equally far ones (differences.py)."""
+        has_many_places = False
+        for database, argv in sequence:
+            name, *rest = (word.lower() for word in argv)
+            has_many_places |= name == b"geoadd" and len(rest) // 3 > LIKE_REDIS_MAX
+            may_pick = has_many_places and name.startswith(b"geo") and b"count" in rest and b"any" not in rest
+            if self.has(argv) and not (may_pick and self.kind != "redis7"):
+                yield database, argv
+
 
 _ONLY: Final = {tuple(text.lower().encode().split()): kinds.split() for text, kinds in ONLY.items()}
 
@@ -81,7 +97,11 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
     """Return whether a difference in NEWER_DIFFERENCES could leave a newer server with other data after this line."""
     row = COMMANDS.get(argv[0].lower())
     match [word.lower() for word in argv]:
-        case [b"lindex" | b"lset", _, b"-9223372036854775808", *_]:
+        case [b"lindex", _, b"-9223372036854775808"]:
+            return True
+        case [b"lset" | b"lrem", _, number, _] if number.removeprefix(b"-").isdigit():
+            return 2**31 <= abs(int(number)) <= 2**63
+        case [b"zadd" | b"geoadd", _, *rest] if b"xx" in rest and _looks_large(kind, argv):
             return True
         case [b"set", _, _, *options] if kind == "valkey" and options.count(b"ifeq") > 1:
             return True
@@ -94,6 +114,12 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
         case words if kind == "valkey" and row is not None and row.group in ("sorted-set", "geo"):
             return any(word.lstrip(b"(-").startswith((b"0x", b" ")) for word in words)
     return False
+
+
+def _looks_large(kind: str, argv: list[bytes]) -> bool:
+    """Return whether a newer server makes a sorted set a `skiplist` as soon as it sees this ZADD or GEOADD."""
+    members = (len(argv) - 2) // (3 if argv[0].lower() == b"geoadd" else 2)
+    return members > _COMPACT_MEMBERS_MAX or (kind == "valkey" and max(map(len, argv[2:])) > _COMPACT_BYTES_MAX)
 
 
 def _their_words(about: Mapping[bytes, Any]) -> Iterator[bytes]:

@@ -14,7 +14,7 @@ from raftkv.commands.replies import NULL_ARRAY, OK, Error, KeyedReplies
 from raftkv.machine.internal_commands import configure_command
 from raftkv.redis.commands import costs, streams
 from raftkv.redis.commands.blocking import wait_of
-from raftkv.redis.engine.versions import SECOND_RELEASE
+from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.types import stream_groups
@@ -427,6 +427,25 @@ def test_old_entries_keep_one_time_for_each_consumer() -> None:
     assert activity(client) == {b"bob": (0, 0), b"eve": (0, 0)}
     group = client.machine.keyspace.databases[0].values[b"s"].groups[b"g"]
     assert msgspec.msgpack.encode((b"eve", client.time_ms, 0)) in group.pieces(b"g")
+
+
+@pytest.mark.parametrize(
+    "line", ["XCLAIM s g ann {} 1", "XAUTOCLAIM s g ann {} 0", "XREADGROUP GROUP g ann CLAIM {} STREAMS s >"]
+)
+@pytest.mark.parametrize(
+    ("idle_ms_min", "version", "owner"),
+    [(0, NEWEST, b"ann"), (1, NEWEST, b"bob"), (0, SECOND_RELEASE, b"bob")],
+)
+def test_a_claim_of_an_entry_from_a_server_whose_clock_is_ahead(
+    line: str, idle_ms_min: int, version: int, owner: bytes
+) -> None:
+    ahead, client = with_pending_entry(), MachineClient()
+    ask(ahead, "XCLAIM s g bob 0 1")
+    assert client.call(b"RESTORE", b"s", b"0", ask(ahead, "DUMP s")) == OK
+    entry = context(client.index + 1, client.time_ms)
+    entry.version = version
+    client.machine.handle_write(entry, [line.format(idle_ms_min).encode().split()])
+    assert ask(client, "XPENDING s g")[3] == [[owner, b"1"]]
 
 
 def test_a_waiting_claim_looks_at_a_repeated_stream_once() -> None:

@@ -26,11 +26,24 @@ NEGATIVE_TIME = error("invalid expire time, must be >= 0")
         ("LCS a b", False),
         ("set a 1 KeepTTL", False),
         ("EVAL script 0 set a 1 KEEPTTL", False),
+        ("LSET l 2147483647 x", True),
+        ("LSET l 4294967296 x", False),
+        ("LREM l -9223372036854775808 x", False),
+        ("ZADD z XX 1 m", True),
+        (f"ZADD z 1 {'m' * 65}", True),
+        (f"ZADD z XX 1 {'m' * 65}", False),
     ],
 )
 def test_a_server_gets_only_what_it_has(line: str, is_sent: bool) -> None:
     assert VALKEY.has(words(line)) is is_sent
     assert Case("one line", [(line, OK)]).is_for(VALKEY) is is_sent
+
+
+def test_only_redis_7_gets_a_search_that_picks_among_many_places() -> None:
+    search = "GEORADIUS g 1 1 1 km COUNT 3"
+    sequence = [(0, words(line)) for line in (search, "GEOADD g" + " 1 1 m" * 101, f"{search} ANY", search)]
+    assert list(VALKEY.lines_of(sequence)) == sequence[:-1]
+    assert list(REDIS_7.lines_of(sequence)) == sequence
 
 
 def test_a_case_that_moves_the_time_is_for_no_real_server() -> None:

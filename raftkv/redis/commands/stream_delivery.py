@@ -17,7 +17,14 @@ from raftkv.commands.replies import (
 )
 from raftkv.commands.rows import Rows
 from raftkv.redis.commands import costs
-from raftkv.redis.commands.stream_groups import DELIVERED_MAX, found_group, note_attempt, note_consumer, once_more
+from raftkv.redis.commands.stream_groups import (
+    DELIVERED_MAX,
+    found_group,
+    is_idle,
+    note_attempt,
+    note_consumer,
+    once_more,
+)
 from raftkv.redis.commands.stream_ids import parse_id
 from raftkv.redis.commands.stream_reading import ReadOptions, Room, has_new_read_option, read_options
 from raftkv.redis.engine.database import Database
@@ -134,9 +141,8 @@ def _claim(
 ) -> list[Reply]:
     """Take over the entries that have been pending longest, if that is long enough."""
     assert options.claim_ms is not None
-    now_ms = db.keyspace.log_time_ms
-    newest_ms = now_ms - options.claim_ms
-    old = (at for at, _ in takewhile(lambda item: item[1].delivered_ms <= newest_ms, group.pending.oldest()))
+    now_ms, claim_ms = db.keyspace.log_time_ms, options.claim_ms
+    old = (at for at, _ in takewhile(lambda item: is_idle(db, item[1], claim_ms), group.pending.oldest()))
     entries: list[Entry] = []
     deleted: list[int] = []
     while len(entries) < count and len(deleted) < DELIVERED_MAX:

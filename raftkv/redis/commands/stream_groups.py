@@ -29,7 +29,7 @@ from raftkv.redis.commands.stream_ids import counted_ids, parse_id, parse_interv
 from raftkv.redis.commands.stream_reading import range_reply
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, REDIS_7_4_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import CLAIM_WITHOUT_MINIMUM_SINCE, NEW_OPTIONS_SINCE, REDIS_7_4_SINCE, SECOND_RELEASE
 from raftkv.redis.types.stream import ID_MAX, Stream
 from raftkv.redis.types.stream_groups import Consumer, ConsumerGroup, Pending, PendingTable
 
@@ -92,6 +92,14 @@ def note_attempt(db: Database, key: bytes, group: ConsumerGroup, name: bytes) ->
 def once_more(db: Database, deliveries: int) -> int:
     """Return the number of deliveries after another one. It stays at the highest number, which XNACK FATAL sets."""
     return deliveries if deliveries == INT64_MAX and not db.keyspace.is_before(NEW_OPTIONS_SINCE) else deliveries + 1
+
+
+def is_idle(db: Database, pending: Pending, idle_ms_min: int) -> bool:
+    """Return whether an entry may be claimed. Without a minimum it always may, even if its delivery lies in the future
+    because it was restored from a server whose clock is ahead."""
+    if idle_ms_min <= 0 and not db.keyspace.is_before(CLAIM_WITHOUT_MINIMUM_SINCE):
+        return True
+    return db.keyspace.log_time_ms - pending.delivered_ms >= idle_ms_min
 
 
 # XGROUP
@@ -334,7 +342,7 @@ def xclaim(db: Database, argv: list[bytes]) -> Reply:
             group.acknowledge(entry_id)
         elif pending is None and not force:
             continue
-        elif pending is None or now_ms - pending.delivered_ms >= idle_ms_min:
+        elif pending is None or is_idle(db, pending, idle_ms_min):
             before = pending.deliveries if pending else 1
             counted = deliveries if deliveries >= 0 else before if just_ids else once_more(db, before)
             note_consumer(db, name, group, consumer_name, is_active=True)
@@ -367,7 +375,7 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
     now_ms = db.keyspace.log_time_ms
     claimed: list[Reply] = []
     deleted: list[Reply] = []
-    attempts, newest_ms = min(count * _ATTEMPTS_FOR_EACH, DELIVERED_MAX), now_ms - idle_ms_min
+    attempts = min(count * _ATTEMPTS_FOR_EACH, DELIVERED_MAX)
     looked_at = list(islice(group.pending.items(start), attempts + 1))
     next_id = looked_at.pop()[0] if len(looked_at) > attempts else 0
     found = stream.find_each(map(_first, looked_at))
@@ -375,7 +383,7 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
         if fields is None:
             group.acknowledge(entry_id)
             deleted.append(stream_id_text(entry_id))
-        elif pending.delivered_ms <= newest_ms:
+        elif is_idle(db, pending, idle_ms_min):
             note_consumer(db, name, group, consumer_name, is_active=True)
             counted = pending.deliveries if just_ids else once_more(db, pending.deliveries)
             group.deliver(entry_id, consumer_name, now_ms, counted)

@@ -45,4 +45,7 @@ CHANGE_STREAM_SINCE: Final = 11
 REDIS_7_4_SINCE: Final = 11
 """Members have all commands of Redis 7.4. They also know rules of users for databases, and the policies "lrm"."""
 
+CLAIM_WITHOUT_MINIMUM_SINCE: Final = 11
+"""A claim with a minimum idle time of 0 also takes entries whose delivery lies in the future."""
+
 NEWEST: Final = 11
