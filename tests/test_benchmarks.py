@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 import json
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -300,3 +301,9 @@ def test_the_generator_can_only_reach_this_machine() -> None:
     source = SOURCE.read_text()
     assert source.count("s_addr = ") == 1
     assert "INADDR_LOOPBACK" in source
+
+
+def test_no_benchmark_hides_a_module_of_python() -> None:
+    """Some files are run as scripts, so their folder comes first on the path."""
+    names = {path.stem for path in (Path(__file__).parents[1] / "benchmarks").glob("*.py")}
+    assert not names & sys.stdlib_module_names

@@ -1,4 +1,4 @@
-"""``python -m benchmarks.collections [OLD]``: memory and speed of collections, beside redis-server and another version.
+"""``python -m benchmarks.data_types [OLD]``: memory and speed of collections, beside redis-server and another version.
 
 Prints a Markdown table. A cell is empty if the server lacks a command.
 
