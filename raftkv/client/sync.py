@@ -28,6 +28,7 @@ class SyncClient:
     def __init__(self, client: Client, token: trio.lowlevel.TrioToken) -> None:
         self._client = client
         self._token = token
+        self._is_closed = False
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -54,6 +55,8 @@ class SyncClient:
         return outcomes
 
     def _run(self, function: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
+        if self._is_closed:  # its thread may still run, and would cancel the call as if it had been sent
+            raise NotDone("the client is closed")
         try:
             return trio.from_thread.run(function, *arguments, trio_token=self._token)
         except trio.RunFinishedError:
@@ -104,6 +107,7 @@ def connect_sync(addresses: Sequence[str], **options: Any) -> Iterator[SyncClien
         # Ctrl-C may come before there is a client. Then either the thread sees `abandoned`, or we see its client.
         abandoned.set()
         if clients:
+            clients[0]._is_closed = True
             with suppress(trio.RunFinishedError):
                 clients[0]._token.run_sync_soon(stop.set)
         if thread.ident is not None:
