@@ -180,6 +180,26 @@ def test_an_endless_script_is_ended_and_its_writes_stay(client: Client) -> None:
         assert int(each.call(b"GET", b"a")) == count
 
 
+def test_a_script_that_clears_a_long_queue_is_told_how_to_finish(client: Client) -> None:
+    clear = (
+        "local cleared = 0 for _, job in ipairs(redis.call('LRANGE', 'jobs', 0, -1)) do"
+        " redis.call('LPOP', 'jobs') cleared = cleared + 1 end return cleared"
+    )
+    client.call(b"RPUSH", b"jobs", *[b"job"] * 3000)
+    client.call(*configure_command({"script_steps_max": 5000}))
+    assert "or raise the limit with CONFIG SET" in client.eval(clear).text
+    left = client.call(b"LLEN", b"jobs")
+    assert 0 < left < 3000
+    client.call(*configure_command({"script_steps_max": 50_000}))
+    assert client.eval(clear) == left
+
+
+def test_an_ended_script_of_an_old_entry_has_the_old_reply() -> None:
+    endless = b"while true do end"
+    [reply] = apply_everywhere([configure_command({"script_steps_max": 1000})], [[b"EVAL", endless, b"0"]])
+    assert reply.text.endswith(f"(script-steps-max). What it had written is kept. Script: {sha(endless).decode()}")
+
+
 @pytest.mark.parametrize(
     ("text", "steps"),
     [

@@ -45,7 +45,6 @@ _TRANSLATION_STEPS_MAX: Final = 1_000_000
 
 WRITES_IN_READ_ONLY: Final = Error("ERR Can not execute a script with write flag using *_ro command.")
 
-_TOO_MUCH_WORK: Final = f"because its commands are too much work: more than {SCRIPT_STEPS_MAX} steps"
 _NESTED_TOO_DEEP: Final = Error("ERR reached lua stack limit")
 _NOTHING: Final[dict[bytes, Any]] = {}
 _SEED_STEP: Final = 0x9E3779B9
@@ -125,9 +124,7 @@ class Runner:
         except NestedTooDeep:
             return _NESTED_TOO_DEEP
         except OutOfSteps as end:
-            reason = _TOO_MUCH_WORK if isinstance(end, TooMuchWork) else f"after {steps_max} steps (script-steps-max)"
-            kept = f"What it had written is kept. Script: {script.name.decode()}"
-            return Error(f"ERR the script was ended {reason}. {kept}")
+            return _ended(script, end, steps_max, version)
         finally:
             keyspace.is_scripting = False
             if keyspace.script_keys:
@@ -147,6 +144,20 @@ class Runner:
         self.work[name] = work if work >= _NOTED_MIN else 0
         if len(self.work) > _NOTED_MAX:
             del self.work[next(iter(self.work))]
+
+
+def _ended(script: Script, end: OutOfSteps, steps_max: int, version: int) -> Error:
+    """Return the reply of a script that has reached a limit."""
+    if isinstance(end, TooMuchWork):
+        reason = f"because its commands are too much work: more than {SCRIPT_STEPS_MAX} steps"
+        advice = " Do less in one script."
+    else:
+        reason = f"after {steps_max} steps (script-steps-max)"
+        advice = " Do less in one script, or raise the limit with CONFIG SET."
+    if version < MEASURED_STEPS_SINCE:
+        advice = ""  # sessions keep replies, so this text is a part of the state
+    kept = "What it had written is kept."
+    return Error(f"ERR the script was ended {reason}. {kept}{advice} Script: {script.name.decode()}")
 
 
 def translation_steps(text: bytes) -> int:
