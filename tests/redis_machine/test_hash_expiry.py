@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from random import Random
 from typing import Any
 
@@ -322,6 +323,23 @@ def test_passing_over_ended_fields_is_work(overdue: Client) -> None:
     overdue.machine.keyspace.reading_budget = budget
     replies = overdue.machine.handle_write(context(overdue.index, overdue.time_ms), [words("HKEYS h")])
     assert replies == [COMMAND_TOO_LATE]
+
+
+def memory_after(*lines: str) -> int:
+    """Return the memory of a machine that has got each line for 5,000 names. Each word is an object of its own."""
+    client = MachineClient()
+    tracemalloc.start()
+    try:
+        for index, line in enumerate(lines, 1):
+            client.machine.handle_write(context(index), [words(line.format(f"key:{n:012}")) for n in range(5000)])
+        return tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize("lines", [["HSETEX h EX 99 FIELDS 1 {} xxx"], ["HSET h {} xxx", "HEXPIRE h 99 FIELDS 1 {}"]])
+def test_fields_with_deadlines_need_no_more_memory_than_keys(lines: list[str]) -> None:
+    assert memory_after(*lines) <= memory_after("SET {} xxx EX 99")
 
 
 def test_the_heap_does_not_grow_with_hashes_that_are_gone() -> None:

@@ -7,7 +7,7 @@ entry. It is a part of the state until an entry removes it (engine/field_expiry.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, MutableMapping
+from collections.abc import Callable, Container, Iterator, Mapping, MutableMapping
 from itertools import chain
 from random import Random
 from typing import Any, Final, Protocol, Self, cast
@@ -92,11 +92,12 @@ class ExpiringHash(Hash):
     def expire_at(self, field: bytes, deadline_ms: int) -> None:
         """Set the deadline of an existing field. Then call `Database.note_deadline`."""
         deadlines, order = self.deadlines, self._order
-        if order is not None:
-            if field in deadlines:
-                order.move(deadlines[field], deadline_ms, field)
-            else:
+        if field not in deadlines:
+            field = _SameName(field).stored_in(self.members)
+            if order is not None:
                 order.put(deadline_ms, field)
+        elif order is not None:
+            order.move(deadlines[field], deadline_ms, field)
         deadlines[field] = deadline_ms
         if order is None and len(deadlines) > UNORDERED_MAX:
             self._order = Order(dict(deadlines))
@@ -196,6 +197,29 @@ class ExpiringHash(Hash):
         fields = pieces[1::3]
         deadlines = {field: int(text) for field, text in zip(fields, pieces[3::3], strict=True) if text}
         return cls(dict(zip(fields, pieces[2::3], strict=True)), deadlines, is_compact=pieces[0] == FIRST_PIECES[True])
+
+
+class _SameName:
+    """Finds the very object that a dict has as a key. An equal name beside it would cost 64 bytes or more for each
+    field. A dict has no method for this, but a look-up shows the key to `__eq__`."""
+
+    __slots__ = ("_name",)
+
+    def __init__(self, name: bytes) -> None:
+        self._name = name
+
+    def stored_in(self, table: Container[object]) -> bytes:
+        table.__contains__(self)
+        return self._name
+
+    def __hash__(self) -> int:
+        return hash(self._name)
+
+    def __eq__(self, key: object) -> bool:
+        if key != self._name:
+            return False
+        self._name = key
+        return True
 
 
 class LivingHash(Hash):
