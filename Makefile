@@ -12,14 +12,15 @@ OWN := $(shell [ -O . ] && [ -w . ] && { [ ! -e .venv ] || [ -O .venv ]; } && ec
 CACHE = $(shell cache="$${XDG_CACHE_HOME:-$$HOME/.cache}/raftkv"; mkdir -p "$$cache" 2>/dev/null && [ -w "$$cache" ] \
 	&& echo "$$cache" || echo "$${TMPDIR:-/tmp}/raftkv-$$(id -u)")
 
+# Without a cache of bytecode, each process that a test starts would compile raftkv again. Many images switch it off.
 ifeq ($(OWN),yes)
 VENV ?= .venv
 DATA ?= data
 PYTEST = "$(VENV)/bin/python" -m pytest
+export PYTHONDONTWRITEBYTECODE :=
 else
 VENV ?= $(CACHE)/venv-$(firstword $(shell pwd | cksum))
 DATA ?= $(CACHE)/data
-# Without a cache of bytecode, each process that a test starts would compile raftkv again.
 PYTEST = env PYTHONDONTWRITEBYTECODE= PYTHONPYCACHEPREFIX="$(CACHE)/bytecode" "$(VENV)/bin/python" -m pytest -p no:cacheprovider
 export MYPY_CACHE_DIR := $(CACHE)/mypy
 export RUFF_CACHE_DIR := $(CACHE)/ruff
