@@ -626,6 +626,8 @@ VALKEY_ERRORS: Final = (
     ("Unexpected engine in script shebang: #!python", "Could not find scripting engine 'python'"),
     ("Error registering functions: ERR Library names", "Function names"),
     ("Error registering functions: ERR Function already", "Function already"),
+    ("client-id should be greater than 0", "syntax error"),
+    ("Invalid client ID", "syntax error"),
 )
 """A part of an error text in raftkv, and what newer servers have in its place. A star stands for an argument."""
 
@@ -764,7 +766,7 @@ NEWER_DIFFERENCES: Final = (
     KeyDifference(
         "SUNIONCARD, SDIFFCARD, LMOVEM, BLMOVEM",
         "APPROX counts exactly. Within one list, all elements are taken before the first is pushed",
-        "these commands of Redis 8.10 follow its documentation, and were not compared with a server",
+        "they follow the documentation of Redis 8.10, and are compared with scripts on Redis 7.0",
     ),
     KeyDifference(
         "BYPOLYGON with corners far to the east and far to the west",
@@ -800,6 +802,27 @@ NEWER_DIFFERENCES: Final = (
         "older members and Redis must be able to read the rules",
     ),
     KeyDifference(
+        "ACL rules for databases, in Valkey",
+        "MOVE and COPY also need the right for the database that they read. A wrong number does not hide a denial. "
+        "ACL DRYRUN names the database and not the user",
+        "nobody may read a database that the rules forbid",
+    ),
+    KeyDifference(
+        "CLIENT KILL and CLIENT LIST with the same filter twice",
+        "a client must match both; there only the last one counts",
+        "no client is killed that a filter has excluded",
+    ),
+    KeyDifference(
+        "the filter ID of clients, in Valkey",
+        "needs a number; there it does not. CLIENT LIST finds no client for a number below 1; there it is an error",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "CLIENT NO-TOUCH",
+        "has no effect, and no client has the flag `T`",
+        "members note the use of keys for all clients together",
+    ),
+    KeyDifference(
         "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT",
         "are refused, and the lists of migrations are always empty",
         "the cluster is one group, and each member has all slots",
@@ -816,7 +839,7 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "WAITAOF",
-        "the first number is always 1, and the second is that of WAIT",
+        "the first number is always 1, and the second is that of WAIT. It has the flags of WAIT in Redis 7.0",
         "a majority has synced each write before its reply",
     ),
     KeyDifference(

@@ -737,6 +737,8 @@ def test_rules_for_databases(client: Client) -> None:
     assert client.ask("acl setuser u db=1 (db=2 +get)") == OK
     described = client.ask("acl getuser u")
     assert (described[-4:-2], described[-1][0][-2:]) == ([b"databases", b"db=1"], [b"databases", b"db=2"])
+    assert client.ask("acl setuser u resetdbs") == OK
+    assert client.ask("acl getuser u")[-4:-2] == [b"databases", b""]
     for rule in ("db=", "db=x", "db=1,"):
         assert client.ask(f"acl setuser u {rule}").text.endswith(f"'{rule}': Syntax error")
     for rule in ("db=-1", "db=99999999999"):

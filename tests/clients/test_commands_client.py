@@ -208,6 +208,7 @@ def test_list_and_kill_have_the_same_filters(cluster: Cluster, filters: str, nam
         ("db 16", "DB number should be between 0 and 15"),
         ("not-db x", "NOT-DB is not an integer or out of range"),
         ("flags Z", "Unknown flags found in the provided filter: Z"),
+        ("not-capa x", "Unknown capa found in the NOT-CAPA filter: x"),
         ("not-user x", "No such user 'x'"),
         ("not-id 0", "client-id should be greater than 0"),
         ("not-idle 1", "syntax error"),

@@ -408,7 +408,10 @@ def test_slot_stats(make_cluster: Callable[..., Cluster], monkeypatch: pytest.Mo
     client.ask("mset a 1 {a}2 1 b 1")
     counts = [[a, {b"key-count": 2}], [b, {b"key-count": 1}], [0, {b"key-count": 0}]]
     assert client.ask("cluster slot-stats orderby key-count limit 3") == counts
-    assert [slot for slot, _ in client.ask("cluster slot-stats orderby key-count asc")] == list(range(16))
+    assert [slot for slot, _ in client.ask("cluster slot-stats orderby key-count asc limit 9")] == list(range(9))
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster_keys, "SLOTS", 100)  # a longer reply does not fit into the socket
+        assert len(client.ask("cluster slot-stats orderby key-count")) == 100
     assert client.ask("cluster slot-stats orderby cpu-usec") == Error("ERR Unrecognized sort metric for ORDERBY.")
     assert client.ask("cluster slot-stats orderby key-count asc desc") == cluster_keys.REPEATED
     assert client.ask("cluster slot-stats slotsrange 2 1").text.startswith("ERR Start slot number 2 is greater")

@@ -135,6 +135,7 @@ def test_the_native_map_cache_of_redisson(valkey_py: Any) -> None:
     assert [expire("hpexpireat", FAR * 1000, "GT"), expire("hpexpire", 7_200_000, "LT")] == [[1], [1]]
     left_ms, missing = valkey_py.execute_command("HPTTL", "cache", "FIELDS", 2, "f", "g")
     assert (3_600_000 < left_ms <= 7_200_000, missing) == (True, -2)
+    assert valkey_py.execute_command("HSETEX", "cache", "KEEPTTL", "FIELDS", 1, "f", "w") == 1
     assert valkey_py.execute_command("HPERSIST", "cache", "FIELDS", 1, "f") == [1]
     with valkey_py.pubsub() as listener:
         listener.psubscribe("__keyevent@*:hexpired")

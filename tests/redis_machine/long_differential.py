@@ -10,9 +10,11 @@ from __future__ import annotations
 import argparse
 import sys
 from pathlib import Path
+from random import Random
 
 from hypothesis import HealthCheck, given, seed, settings
 
+from tests.redis_machine import server_commands
 from tests.redis_machine.casework import run_on_connection, run_on_machine
 from tests.redis_machine.differential import FAMILIES, families
 from tests.redis_machine.newer_servers import OPTIONS
@@ -99,11 +101,24 @@ def play_notifications(port: int, server: Server, family: str, seed_number: int,
     return tally
 
 
+def play_server_commands(program: str, server: Server, seed_number: int, most: int, *, in_cluster: bool) -> Tally:
+    tally, chance = Tally(), Random(seed_number)
+    with server_commands.both_servers(program, server.kind, in_cluster=in_cluster) as ports:
+        try:
+            for _ in range(most):
+                server_commands.compare(ports, server.kind, chance, in_cluster=in_cluster)
+                tally.sequences += 1
+                tally.commands += server_commands.LINES_IN_SEQUENCE
+        except AssertionError as error:
+            tally.failures.append(str(error))
+    return tally
+
+
 def main() -> int:
     options = argparse.ArgumentParser(description=__doc__)
     options.add_argument("--seed", type=int, default=1)
     options.add_argument("--sequences", type=int, default=100, help="of each family in each mode")
-    options.add_argument("--family", choices=FAMILIES, help="this one alone")
+    options.add_argument("--family", choices=[*FAMILIES, "server"], help="this one alone")
     options.add_argument("--against", default="redis-server", help="redis8, valkey, or the path of a server")
     options.add_argument("--cache", type=Path, default=Path.home() / ".cache/raftkv", help="for installed servers")
     given_options = options.parse_args()
@@ -124,6 +139,10 @@ def main() -> int:
                 seed_number = given_options.seed * len(MODES) + number
                 _show(family, mode.name, play_random(port, server, mode, family, seed_number, most), total)
             _show(family, "notifications", play_notifications(port, server, family, given_options.seed, most), total)
+    if server.kind != "redis7" and given_options.family in (None, "server"):
+        for mode_name, in_cluster in (("alone", False), ("in a cluster", True)):
+            tally = play_server_commands(program, server, given_options.seed, most, in_cluster=in_cluster)
+            _show("server", mode_name, tally, total)
     _show(server.kind, f"seed {given_options.seed}", total, Tally())
     for failure in total.failures:
         print(f"\n{failure}")

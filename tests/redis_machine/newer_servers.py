@@ -46,7 +46,7 @@ def as_in_redis_7(server: Server, argv: Argv, ours: Any, theirs: Any) -> Any:
         return ours
     theirs = _counters(ours, _fields(theirs, _lacking(ours))) if line[0] == b"xinfo" else _dump(line, ours, theirs)
     theirs = _digits(line, ours, _object(line, ours, theirs, server.kind))
-    return _other_checks(line, ours, _error_texts(ours, theirs, server.kind), server.kind)
+    return _other_checks(line, ours, error_texts(ours, theirs, server.kind), server.kind)
 
 
 def _same_expiring_hash(ours: Any, theirs: Any, kind: str) -> bool:
@@ -129,7 +129,8 @@ def _fields(theirs: Any, lacking: frozenset[bytes]) -> Any:
     return [_fields(each, lacking) for at, each in enumerate(theirs) if at - at % 2 not in named]
 
 
-def _error_texts(ours: Any, theirs: Any, kind: str) -> Any:
+def error_texts(ours: Any, theirs: Any, kind: str) -> Any:
+    """Return our error if the server's error has only other words."""
     if not (isinstance(ours, Error) and isinstance(theirs, Error)):
         return theirs
     wanted, text = ours.text, theirs.text

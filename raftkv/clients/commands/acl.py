@@ -275,7 +275,7 @@ def _described(selector: Selector) -> dict[bytes, Reply]:
         b"commands": selector.command_text(),
         b"keys": selector.key_text(),
         b"channels": selector.channel_text(),
-        **({} if selector.databases is None else {b"databases": selector.database_text()}),
+        **({} if selector.databases is None else {b"databases": selector.database_text().removeprefix(b"resetdbs")}),
     }
 
 

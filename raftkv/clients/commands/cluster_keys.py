@@ -40,9 +40,6 @@ _MEASURED: Final = {
 }
 """Field of SLOT-STATS -> its position in `Usage.slots`, and its unit there."""
 
-ORDERED_SLOTS: Final = 16
-"""How many slots ORDERBY shows without LIMIT."""
-
 
 def slot_in(word: bytes) -> int:
     """Raises Refused."""
@@ -112,7 +109,7 @@ def _read_order(words: list[bytes]) -> tuple[int, int]:
             raise Refused(SYNTAX)
         if is_repeated:
             raise Refused(REPEATED)
-    return limit or ORDERED_SLOTS, sign or -1
+    return limit or SLOTS, sign or -1
 
 
 class KeyWalk:

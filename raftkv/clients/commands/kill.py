@@ -86,7 +86,8 @@ def _filter(asker: ClientState, option: bytes, left: deque[bytes]) -> Filter:
         known, letters_of = _LETTERS[name]
         wanted = set(value)
         if not wanted.issubset(known):
-            raise Refused(Error(f"ERR Unknown {name.decode()} found in the provided filter: {printable(value)}"))
+            which = "provided" if option == name else option.upper().decode()
+            raise Refused(Error(f"ERR Unknown {name.decode()} found in the {which} filter: {printable(value)}"))
         return lambda client: wanted.issubset(letters_of(client))
     if name == b"type":
         if value.lower() not in CLIENT_TYPES:
