@@ -191,9 +191,12 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 
 def no_salted_hashes(path: str, tree: ast.Module) -> Iterator[Finding]:
-    """hash() of text and bytes differs from process to process, so members would differ. Use zlib.crc32 or hashlib."""
+    """hash() of text and bytes differs from process to process, so members would differ. Use zlib.crc32 or hashlib.
+    Only a method `__hash__` may call it: the result then goes to a dict or a set."""
     if part_of(path) in ("raft", "commands", "users", "lua", "machine", "redis"):
-        yield from ((line, "hash()") for line, name in calls(tree) if name == "hash")
+        methods = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef) and node.name == "__hash__"]
+        allowed = {line for method in methods for line, _ in calls(method)}
+        yield from ((line, "hash()") for line, name in calls(tree) if name == "hash" and line not in allowed)
 
 
 def no_possessive_groups(path: str, tree: ast.Module) -> Iterator[Finding]:
