@@ -5,12 +5,13 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from itertools import product
 from pathlib import Path
 
 import pytest
 
 from raftkv.commands.replies import Error
-from raftkv.redis.engine import database
+from raftkv.redis.engine import database, packed
 from raftkv.redis.engine.packed import packed_from, unpacked
 from raftkv.redis.engine.values import Packed
 from raftkv.redis.machine import RedisMachine
@@ -49,13 +50,22 @@ def unpacked_in(machine: RedisMachine) -> int:
 def test_only_the_collections_used_last_are_unpacked(write: str, read: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(database, "UNPACKED_KEYS_MAX", 10)
     client = MachineClient()
-    for line in (write, read):
-        for number in range(100):
+    for lines in ([write], [read, read]):
+        for number, line in product(range(100), lines):
             client.call(*words(line.replace(" k", f" k{number}")))
     assert unpacked_in(client.machine) == 10
     assert client.call(b"memory", b"usage", b"k98") == client.call(b"memory", b"usage", b"k10")
     client.machine.restore(iter(list(client.machine.snapshot())))
     assert unpacked_in(client.machine) == 0
+
+
+def test_a_collection_stays_packed_until_it_is_read_again() -> None:
+    client = MachineClient()
+    client.call(b"rpush", b"k", b"a")
+    assert [(client.call(b"lindex", b"k", b"0"), unpacked_in(client.machine)) for _ in range(2)] == [
+        (b"a", 0),
+        (b"a", 1),
+    ]
 
 
 @pytest.mark.parametrize("is_overdue", [False, True])
@@ -119,12 +129,13 @@ def test_old_entries_pay_nothing_for_small_collections() -> None:
         assert steps_of(client, 10, *argv) < 32 * 100 <= steps_of(client, 11, *argv)
 
 
-def test_a_key_that_a_command_names_again_is_unpacked_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(database, "UNPACKED_KEYS_MAX", 1)
+def test_a_key_that_a_command_names_again_is_not_unpacked_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (database, packed):
+        monkeypatch.setattr(module, "UNPACKED_KEYS_MAX", 1)
     client, seen = with_sorted_sets(5), []
     monkeypatch.setattr(database, "unpacked", lambda value: seen.append(value) or unpacked(value))
     client.call(b"zdiff", b"100", *[b"1", b"2", b"3", b"4", b"5"] * 20)
-    assert 0 < len(seen) <= 5
+    assert 0 < len(seen) <= 5 + 2
 
 
 def test_collections_that_one_command_has_used_together_are_packed_again(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -132,9 +143,9 @@ def test_collections_that_one_command_has_used_together_are_packed_again(monkeyp
     client, keys = MachineClient(), [b"%d" % number for number in range(100)]
     for key in keys:
         client.call(b"sadd", key, b"a")
-    client.call(b"sunion", *keys[:40])
+    client.call(b"sunion", *keys[:40] * 2)
     assert unpacked_in(client.machine) == 40
-    for key in keys[40:]:
+    for key in keys[40:] * 2:
         client.call(b"srandmember", key)
     assert unpacked_in(client.machine) == 10
 

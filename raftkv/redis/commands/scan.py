@@ -100,10 +100,10 @@ class _Options(NamedTuple):
     """The options of SCAN. `page_size`: how many keys to look at, the value of COUNT. `type`: return only keys of this
     type."""
 
-    page_size: int = _PAGE_SIZE_DEFAULT
-    pattern: bytes = b"*"
-    type: bytes | None = None
-    names_only: bool = False
+    page_size: int
+    pattern: bytes
+    type: bytes | None
+    names_only: bool
 
     def admits(self, db: Database, name: bytes) -> bool:
         """Whether the key exists, and has the type that the client wants."""
@@ -112,23 +112,24 @@ class _Options(NamedTuple):
 
 
 def _read_options(db: Database, argv: list[bytes], start: int) -> _Options:
-    options, rest = _Options(), iter(argv[start:])
+    page_size, pattern, type_, names_only = _PAGE_SIZE_DEFAULT, b"*", None, False
+    rest = iter(argv[start:])
     for word in map(bytes.upper, rest):
         if word in NAMES_ONLY and db.keyspace.has_new_options:
             if argv[0].upper() != NAMES_ONLY[word]:
                 raise Refused(Error(f"ERR {word.decode()} option can only be used in {NAMES_ONLY[word].decode()}"))
-            options = options._replace(names_only=True)
+            names_only = True
         elif word not in (b"COUNT", b"MATCH", b"TYPE") or (value := next(rest, None)) is None:
             raise Refused(SYNTAX)
         elif word == b"COUNT":
-            options = options._replace(page_size=integer(value))
-            if options.page_size < 1:
+            page_size = integer(value)
+            if page_size < 1:
                 raise Refused(SYNTAX)
         elif word == b"MATCH":
-            options = options._replace(pattern=value)
+            pattern = value
         else:
-            options = options._replace(type=value.lower())
-    return options
+            type_ = value.lower()
+    return _Options(page_size, pattern, type_, names_only)
 
 
 def _read_cursor(text: bytes) -> int:

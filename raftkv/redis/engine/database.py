@@ -51,7 +51,7 @@ from raftkv.redis.engine.lazy_free import free_later, free_some
 from raftkv.redis.engine.limits import CHANGES_IN_STEP, ENTRY_STEPS_MAX, Budget, unlimited
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay
-from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, pack_oldest, packed, unpacked
+from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, FirstReads, pack_oldest, packed, unpacked
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.thresholds import Thresholds
@@ -330,6 +330,7 @@ class Database(Deadlines):
     one exception is the fast path of SET, which has its own copy of `replace`."""
 
     __slots__ = (
+        "_first_reads",
         "awaited",
         "has_observers",
         "hashes",
@@ -347,6 +348,7 @@ class Database(Deadlines):
         self.keyspace = keyspace
         self.number = number
         self.watched = keyspace.watches.tables[number]
+        self._first_reads = FirstReads()
         self.awaited: dict[bytes, bool] = {}
         """Keys that clients wait for. It has keys only while an entry is carried out that may serve these clients
         (serving.py)."""
@@ -413,7 +415,7 @@ class Database(Deadlines):
     def peek(self, key: bytes) -> Value | None:
         """Return the value, or None. This does not change the state."""
         value = self._peek_at_overdue(key) if self.overdue else self.values.get(key)
-        return self._unpack(key, value) if type(value) is Packed else value
+        return self._unpack_to_read(key, value) if type(value) is Packed else value
 
     def peek_stored(self, key: bytes) -> Stored | None:
         """Like `peek`, but a packed value stays packed."""
@@ -448,26 +450,29 @@ class Database(Deadlines):
         if not self.overdue and type(usual := self.values.get(key)) is kind:
             return usual
         value = self.peek_stored(key)
-        return None if value is None else self._as(key, value, kind)
+        if type(value) is Packed and value.type_name == kind.type_name:
+            value = self._unpack_to_read(key, value)
+        return _as(value, kind)
 
     def fetch_as(self, key: bytes, kind: type[C]) -> C | None:
         """Like `fetch`, but raise Refused if the key holds another type."""
         if not self.has_observers and type(usual := self.values.get(key)) is kind:
             return usual
         value = self.fetch_stored(key)
-        return None if value is None else self._as(key, value, kind)
-
-    def _as(self, key: bytes, value: Stored, kind: type[C]) -> C:
         if type(value) is Packed and value.type_name == kind.type_name:
             value = self._unpack(key, value)
-        if type(value) is kind or isinstance(value, kind):
-            return value
-        raise Refused(WRONG_TYPE)
+        return _as(value, kind)
 
     def _unpack(self, key: bytes, value: Packed) -> Collection:
         collection = self.values[key] = unpacked(value)
         self._pack_later(key)
         return collection
+
+    def _unpack_to_read(self, key: bytes, value: Packed) -> Collection:
+        keyspace = self.keyspace
+        if keyspace.entry is None and self._first_reads.admits(key, keyspace.clock_ms):
+            return unpacked(value)
+        return self._unpack(key, value)
 
     def _pack_later(self, key: bytes) -> None:
         keys = self.unpacked_keys
@@ -861,6 +866,12 @@ class Database(Deadlines):
     def _tell_ended(self, key: bytes, fields: int) -> None:
         self.keyspace.meter.expired_fields += fields
         self.tell_removed("h", b"hexpired", key)
+
+
+def _as(value: Stored | None, kind: type[C]) -> C | None:
+    if value is None or type(value) is kind or isinstance(value, kind):
+        return value
+    raise Refused(WRONG_TYPE)
 
 
 Handler = Callable[[Database, list[bytes]], Reply]

@@ -6,7 +6,8 @@ they never do.
 
 Handlers do not see this form. `Database.peek` and `fetch` unpack a value in its place. The collections that were
 unpacked or created last stay so, and each further one packs the oldest. So a key that is used all the time is rarely
-unpacked. The most frequent commands have twins that work on the packed form directly (`compiled_packed.pyx`).
+unpacked. The first read of a key gets a copy instead (`FirstReads`). The most frequent commands have twins that work on
+the packed form directly (`compiled_packed.pyx`).
 """
 
 from __future__ import annotations
@@ -70,6 +71,30 @@ def pack_oldest(values: MutableMapping[bytes, Stored], keys: OrderedDict[bytes, 
         keys[key] = None
     elif (small := packed(values[key])) is not None:
         values[key] = small
+
+
+class FirstReads:
+    """Keys that were read once lately. Such a read gets an unpacked copy, and the value stays packed. Most keys are not
+    read again soon, and to pack one takes twice as long as to unpack it."""
+
+    __slots__ = ("_emptied_ms", "_keys")
+
+    def __init__(self) -> None:
+        self._keys: set[bytes] = set()
+        self._emptied_ms = 0
+
+    def admits(self, key: bytes, now_ms: int) -> bool:
+        """Return whether this read gets a copy. Time stands still during a command, so its copies are limited."""
+        keys = self._keys
+        if len(keys) >= UNPACKED_KEYS_MAX:
+            if now_ms == self._emptied_ms:
+                return False
+            keys.clear()
+            self._emptied_ms = now_ms
+        if key in keys:
+            return False
+        keys.add(key)
+        return True
 
 
 def _references(values: Mapping[bytes, object], key: bytes) -> int:
