@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import tempfile
-import time
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -105,8 +104,10 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory), 3, *often) as cluster:
 
         def kill_leader() -> None:
-            time.sleep(random.random())
             leader = cluster.wait_leader()
+            with leader.client() as client:
+                wanted = min(changes, client("XLEN", "changes") + random.randrange(2000))
+                wait_until("more changes are made", lambda: client("XLEN", "changes") >= wanted, timeout_s=300)
             leader.kill()
             leader.start()
             cluster.wait_linked(timeout_s=300)
