@@ -323,8 +323,9 @@ DIFFERENCES: Final = (
         "a read does not change the state",
     ),
     KeyDifference(
-        "SORT, SORT_RO with ALPHA and BY",
-        "equal texts keep their order; in Redis their order is random",
+        "SORT, SORT_RO with BY",
+        "with ALPHA, equal texts keep their order, and so do the members of a set if the pattern has no `*`. In Redis "
+        "their order is random",
         "all members of the cluster must have the same order",
     ),
     KeyDifference(

@@ -8,8 +8,10 @@ cannot tell.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import pairwise
 from typing import Any, Final, NamedTuple, Self
 
+from raftkv.commands.numbers import parse_integer
 from raftkv.redis.math.partial_sort import LIKE_REDIS_MAX
 from raftkv.redis.rdb.type_numbers import HASH_LISTPACK_WITH_DATES, HASH_WITH_TIMES
 from raftkv.redis.registry import COMMANDS, ONLY_HERE, ROWS
@@ -80,13 +82,16 @@ class Server(NamedTuple):
 
     def lines_of(self, sequence: list[tuple[int, list[bytes]]]) -> Iterator[tuple[int, list[bytes]]]:
         """Yield the (database, line) that may be sent to the server. Once there are many places, a newer server gets no
-        search that picks among equally far ones (differences.py)."""
-        has_many_places = False
+        search that picks among equally far ones. Once a set may have an order of its own, no server gets a SORT that
+        shows it (differences.py)."""
+        has_many_places = has_own_order = False
         for database, argv in sequence:
             name, *rest = (word.lower() for word in argv)
             has_many_places |= name == b"geoadd" and len(rest) // 3 > LIKE_REDIS_MAX
             may_pick = has_many_places and name.startswith(b"geo") and b"count" in rest and b"any" not in rest
-            if self.has(argv) and not (may_pick and self.kind != "redis7"):
+            has_own_order |= name == b"restore" or (b"sadd" in (name, *rest) and not _is_small_intset(rest[1:]))
+            may_show_order = has_own_order and any(word == b"by" and b"*" not in text for word, text in pairwise(rest))
+            if self.has(argv) and not may_show_order and not (may_pick and self.kind != "redis7"):
                 yield database, argv
 
 
@@ -114,6 +119,10 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
         case words if kind == "valkey" and row is not None and row.group in ("sorted-set", "geo"):
             return any(word.lstrip(b"(-").startswith((b"0x", b" ")) for word in words)
     return False
+
+
+def _is_small_intset(members: list[bytes]) -> bool:
+    return len(members) <= _COMPACT_MEMBERS_MAX and all(parse_integer(each) is not None for each in members)
 
 
 def _looks_large(kind: str, argv: list[bytes]) -> bool:

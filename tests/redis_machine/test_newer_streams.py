@@ -155,6 +155,10 @@ CASES = cases(
             ("XACK s g 1 2", 2),
             ("XREADGROUP GROUP g ann CLAIM -1 STREAMS s >", error("min-idle-time must be a positive integer")),
         ],
+        "CLAIM ends at a stream whose history is read": [
+            *FILLED,
+            ("XREADGROUP GROUP g bob CLAIM 0 COUNT 1 STREAMS s s 0 >", KeyedReplies([(b"s", []), (b"s", entries(5))])),
+        ],
         "IDMP": [
             AHEAD,
             ("XCFGSET s IDMP-MAXSIZE 2", OK),

@@ -71,20 +71,22 @@ def read_as_group(db: Database, options: ReadOptions) -> Reply:
     room = None if options.limits is None else Room(*options.limits)
     if options.limits is not None:
         count = min(count, options.limits[0])
+    claims = options.claim_ms is not None
     for name, stream, group, after in reads:
         note_attempt(db, name, group, options.consumer)
         if room is not None and room.is_full:
             continue
         if after is not None:
+            claims = False  # as in Redis, also for the streams after this one
             note_consumer(db, name, group, options.consumer, is_active=False)
             found.append((name, _deliver_again(db, stream, group, options.consumer, after, count, room)))
             continue
-        if options.claim_ms is None:
-            entries = as_replies(_deliver(db, name, stream, group, options, count, room))
-        else:
+        if claims:
             entries = _claim(db, name, stream, group, options, count, room)
             new = _deliver(db, name, stream, group, options, count - len(entries), room)
             entries += [[stream_id_text(entry_id), as_replies(fields), 0, 0] for entry_id, fields in new]
+        else:
+            entries = as_replies(_deliver(db, name, stream, group, options, count, room))
         if entries:
             found.append((name, entries))
     return KeyedReplies(found) if found else NULL_ARRAY
