@@ -678,7 +678,8 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "a time in the past for fields, in Valkey",
-        "sends `hdel`, and HSETEX counts as a change for WATCH. Valkey sends `hexpired`, and ignores new fields",
+        "sends `hdel`. HSETEX counts as a change for WATCH, and may make a hash a `hashtable`. Valkey sends "
+        "`hexpired`, and ignores new fields",
         "as in Redis 8",
     ),
     KeyDifference(
@@ -751,6 +752,11 @@ NEWER_DIFFERENCES: Final = (
         "ZADD and GEOADD that name members and do not add them, as with XX",
         "a small sorted set stays a `listpack`. There it becomes a `skiplist` if the command names more members than a "
         "`listpack` may have, and in Valkey also if one of them is too long",
+        _AS_IN_7,
+    ),
+    KeyDifference(
+        "a negative offset after LIMIT of a large sorted set, LTRIM that removes nothing, in Valkey",
+        "the range is empty; there it may have members. LTRIM counts as a change; there it does not",
         _AS_IN_7,
     ),
     KeyDifference(

@@ -23,7 +23,7 @@ from raftkv.redis.registry import COMMANDS
 from raftkv.redis.types.expiring_hash import DATE_MS_MAX
 from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.stream import Stream
-from tests.redis_machine.servers import Server
+from tests.redis_machine.servers import PAST, Server
 from tests.redis_machine.words import Argv
 
 OPTIONS: Final = {"set-max-listpack-entries": "0"}
@@ -32,7 +32,6 @@ OPTIONS: Final = {"set-max-listpack-entries": "0"}
 _SLACK_MS: Final = 30_000
 _HASHES_IN_VALKEY: Final = ((b"listpackex", b"listpack"), (b"listpackex", b"hashtable"))
 _EXPIRING_FIELDS: Final = frozenset(row.name.encode() for row in hash_expiry.command.rows)
-_PAST: Final = {(b"EX", b"0"), (b"PX", b"0"), (b"EXAT", b"1"), (b"PXAT", b"1")}
 _BAD_ARGUMENT: Final = ("ERR syntax error", "ERR value is not an integer")
 _BAD_TIME: Final = ("ERR invalid expire time", "ERR value is not an integer")
 
@@ -203,11 +202,10 @@ def prepared(server: Server, argv: Argv) -> Iterator[Argv]:
 
 
 def is_watched_alike(server: Server, argv: Argv) -> bool:
-    """Return False for SET with a time in the past, and for such an HSETEX in Valkey. There this is no change if the
-    key or the fields are new."""
-    if server.kind != "redis7" and argv[0].lower() == b"set" and _PAST & set(pairwise(argv)):
+    """Return False if the line may be no change there: SET with a time in the past, and LTRIM in Valkey."""
+    if server.kind != "redis7" and argv[0].lower() == b"set" and PAST & set(pairwise(argv)):
         return False
-    return not (server.kind == "valkey" and argv[0].lower() == b"hsetex" and _PAST & set(pairwise(argv)))
+    return not (server.kind == "valkey" and argv[0].lower() == b"ltrim")
 
 
 def same_events(server: Server, argv: Argv, ours: list[tuple[bytes, bytes]], theirs: list[tuple[bytes, bytes]]) -> bool:

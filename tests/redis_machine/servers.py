@@ -29,6 +29,9 @@ ONLY: Final[dict[str, str]] = {
 """A command, or a command and one of its words -> the kinds of servers that get such lines. For example
 `"XREAD +": "redis8 valkey"`."""
 
+PAST: Final = frozenset({(b"EX", b"0"), (b"PX", b"0"), (b"EXAT", b"1"), (b"PXAT", b"1")})
+"""Options with a time that is over."""
+
 _DAMAGED: Final = frozenset(REFUSED.values())
 """Payloads that RESTORE must refuse. Some of them end the process of Valkey 9.1."""
 
@@ -116,8 +119,11 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
             return any(word.startswith((b"-1", b"17", b"18")) for word in rest)  # longitudes near the date line
         case [b"restore", _, _, _, *_]:
             return kind == "valkey" and argv[3] in _DAMAGED
+        case [b"hsetex", *_] if kind == "valkey":
+            return not PAST.isdisjoint(pairwise(argv))
         case words if kind == "valkey" and row is not None and row.group in ("sorted-set", "geo"):
-            return any(word.lstrip(b"(-").startswith((b"0x", b" ")) for word in words)
+            has_odd_score = any(word.lstrip(b"(-").startswith((b"0x", b" ")) for word in words)
+            return has_odd_score or any(word == b"limit" and text[:1] == b"-" for word, text in pairwise(words))
     return False
 
 
