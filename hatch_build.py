@@ -56,8 +56,11 @@ def build(source: Path, directory: Path, *options: str) -> Path:
     module = directory / f"{name}.abi3.so"
     if module.exists():
         return module
-    # Without this option, some compilers calculate with more digits than Python does.
-    compiler = [*shlex.split(os.environ.get("CC", "cc")), "-O3", "-ffp-contract=off", "-fPIC", "-shared", *options]
+    compiler = shlex.split(os.environ.get("CC", "cc"))
+    if not any(word.startswith("-O") for word in compiler):
+        compiler.append("-O3")
+    # Without the first option, some compilers calculate with more digits than Python does.
+    compiler += ["-ffp-contract=off", "-fPIC", "-shared", *options]
     python = [f"-I{sysconfig.get_path('include')}", f"-DPy_LIMITED_API={LIMITED_API}", "-DCYTHON_LIMITED_API=1"]
     with tempfile.TemporaryDirectory(dir=directory) as scratch:  # an interrupted build must not leave half a module
         code, built = Path(scratch, f"{name}.c"), Path(scratch, module.name)

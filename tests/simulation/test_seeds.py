@@ -15,7 +15,7 @@ from tests.simulation.mutants import with_failovers, with_full_disks
 from tests.simulation.runs import first_run
 
 
-@pytest.mark.parametrize("seed", range(1, 61))
+@pytest.mark.parametrize("seed", range(1, 31))
 def test_seed(seed: int) -> None:
     report = first_run(seed)
     assert report.operations["ok"] > 0

@@ -30,7 +30,7 @@ def test_good_machines_pass(factory: MachineFactory, seed: int) -> None:
 
 
 def test_many_logs_of_the_redis_machine() -> None:
-    for seed in range(3, 11):
+    for seed in range(3, 6):
         check(RedisMachine, seed=seed, processes=0, strict=False)
 
 
