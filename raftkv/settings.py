@@ -660,7 +660,7 @@ class LogSettings:
     )
     large_request_bytes: int = _setting(
         -1,
-        "COMMANDLOG keeps commands whose request is larger than this. Looking for them makes all commands slower."
+        "COMMANDLOG keeps commands whose request is at least this large. Looking for them makes all commands slower."
         " -1: none.",
         "bytes",
         ge=-1,
@@ -671,7 +671,7 @@ class LogSettings:
     )
     large_reply_bytes: int = _setting(
         -1,
-        "COMMANDLOG keeps commands whose reply is larger than this. Looking for them makes all commands slower."
+        "COMMANDLOG keeps commands whose reply is at least this large. Looking for them makes all commands slower."
         " -1: none.",
         "bytes",
         ge=-1,

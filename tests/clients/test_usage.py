@@ -21,7 +21,7 @@ def logged(client: Client, kind: str) -> list[tuple[int, list[bytes]]]:
 def test_large_requests_and_replies_are_logged(make_cluster: Callable[..., Cluster], member: int) -> None:
     client = make_cluster(voters=3, newest=True).connect(at=member)
     value = "x" * 100
-    assert client.ask("config set commandlog-request-larger-than 100 commandlog-reply-larger-than 100") == OK
+    assert client.ask("config set commandlog-request-larger-than 100 commandlog-reply-larger-than 108") == OK
     client.pipeline(f"set a {value}", "get a", "get b", f"auth {value}", f"echo {value}", "multi", "get a", "exec")
     client.pipeline(f"rpush q {value}", "blpop q 0")
     replies = [(119, [b"blpop", b"q", b"0"]), (112, [b"exec"]), (108, [b"echo", value.encode()])]

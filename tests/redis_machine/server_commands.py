@@ -148,7 +148,7 @@ def compare(ports: tuple[int, int], kind: str, chance: Random, *, in_cluster: bo
                 sent.append(b" ".join(argv).decode())
                 ours, theirs = (_ask(side, argv) for side in sides)
                 shown = "\n".join([*sent, f"  ours   {ours!s:.500}", f"  theirs {theirs!s:.500}"])
-                assert ours == error_texts(ours, theirs, kind) or _has_two_mistakes(argv, ours, theirs), shown
+                assert ours == error_texts(ours, theirs, kind), shown
 
 
 def _filled(template: str, chance: Random) -> str:
@@ -169,13 +169,6 @@ def _is_avoided(argv: Argv) -> bool:
     lists_below_1 = argv[1:3] == [b"LIST", b"ID"] and not {b"0", b"-1"}.isdisjoint(argv)
     lacks_number = any(name.endswith(b"ID") and text in (b"", b"x") for name, text in pairwise([*argv, b""]))
     return len(set(filters)) < len(filters) or lists_below_1 or lacks_number
-
-
-def _has_two_mistakes(argv: Argv, ours: Any, theirs: Any) -> bool:
-    """These two commands check their options in another order (differences.py)."""
-    return (
-        {type(ours), type(theirs)} == {Error} and argv[0] in (b"CLUSTERSCAN", b"HOTKEYS") and b"SLOT" in b"".join(argv)
-    )
 
 
 def _ask(side: RespConnection, argv: Argv) -> Any:

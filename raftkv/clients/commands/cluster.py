@@ -34,6 +34,7 @@ from raftkv.clients.no_reply import ForMachine, NoReply
 from raftkv.clients.rows import LocalRows
 from raftkv.commands.command import READ
 from raftkv.commands.keys import SLOTS, hash_slot
+from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Verbatim, printable, wrong_arity
 from raftkv.redis.commands.arguments import integer, option_pairs
 
@@ -212,8 +213,12 @@ def cluster_scan(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         return Error("ERR Invalid cursor")
     scan, slot = [b"SCAN", cursor[1] or b"0"], None
     for option, value in option_pairs(argv[2:], b"MATCH", b"COUNT", b"TYPE", b"SLOT"):
-        if option != b"SLOT":
-            scan += [option, b"%d" % min(integer(value), _SCAN_COUNT_MAX) if option == b"COUNT" else value]
+        if option == b"COUNT":
+            if (count := integer(value)) < 1:
+                return SYNTAX
+            scan += [option, b"%d" % min(count, _SCAN_COUNT_MAX)]
+        elif option != b"SLOT":
+            scan += [option, value]
         elif slot is None:
             slot = slot_in(value)
         else:

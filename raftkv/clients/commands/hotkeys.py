@@ -46,13 +46,15 @@ def start(client: ClientState, argv: list[bytes]) -> Reply:
         option = left.popleft().upper()
         if option not in _NUMBERS or not left or (option == b"METRICS" and run.metrics):
             return SYNTAX
+        if option == b"SLOTS":
+            _check_may_choose_slots(client, run)
         number, (highest, reason) = parse_integer(left.popleft()), _NUMBERS[option]
         if number is None or not 1 <= number <= highest:
             raise _refused(reason)
         if option == b"METRICS":
             run.metrics = _take_metrics(left, number)
         elif option == b"SLOTS":
-            run.slots = _take_slots(client, run, left, number)
+            run.slots = _take_slots(left, number)
         elif option == b"COUNT":
             run.count = number
         elif option == b"DURATION":
@@ -74,11 +76,14 @@ def _take_metrics(left: deque[bytes], count: int) -> list[bytes]:
     return metrics
 
 
-def _take_slots(client: ClientState, run: HotKeys, left: deque[bytes], count: int) -> frozenset[int]:
+def _check_may_choose_slots(client: ClientState, run: HotKeys) -> None:
     if not is_cluster(client.server):
         raise _refused("SLOTS parameter cannot be used in non-cluster mode")
     if run.slots:
         raise _refused("SLOTS parameter already specified")
+
+
+def _take_slots(left: deque[bytes], count: int) -> frozenset[int]:
     if len(left) < count:
         raise _refused("not enough slot numbers provided")
     slots = frozenset(slot_in(left.popleft()) for _ in range(count))

@@ -142,14 +142,14 @@ class Usage(Part[Client]):
 
     def on_request(self, client: Client, argv: list[bytes]) -> None:
         size_bytes = len(b"*%d\r\n" % len(argv)) + sum(map(_word_bytes, argv))
-        if 0 <= self.member.settings.log.large_request_bytes < size_bytes:
+        if 0 <= self.member.settings.log.large_request_bytes <= size_bytes:
             self.large_requests.add(size_bytes, argv, client.address, client.name)
         self._count(BYTES_IN, argv, size_bytes)
 
     def on_reply(self, client: Client, argv: list[bytes], reply: Reply) -> None:
         with self.member.meter.contained("sizes of replies"):
             size_bytes = _reply_bytes(reply, client.resp3)
-            if 0 <= self.member.settings.log.large_reply_bytes < size_bytes:
+            if 0 <= self.member.settings.log.large_reply_bytes <= size_bytes:
                 self.large_replies.add(size_bytes, argv, client.address, client.name)
             self._count(BYTES_OUT, argv, size_bytes)
 
