@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
 import redis
 from django.conf import settings
 from django_redis.cache import RedisCache
 from redis.cache import CacheConfig
+from redis.connection import CacheProxyConnection
 
-from tests.applications.failover import PATIENCE_S, Account, Failover
+from tests.applications.failover import PATIENCE_S, Account, Failover, RedisServer
 from tests.support.waiting import wait_until
 
 if not settings.configured:
@@ -34,8 +36,12 @@ def test_django_redis_counts(failover: Failover, report: Callable[[object], None
     assert len(account.acknowledged) <= counted <= 120
 
 
-def test_client_side_cache_is_never_old_for_long(failover: Failover, report: Callable[[object], None]) -> None:
+def test_client_side_cache_is_never_old_for_long(
+    failover: Failover, report: Callable[[object], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Ten keys are read all the time, so the cache has them all."""
+    if isinstance(failover.member, RedisServer):
+        monkeypatch.setattr(CacheProxyConnection, "MIN_ALLOWED_VERSION", "7.0.0")  # redis-py asks for Redis 7.4
     reader = redis.Redis(port=failover.port, protocol=3, cache_config=CacheConfig())
     writer = redis.Redis(port=failover.port)
     written: dict[str, int] = {}
