@@ -192,10 +192,10 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 def no_salted_hashes(path: str, tree: ast.Module) -> Iterator[Finding]:
     """hash() of text and bytes differs from process to process, so members would differ. Use zlib.crc32 or hashlib.
-    Only a method `__hash__` may call it: the result then goes to a dict or a set."""
+    The one exception is `_SameName`, which only looks up a key and is never stored."""
     if part_of(path) in ("raft", "commands", "users", "lua", "machine", "redis"):
-        methods = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef) and node.name == "__hash__"]
-        allowed = {line for method in methods for line, _ in calls(method)}
+        excepted = [node for node in tree.body if isinstance(node, ast.ClassDef) and node.name == "_SameName"]
+        allowed = {line for node in excepted for line, _ in calls(node)}
         yield from ((line, "hash()") for line, name in calls(tree) if name == "hash" and line not in allowed)
 
 
@@ -280,6 +280,7 @@ BREAKING = [
     (clock_and_chance, "raftkv/group/x.py", "from random import Random\nRandom(1)"),
     (clock_and_chance, "raftkv/member/peers.py", "import trio\ntrio.current_time()"),
     (no_salted_hashes, "raftkv/machine/x.py", "hash(b'key')"),
+    (no_salted_hashes, "raftkv/machine/x.py", "class Key:\n  def __hash__(self): return hash(b'key')"),
     (no_possessive_groups, "raftkv/lua/x.py", "re.compile(rb'(?:a|b)*+c')"),
     (no_rare_names, "raftkv/net/x.py", "import socket\nsocket.TCP_USER_TIMEOUT"),
     (no_rare_names, "raftkv/member/x.py", "from time import CLOCK_BOOTTIME"),
