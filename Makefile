@@ -12,7 +12,7 @@ OWN := $(shell [ -O . ] && [ -w . ] && { [ ! -e .venv ] || [ -O .venv ]; } && ec
 CACHE = $(shell cache="$${XDG_CACHE_HOME:-$$HOME/.cache}/raftkv"; mkdir -p "$$cache" 2>/dev/null && [ -w "$$cache" ] \
 	&& echo "$$cache" || echo "$${TMPDIR:-/tmp}/raftkv-$$(id -u)")
 
-# Without a cache of bytecode, each process that a test starts would compile raftkv again. Many images switch it off.
+# Many container images switch the cache of bytecode off. Then each process of a test would compile raftkv again.
 ifeq ($(OWN),yes)
 VENV ?= .venv
 DATA ?= data

@@ -59,7 +59,7 @@ def build(source: Path, directory: Path, *options: str) -> Path:
     compiler = shlex.split(os.environ.get("CC", "cc"))
     if not any(word.startswith("-O") for word in compiler):
         compiler.append("-O3")
-    # Without the first option, some compilers calculate with more digits than Python does.
+    # Without -ffp-contract=off, some compilers calculate with more digits than Python does.
     compiler += ["-ffp-contract=off", "-fPIC", "-shared", *options]
     python = [f"-I{sysconfig.get_path('include')}", f"-DPy_LIMITED_API={LIMITED_API}", "-DCYTHON_LIMITED_API=1"]
     with tempfile.TemporaryDirectory(dir=directory) as scratch:  # an interrupted build must not leave half a module

@@ -202,7 +202,7 @@ def prepared(server: Server, argv: Argv) -> Iterator[Argv]:
 
 
 def is_watched_alike(server: Server, argv: Argv) -> bool:
-    """Return False if the line may be no change there: SET with a time in the past, and LTRIM in Valkey."""
+    """Return False if the server's WATCH may ignore the line: SET with a time in the past, and LTRIM in Valkey."""
     if server.kind != "redis7" and argv[0].lower() == b"set" and PAST & set(pairwise(argv)):
         return False
     return not (server.kind == "valkey" and argv[0].lower() == b"ltrim")

@@ -1,5 +1,5 @@
 """The commands of Redis 8.10 with random arguments, beside a script that does the same with older commands on a real
-redis-server. No package has a server of this version."""
+redis-server. Neither Debian nor conda-forge has Redis 8.10."""
 
 from __future__ import annotations
 

@@ -77,7 +77,7 @@ def read_as_group(db: Database, options: ReadOptions) -> Reply:
         if room is not None and room.is_full:
             continue
         if after is not None:
-            claims = False  # as in Redis, also for the streams after this one
+            claims = False  # as in Redis, CLAIM is also ignored for the streams after this one
             note_consumer(db, name, group, options.consumer, is_active=False)
             found.append((name, _deliver_again(db, stream, group, options.consumer, after, count, room)))
             continue

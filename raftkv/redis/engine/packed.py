@@ -74,8 +74,8 @@ def pack_oldest(values: MutableMapping[bytes, Stored], keys: OrderedDict[bytes, 
 
 
 class FirstReads:
-    """Keys that were read once lately. Such a read gets an unpacked copy, and the value stays packed. Most keys are not
-    read again soon, and to pack one takes twice as long as to unpack it."""
+    """Remembers which keys were read lately. The first read of a key gets an unpacked copy, and the value stays packed.
+    Most keys are not read again soon, and packing a value takes twice as long as unpacking it."""
 
     __slots__ = ("_emptied_ms", "_keys")
 
@@ -84,7 +84,8 @@ class FirstReads:
         self._emptied_ms = 0
 
     def admits(self, key: bytes, now_ms: int) -> bool:
-        """Return whether this read gets a copy. Time stands still during a command, so its copies are limited."""
+        """Return whether this read gets a copy. The keys are forgotten at most once for each `now_ms`. That limits the
+        copies of one command, even if it names the same keys again and again."""
         keys = self._keys
         if len(keys) >= UNPACKED_KEYS_MAX:
             if now_ms == self._emptied_ms:

@@ -200,8 +200,8 @@ class ExpiringHash(Hash):
 
 
 class _SameName:
-    """Finds the very object that a dict has as a key. An equal name beside it would cost 64 bytes or more for each
-    field. A dict has no method for this, but a look-up shows the key to `__eq__`."""
+    """Finds the bytes object that a dict uses as its key, so that a second dict can share it. A copy of the name would
+    cost 64 bytes or more for each field. A dict has no method for this, but a look-up passes its key to `__eq__`."""
 
     __slots__ = ("_name",)
 
