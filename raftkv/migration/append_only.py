@@ -130,7 +130,8 @@ def check(paths: list[Path], on_bytes: Callable[[int], object]) -> AppendOnlyFil
             if data[0] not in (_ARRAY, _NOTE) and not commands and copy is None:
                 copy = RdbFile(path)
                 begin = copy.verify(on_bytes)
-                if not copy.newer or begin == len(data):
+                # People also join a plain copy and commands with `cat`. Then only the name tells what the file is.
+                if not (copy.newer or ".aof" in Path(path).name.lower()) or begin == len(data):
                     continue
             end = begin
             for start, end in _whole_commands(path, data, begin):

@@ -94,7 +94,9 @@ def test_the_folder_of_a_real_server(tmp_path: Path, has_copy: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "beginning", [b"", copy(b"aof-preamble"), copy(b"aof-base")], ids=["Redis 3", "4 to 6", "joined"]
+    "beginning",
+    [b"", copy(b"aof-preamble"), copy(b"aof-base"), copy(b"other")],
+    ids=["Redis 3", "4 to 6", "joined with its base", "joined with a dump"],
 )
 def test_a_single_file(tmp_path: Path, beginning: bytes) -> None:
     path = tmp_path / "appendonly.aof"
