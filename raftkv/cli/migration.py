@@ -207,7 +207,13 @@ def _warn(text: str) -> None:
 
 
 def export_file(
-    path: Path, at: str, backup: Path | None, password: str, force: bool, only_functions: bool, server: Server = "redis"
+    path: Path,
+    at: str,
+    backup: Path | None,
+    password: str,
+    force: bool,
+    only_functions: bool = False,
+    server: Server = "redis",
 ) -> None:
     """Write all data of a cluster, or of a backup, as an RDB file. ``-`` is the standard output. Raises YourFault,
     NotDone and StorageCorrupt."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import resource
 import socket
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -117,6 +118,19 @@ def test_a_wrong_password_is_answered_later(make_cluster: MakeCluster) -> None:
         assert not current(guessing.is_silent)
         assert guessing.receive() == WRONG_PASSWORD
     assert cluster.server.stats.rejected_logins == 2
+
+
+def test_wrong_passwords_have_no_limit_for_an_address_and_security_md_says_so(make_cluster: MakeCluster) -> None:
+    """With a limit, one stranger could lock out all clients behind the same load balancer."""
+    cluster = make_cluster(client_requirepass="secret")
+    for number in range(100):
+        cluster.connect().send([b"auth", b"a%d" % number], [b"auth", b"b%d" % number])
+    cluster.advance(900)
+    assert cluster.server.stats.rejected_logins == 200
+    assert cluster.connect().ask("auth secret") == Simple("OK")
+    defended, not_defended = (Path(__file__).parents[2] / "SECURITY.md").read_text().split("does not defend against")
+    assert "guess" not in defended
+    assert "no limit for an address" in not_defended
 
 
 def test_a_transaction_cannot_try_many_passwords_at_once(cluster: Cluster) -> None:

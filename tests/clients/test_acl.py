@@ -626,7 +626,8 @@ def test_without_a_file(cluster: Cluster) -> None:
     ] * 2
 
 
-def test_the_example_file(make_cluster: MakeCluster) -> None:
+@pytest.mark.parametrize("name", ["app", "monitor", "operator", "backup"])
+def test_the_example_file(make_cluster: MakeCluster, name: str) -> None:
     cluster = make_cluster(client_users_file="conf/users.acl")
     lines = {
         "app": ("set app:1 x", "publish app:news x", "eval return(1) 0", "fcall f 0"),
@@ -650,14 +651,10 @@ def test_the_example_file(make_cluster: MakeCluster) -> None:
         "operator": (),
         "backup": ("get app:1", "raft.node remove 1", "keys *"),
     }
-    for number, name in enumerate(lines, start=1):
-        client = cluster.connect()
-        assert client.ask(f"auth {name} CHANGE-ME-{number}") == OK
-        for line in lines[name]:
-            reply = client.ask(line)
-            assert not (isinstance(reply, Error) and reply.text.startswith("NOPERM")), (name, line)
-        for line in refused[name]:
-            assert client.ask(line).text.startswith("NOPERM"), (name, line)
+    client = cluster.connect()
+    assert client.ask(f"auth {name} CHANGE-ME-{list(lines).index(name) + 1}") == OK
+    denied = [line for line in lines[name] + refused[name] if "NOPERM" in str(client.ask(line))]
+    assert denied == list(refused[name])
 
 
 # ---- the log of refusals

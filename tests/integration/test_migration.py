@@ -13,7 +13,9 @@ from raftkv.migration.rdb_file import Library, RdbFile
 from tests.integration.cluster import Client, Cluster, wait_until
 from tests.integration.move import begin, finish, writing
 from tests.migration.content import SHORT_LIVED_S, assert_equal, content, fill
-from tests.support.redis_server import start_redis_server
+from tests.migration.files import key, rdb
+from tests.redis_machine.rdb.made import payload, string
+from tests.support.redis_server import encode_command, start_redis_server
 
 pytestmark = [pytest.mark.processes, pytest.mark.redis]
 
@@ -53,13 +55,33 @@ def test_there_and_back(tmp_path: Path) -> None:
         command = ["redis-cli", "-p", str(member.port), "--rdb", str(copied)]
         subprocess.run(command, check=True, capture_output=True, timeout=100)
         assert len(copied.read_bytes()) == len(exported.read_bytes())
-        command[-2:] = ["--functions-rdb", str(copied)]
-        subprocess.run(command, check=True, capture_output=True, timeout=100)
-        with RdbFile(str(copied)) as functions:
-            assert [type(record) for record in functions.records()] == [Library]
     with start_redis_server("--dir", str(exported.parent)) as port, Client(port) as redis:
         assert_equal(expected, content(redis))
         assert redis("FCALL", "f", 0) == 1
+
+
+def test_redis_cli_copies_the_functions_alone(tmp_path: Path) -> None:
+    with Cluster(tmp_path, 1) as cluster, cluster.wait_leader().client() as client:
+        client("SET", "a", 1)
+        client("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 1 end)")
+        command = ["redis-cli", "-p", str(cluster.wait_leader().port), "--functions-rdb", str(tmp_path / "f.rdb")]
+        subprocess.run(command, check=True, capture_output=True, timeout=100)
+    with RdbFile(str(tmp_path / "f.rdb")) as functions:
+        assert [type(record) for record in functions.records()] == [Library]
+
+
+OTHER_FILES = {
+    "valkey-9.rdb": rdb(80, key(b"a", payload(0, string(b"12")))),
+    "redis-6.aof": rdb(9, key(b"a", payload(0, string(b"11")))) + encode_command([b"INCR", b"a"]),
+}
+
+
+@pytest.mark.parametrize("name", OTHER_FILES)
+def test_the_files_of_other_servers(tmp_path: Path, name: str) -> None:
+    (tmp_path / name).write_bytes(OTHER_FILES[name])
+    with Cluster(tmp_path, 1) as cluster, cluster.wait_leader().client() as client:
+        finish(begin("import", tmp_path / name, "--at", f":{cluster.wait_leader().port}"))
+        assert client("GET", "a") == b"12"
 
 
 def test_append_only_files(tmp_path: Path) -> None:

@@ -152,5 +152,5 @@ def test_other_users_cannot_read_an_export(tmp_path: Path) -> None:
     file, left_over = tmp_path / "dump.rdb", tmp_path / "dump.rdb.part"
     left_over.touch()
     left_over.chmod(0o666)
-    export_file(file, "", Path(backup_of(MachineClient(), tmp_path / "backup")), "", False, False)
+    export_file(file, "", Path(backup_of(MachineClient(), tmp_path / "backup")), "", False)
     assert file.stat().st_mode & 0o027 == 0
