@@ -20,9 +20,9 @@ from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.math cimport INFINITY, asin, cos, fabs, sin, sqrt
 from libc.string cimport memcmp, memcpy, memset
 
-from raftkv.commands.replies import OK as _OK, Error as _Error, Pairs as _Pairs, Simple as _Simple
+from raftkv.commands.replies import OK as _OK, Error as _Error, Pairs as _Pairs, SetReply as _SetReply, Simple as _Simple
 
-cdef object OK = _OK, Error = _Error, Pairs = _Pairs, Simple = _Simple
+cdef object OK = _OK, Error = _Error, Pairs = _Pairs, SetReply = _SetReply, Simple = _Simple
 
 python = {}
 """Name -> the Python function. `has_compiled` fills this."""
@@ -200,9 +200,18 @@ cdef Py_ssize_t _encoded_bytes(object reply, bint resp3, int depth=0) except -2:
         return 5
     if reply is None:
         return 3 if resp3 else 5
-    if type(reply) is int and 0 <= reply <= INTEGER_MAX:
-        return 1 + _digits(reply) + 2
-    if type(reply) is list and depth < DEPTH_MAX:
+    if type(reply) is int and -INTEGER_MAX <= reply <= INTEGER_MAX:
+        size = reply
+        return 1 + (size < 0) + _digits(abs(size)) + 2
+    if type(reply) is Simple:
+        return PyBytes_Size(_status(reply.text))
+    if type(reply) is float:
+        return DOUBLE_BYTES_MAX
+    if depth >= DEPTH_MAX:
+        return -1
+    if type(reply) is SetReply:
+        return _encoded_bytes(reply.items, resp3, depth) if type(reply.items) is list else -1
+    if type(reply) is list:
         total = 1 + _digits(len(<list>reply)) + 2
         for item in <list>reply:
             size = _encoded_bytes(item, resp3, depth + 1)
@@ -210,23 +219,29 @@ cdef Py_ssize_t _encoded_bytes(object reply, bint resp3, int depth=0) except -2:
             if size < 0 or total > REPLIES_BYTES_MAX:
                 return -1
         return total
-    if type(reply) is Simple:
-        return PyBytes_Size(_status(reply.text))
-    if type(reply) is float:
-        return DOUBLE_BYTES_MAX
-    if type(reply) is Pairs and type(reply.items) is list and depth < DEPTH_MAX:
-        total = 1 + _digits(len(reply.items) * (1 if resp3 else 2)) + 2
+    if type(reply) is dict:
+        total = 1 + _digits(2 * len(<dict>reply)) + 2
+        for name, item in (<dict>reply).items():
+            total = _with_pair(total, name, item, resp3, depth)
+            if total < 0:
+                return -1
+        return total
+    if type(reply) is Pairs and type(reply.items) is list:
+        total = 1 + _digits(2 * len(reply.items)) + 2
         for pair in <list>reply.items:
             if type(pair) is not tuple or len(<tuple>pair) != 2:
                 return -1
-            total += 4 if resp3 else 0
-            for item in <tuple>pair:
-                size = _encoded_bytes(item, resp3, depth + 1)
-                total += size
-                if size < 0 or total > REPLIES_BYTES_MAX:
-                    return -1
+            total = _with_pair(total + (4 if resp3 else 0), (<tuple>pair)[0], (<tuple>pair)[1], resp3, depth)
+            if total < 0:
+                return -1
         return total
     return -1
+
+
+cdef Py_ssize_t _with_pair(Py_ssize_t total, first, second, bint resp3, int depth) except -2:
+    """Add the `_encoded_bytes` of two items to `total`. The result is -1 in the same cases."""
+    cdef Py_ssize_t one = _encoded_bytes(first, resp3, depth + 1), other = _encoded_bytes(second, resp3, depth + 1)
+    return -1 if one < 0 or other < 0 or total + one + other > REPLIES_BYTES_MAX else total + one + other
 
 
 cdef char *_put_header(char *out, char sign, Py_ssize_t number) noexcept:
@@ -258,9 +273,13 @@ cdef char *_put(char *out, object reply, bint resp3) except NULL:
         memcpy(out, b"_\r\n" if resp3 else b"$-1\r\n", size)
         return out + size
     if type(reply) is list:
-        out = _put_header(out, c'*', len(<list>reply))
-        for item in <list>reply:
-            out = _put(out, item, resp3)
+        return _put_items(out, c'*', reply, resp3)
+    if type(reply) is SetReply:
+        return _put_items(out, c'~' if resp3 else c'*', reply.items, resp3)
+    if type(reply) is dict:
+        out = _put_header(out, c'%' if resp3 else c'*', len(<dict>reply) * (1 if resp3 else 2))
+        for name, item in (<dict>reply).items():
+            out = _put(_put(out, name, resp3), item, resp3)
         return out
     if type(reply) is Simple:
         status = _status(reply.text)
@@ -283,7 +302,18 @@ cdef char *_put(char *out, object reply, bint resp3) except NULL:
             for item in <tuple>pair:
                 out = _put(out, item, resp3)
         return out
-    return _put_header(out, c':', reply)
+    size = reply
+    if size >= 0:
+        return _put_header(out, c':', size)
+    out[0] = c':'
+    return _put_header(out + 1, c'-', -size)
+
+
+cdef char *_put_items(char *out, char sign, list items, bint resp3) except NULL:
+    out = _put_header(out, sign, len(items))
+    for item in items:
+        out = _put(out, item, resp3)
+    return out
 
 
 cdef bytes _encode(list replies, Py_ssize_t start, Py_ssize_t stop, bint resp3):

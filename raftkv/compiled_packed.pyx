@@ -37,6 +37,7 @@ cdef enum:
     WORD_BYTES_MAX = 255
     BYTES_MAX = 2048
     SCORE_BYTES = 8
+    SHORT_RANGE_MAX = 256  # below LISTED_MAX, so that the reply is a plain list
 
 MEMBERS_MAX = WORDS_MAX
 
@@ -153,6 +154,14 @@ cdef inline Py_ssize_t _next_member(Packed packed, Py_ssize_t at) noexcept:
 
 cdef inline object _word(Packed packed, Py_ssize_t at):
     return PyBytes_FromStringAndSize(<char *>packed.data + at + 1, packed.data[at])
+
+
+cdef object _word_number(Packed packed, Py_ssize_t number):
+    """Return the word with this number, which must exist."""
+    cdef Py_ssize_t at = 0
+    for _ in range(number):
+        at = _behind(packed, at)
+    return _word(packed, at)
 
 
 cdef list _add_words(Packed packed, Py_ssize_t first, Py_ssize_t end, list words):
@@ -281,6 +290,12 @@ cdef Packed _peek(db, key, int kind):
     return None
 
 
+cdef object _peek_any_form(db, key, int kind):
+    """Like `_peek`, but also return a value of this kind that is not packed."""
+    value = db.peek_stored(key) if db.overdue else _get(db.values, key)
+    return value if value is not None and getattr(value, "type_name", None) == TYPE_NAMES[kind] else None
+
+
 cdef Packed _fetch(db, key, int kind, bint creates):
     """Like `_peek`, for a write. If `creates`, return an empty value for a missing key, which is not stored yet."""
     value = db.fetch_stored(key) if db.has_observers else _get(db.values, key)
@@ -330,8 +345,8 @@ cdef object _discard(db, list argv, int kind, name):
 
 def hget(db, list argv not None):
     """Also for a hash that is not packed."""
-    value = db.peek_stored(argv[1]) if db.overdue else _get(db.values, argv[1])
-    if value is None or getattr(value, "type_name", None) != "hash":
+    value = _peek_any_form(db, argv[1], HASH)
+    if value is None:
         return _in_python("hget", db, argv)
     return _value_of(<Packed>value, argv[2]) if type(value) is Packed else _get(value.members, argv[2])
 
@@ -372,6 +387,14 @@ cdef object _column(db, list argv, bint of_values, name):
         words.append(_word(packed, _behind(packed, at) if of_values else at))
         at = _next_member(packed, at)
     return words
+
+
+def hrandfield(db, list argv not None):
+    """Only without a count. It draws as `DictCollection.draw` does."""
+    cdef Packed packed = _peek(db, argv[1], HASH) if len(argv) == 2 else None
+    if packed is None:
+        return _in_python("hrandfield", db, argv)
+    return _word_number(packed, 2 * db.keyspace.read_random().randrange(_members(packed)))
 
 
 def hscan(db, list argv not None):
@@ -582,36 +605,81 @@ def zincrby(db, list argv not None):
 
 
 def zrange(db, list argv not None):
-    reply = _range_of_ranks(db, argv, False)
+    reply = _range_of_ranks(db, argv, None)
     return _in_python("zrange", db, argv) if reply is None else reply
 
 
-def _list(db, list argv not None, by=None, reverse=None):
-    reply = _range_of_ranks(db, argv, reverse) if by == b"RANK" else None
-    return _python["_list"](db, argv, by, reverse) if reply is None else reply
+def zrevrange(db, list argv not None):
+    reply = _range_of_ranks(db, argv, True)
+    return _in_python("zrevrange", db, argv) if reply is None else reply
 
 
-cdef object _range_of_ranks(db, list argv, bint reverse):
-    """Carry out ZRANGE or ZREVRANGE with no other option than WITHSCORES. Return None if this is no usual case."""
+cdef object _range_of_ranks(db, list argv, reverse):
+    """Carry out ZRANGE or ZREVRANGE for a short range of ranks, also if the set is not packed. `reverse` is None if an
+    option may set it. Return None if this is no usual case."""
     cdef int64_t first, end
-    cdef Py_ssize_t at = 0
-    cdef Packed packed = _peek(db, argv[1], SORTED_SET)
-    if (
-        packed is None
-        or not (len(argv) == 4 or (len(argv) == 5 and argv[4].upper() == b"WITHSCORES"))
-        or not _index_range(argv, _members(packed), &first, &end)
-    ):
+    cdef Py_ssize_t number, length
+    cdef bint with_scores = False
+    cdef list pairs
+    value = _peek_any_form(db, argv[1], SORTED_SET)
+    if value is None:
         return None
+    for number in range(4, len(argv)):
+        option = argv[number].upper()
+        if option == b"WITHSCORES":
+            with_scores = True
+        elif option == b"REV" and reverse is None:
+            reverse = True
+        else:
+            return None
+    length = len(value)
+    if not _index_range(argv, length, &first, &end) or end - first > SHORT_RANGE_MAX:
+        return None
+    if reverse:
+        first, end = length - end, length - first
+    if type(value) is Packed:
+        pairs = _in_order(<Packed>value)[first:end]
+    elif with_scores or reverse:
+        pairs = value.pairs(first, end)
+    else:
+        return value.names(first, end)
+    if reverse:
+        pairs.reverse()
+    return Pairs([(name, score) for score, name in pairs]) if with_scores else [name for _, name in pairs]
+
+
+cdef list _in_order(Packed packed):
+    """Return the sorted pairs (score, name)."""
+    cdef Py_ssize_t at = 0
     cdef list pairs = []
     while at < packed.size:
         pairs.append((_score_at(packed, at), _word(packed, at)))
         at = _next_member(packed, at)
     pairs.sort()
-    if reverse:
-        pairs.reverse()
-    if len(argv) == 4:
-        return [name for _, name in pairs[first:end]]
-    return Pairs([(name, score) for score, name in pairs[first:end]])
+    return pairs
+
+
+def zrank(db, list argv not None):
+    return _rank(db, argv, False, "zrank")
+
+
+def zrevrank(db, list argv not None):
+    return _rank(db, argv, True, "zrevrank")
+
+
+cdef object _rank(db, list argv, bint from_top, name):
+    """Also for a set that is not packed."""
+    cdef Py_ssize_t at
+    value = _peek_any_form(db, argv[1], SORTED_SET) if len(argv) == 3 else None
+    if value is None:
+        return _in_python(name, db, argv)
+    if type(value) is Packed:
+        at = _find(<Packed>value, argv[2])
+        place = None if at < 0 else _in_order(<Packed>value).index((_score_at(<Packed>value, at), argv[2]))
+    else:
+        score = _get(value.members, argv[2])
+        place = None if score is None else value.place((score, argv[2]))
+    return len(value) - 1 - place if from_top and place is not None else place
 
 
 def zrem(db, list argv not None):
@@ -679,6 +747,14 @@ def lrange(db, list argv not None):
     if packed is None or not _index_range(argv, packed.words, &first, &end):
         return _in_python("lrange", db, argv)
     return _add_words(packed, first, end, [])
+
+
+def lindex(db, list argv not None):
+    cdef int64_t index
+    cdef Packed packed = _peek(db, argv[1], LIST)
+    if packed is None or not _integer(argv[2], &index) or not -<int64_t>packed.words <= index < packed.words:
+        return _in_python("lindex", db, argv)
+    return _word_number(packed, index + packed.words if index < 0 else index)
 
 
 def llen(db, list argv not None):

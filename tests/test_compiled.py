@@ -22,7 +22,7 @@ from hypothesis import strategies as st
 import raftkv.clients.fast_path  # noqa: F401 - has a compiled function
 import raftkv.redis.machine as machine_module
 from raftkv import compiled
-from raftkv.commands.replies import OK, Error, Excerpt, NullArray, Pairs, Simple
+from raftkv.commands.replies import OK, Error, Excerpt, NullArray, Pairs, SetReply, Simple
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import NO_END
 from raftkv.redis.engine import database as database_module
@@ -112,7 +112,7 @@ REPLIES = st.recursive(
     st.one_of(
         st.sampled_from([OK, Simple("OK"), Simple("PONG"), Error("ERR no"), None, NullArray(), True, False, {1}, 1.5]),
         st.binary(max_size=20),
-        st.sampled_from([0, 9, 10, 99, 1023, 1024, 10**9, 10**9 + 1, 2**63, 2**70]),
+        st.sampled_from([-(10**9), -10, -1, 0, 9, 10, 99, 1023, 1024, 10**9, 10**9 + 1, 2**63, 2**70]),
         st.integers(),
         st.floats(),
         st.sampled_from(
@@ -121,7 +121,12 @@ REPLIES = st.recursive(
         st.integers(0, 10**15).map(float),
         st.sampled_from([8, 9, 10, 99, 100, 999, 1023, 1024, 49_140, 60_000, 3_000_000]).map(bytes),
     ),
-    lambda children: st.lists(children, max_size=4) | st.lists(st.tuples(children, children), max_size=5).map(Pairs),
+    lambda children: st.one_of(
+        st.lists(children, max_size=4),
+        st.lists(children, max_size=4).map(SetReply),
+        st.lists(st.tuples(children, children), max_size=5).map(Pairs),
+        st.dictionaries(st.binary(max_size=3) | st.integers(), children, max_size=5),
+    ),
     max_leaves=8,
 )
 

@@ -41,10 +41,10 @@ def unpacked_in(machine: RedisMachine) -> int:
 @pytest.mark.parametrize(
     ("write", "read"),
     [
-        ("hset k a 1", "hrandfield k"),
+        ("hset k a 1", "hrandfield k 1"),
         ("sadd k a", "sscan k 0"),
-        ("zadd k 1 a 2 b", "zrank k a"),
-        ("rpush k a", "lindex k 0"),
+        ("zadd k 1 a 2 b", "zcount k 1 2"),
+        ("rpush k a", "lpos k a"),
     ],
 )
 def test_only_the_collections_used_last_are_unpacked(write: str, read: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -62,10 +62,7 @@ def test_only_the_collections_used_last_are_unpacked(write: str, read: str, monk
 def test_a_collection_stays_packed_until_it_is_read_again() -> None:
     client = MachineClient()
     client.call(b"rpush", b"k", b"a")
-    assert [(client.call(b"lindex", b"k", b"0"), unpacked_in(client.machine)) for _ in range(2)] == [
-        (b"a", 0),
-        (b"a", 1),
-    ]
+    assert [(client.call(b"lpos", b"k", b"a"), unpacked_in(client.machine)) for _ in range(2)] == [(0, 0), (0, 1)]
 
 
 @pytest.mark.parametrize("is_overdue", [False, True])
@@ -75,13 +72,14 @@ def test_a_collection_stays_packed_until_it_is_read_again() -> None:
         "exists h; type h; expire h 9; ttl h; persist h; mget h; scan 0; memory usage h; randomkey",
         "get h; incr h; setnx h 1; set h 1 nx; msetnx h 1; llen h; sadd h a; xlen h",
         "hget h a; hkeys h; hvals h; hstrlen h a; hscan h 0; hscan h 0 count 5; httl h fields 1 a; lrange l 0 0",
+        "hrandfield h; lindex l -1; zrank z a; zrevrank z a; zrange z 0 0 rev withscores; zrevrange z 0 -1",
     ],
-    ids=["about keys", "of other types", "usual reads"],
+    ids=["about keys", "of other types", "usual reads", "more usual reads"],
 )
 def test_commands_that_unpack_nothing(lines: str, is_overdue: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(database, "SWEEP_KEYS_MAX", 0)
     client = MachineClient()
-    for line in ("hset h a 1", "rpush l a", "rpush ended a", "pexpire ended 1"):
+    for line in ("hset h a 1", "rpush l a", "zadd z 1 a", "rpush ended a", "pexpire ended 1"):
         client.call(*words(line))
     client.advance(int(is_overdue))
     for line in lines.split("; "):

@@ -19,8 +19,9 @@ from raftkv.machine.meter import Meter
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 
 FREQUENT: Final = (
-    *("get", "getrange", "strlen", "hget", "hexists", "hlen", "hstrlen", "llen", "lindex", "lrange"),
-    *("scard", "sismember", "zcard", "zcount", "zscore", "zrank", "zrevrank"),
+    *("get", "getrange", "strlen", "hget", "hexists", "hlen", "hstrlen", "hgetall", "hkeys", "hvals", "hrandfield"),
+    *("llen", "lindex", "lrange", "scard", "sismember"),
+    *("zcard", "zcount", "zscore", "zrank", "zrevrank", "zrange", "zrevrange", "zrangebyscore"),
 )
 """Reads whose first argument is their only key, and whose reply is empty, 0 or null if this key is missing."""
 

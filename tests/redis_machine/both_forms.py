@@ -33,11 +33,12 @@ hexists H N; hlen H; sadd S * N; sadd S * I; sadd S I; srem S * N; srem S * I; s
 zadd Z F N; zrem Z * N; zscore Z N; zcard Z; lpush L * V; rpush L * V; rpush L V; lpop L; rpop L; llen L; smembers S
 zincrby Z I N; zrange Z R R; zrevrange Z R R withscores; zrange Z R R rev; zrangebyscore Z R R; lrange L R R
 hkeys H; hvals H; hstrlen H N; hscan H 0; hscan H 0 count I; hscan H C novalues; hpttl H fields 1 N; httl H fields C * N
+hrandfield H; lindex L R; zrank Z N; zrevrank Z N; zrange Z R R rev withscores; zrevrange Z R R rev; zrevrange Z R R
 """
 OTHERS = """
 hsetnx H N V; hincrbyfloat H N F; hscan H 0 match N; hrandfield H C; spop S; spop S C; smove S S N
 srandmember S C; sscan S 0; sunionstore S S S; sinter S S; zadd Z * F N; zincrby Z F N; zrange Z 0 -1 withscores
-zpopmin Z; zrandmember Z C; zscan Z 0; zunionstore Z 2 Z S; zrank Z N; lpop L C; lmove L L left right
+zpopmin Z; zrandmember Z C; zscan Z 0; zunionstore Z 2 Z S; lpop L C; lmove L L left right
 ltrim L 1 C; lset L 0 V; sort L alpha by h*->1 get h*->2 get s*->1; sort S alpha store L; object encoding K; dump K
 type K; exists K K; mget K K; get K; set K V; del K; rename K K; copy K K replace; move K 1; pexpire K 50; pttl K
 scan 0 type hash; swapdb 0 1; hpexpire H 50 fields 1 N; hpersist H fields 1 N; hsetex H px 50 fields 1 N V

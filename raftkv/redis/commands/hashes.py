@@ -237,6 +237,7 @@ def hscan(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("hrandfield", -2, "readonly", keys="RO access", cost=costs.random_members)
+@has_compiled
 def hrandfield(db: Database, argv: list[bytes]) -> Reply:
     """With a positive count, the reply has each field at most once. With a negative count, it may repeat fields."""
     if len(argv) == 2:

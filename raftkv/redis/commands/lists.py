@@ -250,6 +250,7 @@ def _read_index(text: bytes, length: int) -> int | None:
 
 
 @command("lindex", 3, "readonly", keys="RO access", script_walk=10_000)
+@has_compiled
 def lindex(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], List)
     if found is None:

@@ -166,7 +166,12 @@ def zrange(db: Database, argv: list[bytes]) -> Reply:
     return as_replies(found.names(first, end))
 
 
+@command("zrevrange", -4, "readonly", keys="RO access")
 @has_compiled
+def zrevrange(db: Database, argv: list[bytes]) -> Reply:
+    return _list(db, argv, by=b"RANK", reverse=True)
+
+
 def _list(db: Database, argv: list[bytes], by: bytes | None = None, reverse: bool | None = None) -> Reply:
     options = _read_options(argv[4:], by, reverse, stores=False)
     find = _finder(db, options, argv[2], argv[3])
@@ -209,7 +214,6 @@ def _names(pairs: Iterable[Pair]) -> Iterator[Any]:
     return (name for _, name in pairs)
 
 
-command("zrevrange", -4, "readonly", keys="RO access")(partial(_list, by=b"RANK", reverse=True))
 command("zrangebyscore", -4, "readonly", keys="RO access")(partial(_list, by=b"SCORE", reverse=False))
 command("zrevrangebyscore", -4, "readonly", keys="RO access")(partial(_list, by=b"SCORE", reverse=True))
 command("zrangebylex", -4, "readonly", keys="RO access")(partial(_list, by=b"LEX", reverse=False))

@@ -177,7 +177,18 @@ def zcard(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("zrank", -3, "readonly fast", keys="RO access", new_options=(11, lambda argv: len(argv) > 3))
-def zrank(db: Database, argv: list[bytes], *, from_top: bool = False) -> Reply:
+@has_compiled
+def zrank(db: Database, argv: list[bytes]) -> Reply:
+    return _rank(db, argv, from_top=False)
+
+
+@command("zrevrank", -3, "readonly fast", keys="RO access", new_options=(11, lambda argv: len(argv) > 3))
+@has_compiled
+def zrevrank(db: Database, argv: list[bytes]) -> Reply:
+    return _rank(db, argv, from_top=True)
+
+
+def _rank(db: Database, argv: list[bytes], *, from_top: bool) -> Reply:
     """``ZRANK key member [WITHSCORE]``"""
     with_score = len(argv) > 3
     if with_score and (len(argv) > 4 or not db.keyspace.has_new_options):
@@ -191,11 +202,6 @@ def zrank(db: Database, argv: list[bytes], *, from_top: bool = False) -> Reply:
     place = found.place((score, argv[2]))
     rank = len(found) - 1 - place if from_top else place
     return [rank, score] if with_score else rank
-
-
-@command("zrevrank", -3, "readonly fast", keys="RO access", new_options=(11, lambda argv: len(argv) > 3))
-def zrevrank(db: Database, argv: list[bytes]) -> Reply:
-    return zrank(db, argv, from_top=True)
 
 
 @command("zscan", -3, "readonly", keys="RO access", cost=costs.scan_members, new_options=NAMES_ONLY_OPTION)

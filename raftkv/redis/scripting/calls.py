@@ -20,7 +20,7 @@ from raftkv.commands.replies import Error, LazyItems, Reply, Simple
 from raftkv.commands.rows import Row
 from raftkv.redis.commands import costs
 from raftkv.redis.engine.database import Database, Handler
-from raftkv.redis.engine.values import Collection
+from raftkv.redis.engine.values import Collection, Packed
 from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE
 from raftkv.users.rights import Rights
 from raftkv.users.rules import user_of
@@ -138,8 +138,8 @@ def _walking(handler: Handler, elements: int) -> Handler:
 def _drawing(handler: Handler) -> Handler:
     def draw(db: Database, argv: list[bytes]) -> Reply:
         count = parse_integer(argv[2]) if len(argv) > 2 else 1
-        value = db.peek(argv[1])
-        if count and isinstance(value, Collection):
+        value = db.peek_stored(argv[1])
+        if count and isinstance(value, (Collection, Packed)):
             db.keyspace.budget.spend(_DRAW_STEPS * (-count if count < 0 else min(count, costs.length_of(value))))
         return handler(db, argv)
 
