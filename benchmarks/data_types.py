@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import statistics
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final, NamedTuple, cast
 
 import typer
 
@@ -150,6 +151,8 @@ class Run:
 
     def _rates(self, peers: list[Peer], load: str, about: str) -> None:
         ports = [peer.main_port for peer in peers]
+        while any(b"rdb_bgsave_in_progress:1" in cast(bytes, ask(port, "INFO", "persistence")) for port in ports):
+            time.sleep(SECONDS)  # a snapshot of what was just written would slow down one server alone
         rounds = [[self._rate(port, load, seed) for port in ports] for seed in range(1, ROUNDS + 1)]
         name = load.replace("__key__", "name").replace("__score__", "score")
         print_row(f"`{name}` {about}: 1/s", [statistics.median(rates) for rates in zip(*rounds, strict=True)])
