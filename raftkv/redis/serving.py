@@ -16,15 +16,18 @@ from __future__ import annotations
 
 from collections import deque
 from functools import partial
+from heapq import heapify, heappop, heapreplace
 
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply
 from raftkv.machine.interface import Context, Waiter
 from raftkv.redis.commands.blocking import Wait, wait_of
 from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.versions import OLDEST_FIRST_SINCE
 from raftkv.redis.notifications import publishing_events
 
-_Queue = deque[tuple[Waiter, Wait]]
+_Queue = deque[tuple[int, Waiter, Wait]]
+"""Each client has its turn. Among the queues of one key, the lowest turn is served first."""
 
 
 class Serving:
@@ -41,16 +44,17 @@ class Serving:
 
     def begin(self) -> None:
         databases = self._keyspace.databases
-        waiting: _Queue = deque()
-        for waiter in self._context.waiters:
+        waiting: list[tuple[Waiter, Wait]] = []
+        is_queue_by_queue = self._keyspace.is_before(OLDEST_FIRST_SINCE)
+        for turn, waiter in enumerate(self._context.waiters):
             wait = wait_of(waiter.command)
             if wait is None or waiter.ticket in self._served or not 0 <= waiter.database < len(databases):
                 continue
             waiting.append((waiter, wait))
             for key in dict.fromkeys(wait.keys):
                 databases[waiter.database].begin_to_await(key, each_change=wait.needs_growth)
-                queues = self._queues.setdefault((waiter.database, key), {})
-                queues.setdefault(wait.kind, deque()).append((waiter, wait))
+                queue = self._queues.setdefault((waiter.database, key), {}).setdefault(wait.kind, deque())
+                queue.append((queue[0][0] if queue and is_queue_by_queue else turn, waiter, wait))
         for waiter, wait in waiting:
             found = first_ready_key(self._keyspace, waiter.database, wait)
             if found is not None and waiter.ticket not in self._served:
@@ -67,16 +71,21 @@ class Serving:
     def _serve_key(self, number: int, key: bytes) -> None:
         database = self._keyspace.databases[number]
         value = database.fetch(key)
-        for queue in self._queues.get((number, key), {}).values():
-            while queue:
-                if database.values.get(key) is not value:  # the last element takes the key with it
-                    return
-                waiter, wait = queue[0]
-                if waiter.ticket not in self._served:
-                    if not wait.is_ready(database, key):  # so there is nothing for the others in this queue either
-                        break
-                    self._serve(waiter, wait, key)
-                queue.popleft()
+        turns = [(queue[0][0], queue) for queue in self._queues.get((number, key), {}).values() if queue]
+        heapify(turns)
+        while turns and database.values.get(key) is value:  # the last element takes the key with it
+            queue = turns[0][1]
+            _, waiter, wait = queue[0]
+            if waiter.ticket not in self._served:
+                if not wait.is_ready(database, key):  # so there is nothing for the others in this queue either
+                    heappop(turns)
+                    continue
+                self._serve(waiter, wait, key)
+            queue.popleft()
+            if queue:
+                heapreplace(turns, (queue[0][0], queue))
+            else:
+                heappop(turns)
 
     def _serve(self, waiter: Waiter, wait: Wait, key: bytes) -> None:
         self._served.add(waiter.ticket)

@@ -47,6 +47,14 @@ def test_a_client_that_waits_for_many_elements_holds_up_nobody(three: Cluster) -
     assert many.receive() == NULL_ARRAY
 
 
+def test_clients_that_want_different_numbers_are_served_oldest_first(three: Cluster) -> None:
+    lines = "BLPOP jobs 0", "BLMOVEM jobs work LEFT RIGHT 0 EXACTLY 2 BULK", "BLPOP jobs 0"
+    first, second, third = (waiting(three, line) for line in lines)
+    three.connect().ask("RPUSH jobs a b c")
+    assert (first.receive(), second.receive()) == ([b"jobs", b"a"], [b"b", b"c"])
+    assert third.is_silent
+
+
 def test_a_repeated_blmovem_of_a_session_moves_nothing(three: Cluster) -> None:
     client = three.connect()
     once = f"RAFT.ONCE {client.ask('RAFT.SESSION OPEN')} 1 BLMOVEM jobs work LEFT RIGHT 0 EXACTLY 2 BULK"

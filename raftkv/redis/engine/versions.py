@@ -48,4 +48,7 @@ REDIS_7_4_SINCE: Final = 11
 CLAIM_WITHOUT_MINIMUM_SINCE: Final = 11
 """A claim with a minimum idle time of 0 also takes entries whose delivery lies in the future."""
 
+OLDEST_FIRST_SINCE: Final = 11
+"""Clients that wait for the same key are served oldest first, even if they want different things."""
+
 NEWEST: Final = 11
