@@ -565,8 +565,9 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "XREAD and XREADGROUP with MAXSIZE",
-        "the size of an entry is estimated: its words, 7 bytes for each of them, and 32 more",
-        "members count before the reply is written",
+        "bytes are counted as in RESP2, and without the two numbers of CLAIM. If no entry of a stream has room, the "
+        "reply leaves the stream out; Redis may name it without entries",
+        "all members must deliver the same entries, and an empty list would tell a consumer that nothing is pending",
     ),
     KeyDifference(
         "XCLAIM, XNACK",
@@ -771,9 +772,9 @@ NEWER_DIFFERENCES: Final = (
         "this is what Redis does",
     ),
     KeyDifference(
-        "SUNIONCARD, SDIFFCARD, LMOVEM, BLMOVEM",
-        "APPROX counts exactly. Within one list, all elements are taken before the first is pushed",
-        "they follow the documentation of Redis 8.10, and are compared with scripts on Redis 7.0",
+        "SUNIONCARD with APPROX",
+        "counts exactly",
+        "the exact number is a correct estimate",
     ),
     KeyDifference(
         "BYPOLYGON with corners far to the east and far to the west",

@@ -44,7 +44,7 @@ def as_in_redis_7(server: Server, argv: Argv, ours: Any, theirs: Any) -> Any:
     if line[0] == b"dump" and _same_expiring_hash(ours, theirs, server.kind):
         return ours
     theirs = _counters(ours, _fields(theirs, _lacking(ours))) if line[0] == b"xinfo" else _dump(line, ours, theirs)
-    theirs = _digits(line, ours, _object(line, ours, theirs, server.kind))
+    theirs = _digits(line, ours, _limits(line, ours, _object(line, ours, theirs, server.kind)))
     return _other_checks(line, ours, error_texts(ours, theirs, server.kind), server.kind)
 
 
@@ -82,6 +82,15 @@ def _object(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
             is_known |= (ours, theirs) in _HASHES_IN_VALKEY
         return ours if is_known else theirs
     return ours if line[:2] == [b"object", b"refcount"] and (ours, theirs) == (2**31 - 1, 1) else theirs
+
+
+def _limits(line: Argv, ours: Any, theirs: Any) -> Any:
+    """APPROX is an estimate there, and after MAXSIZE the last stream may have no entries."""
+    if line[0] == b"sunioncard" and b"approx" in line and type(ours) is type(theirs) is int:
+        return ours if abs(ours - theirs) <= 1 + ours // 30 else theirs
+    if b"maxsize" in line and type(ours) is type(theirs) is list and len(theirs) == len(ours) + 1:
+        return theirs if theirs[-1][1] else theirs[:-1]
+    return theirs
 
 
 def _digits(line: Argv, ours: Any, theirs: Any) -> Any:

@@ -11,7 +11,8 @@ import pytest
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.refusals import NO_SUCH_KEY, WRONG_TYPE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, KeyedReplies
-from raftkv.machine.internal_commands import configure_command
+from raftkv.machine.interface import Waiter
+from raftkv.machine.internal_commands import configure_command, exec_command
 from raftkv.redis.commands import costs, streams
 from raftkv.redis.commands.blocking import wait_of
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
@@ -199,8 +200,13 @@ CASES = cases(
             *FILLED,
             ("XREAD COUNT 2 MAXCOUNT 3 STREAMS s s s 0 4 0", KeyedReplies([(b"s", entries(1, 2)), (b"s", entries(5))])),
             ("XREAD MAXSIZE 1 STREAMS s s 0 0", read(*entries(1))),
-            ("XREAD MAXSIZE 100 STREAMS s 0", read(*entries(1, 2))),
-            ("XREADGROUP GROUP g ann MAXCOUNT 2 STREAMS s s 0 >", read(*entries(1, 2))),
+            ("XREAD MAXSIZE 73 STREAMS s 0", read(*entries(1, 2))),
+            ("XREAD MAXSIZE 74 STREAMS s 0", read(*entries(1, 2, 3))),
+            ("XREAD MAXSIZE 46 STREAMS s s 5 0", read(*entries(6))),
+            ("XREAD MAXSIZE 58 STREAMS s s 5 0", KeyedReplies([(b"s", entries(6)), (b"s", entries(1))])),
+            ("XGROUP CREATE t g 0 MKSTREAM", OK),
+            ("XREADGROUP GROUP g ann MAXCOUNT 2 STREAMS s s t 0 > >", read(*entries(1, 2))),
+            ("XINFO CONSUMERS t g", []),
             ("XNACK s g FAIL IDS 2 1 2", 2),
             ("XREADGROUP GROUP g bob MAXSIZE 1 CLAIM 50000 STREAMS s >", read(claimed(1, SINCE_1970, 2))),
             ("XREADGROUP GROUP g bob MAXSIZE 1 STREAMS s >", read(*entries(5))),
@@ -456,3 +462,16 @@ def test_a_waiting_claim_looks_at_a_repeated_stream_once() -> None:
     wait = wait_of(b"XREADGROUP GROUP g ann BLOCK 0 CLAIM 5 STREAMS s t s > > >".split())
     assert wait is not None
     assert wait.keys == [b"s", b"t"]
+
+
+@pytest.mark.parametrize(("version", "tickets"), [(10, [0, 2, 1]), (11, [0, 1, 2])])
+def test_the_order_in_which_the_clients_of_two_groups_are_served(version: int, tickets: list[int]) -> None:
+    client = MachineClient()
+    for group in "gh":
+        ask(client, f"XGROUP CREATE s {group} 0 MKSTREAM")
+    entry = context(client.index + 1)
+    entry.version = version
+    lines = (f"XREADGROUP GROUP {group} ann COUNT 1 BLOCK 0 STREAMS s >" for group in "ghg")
+    entry.waiters = [Waiter(ticket, 0, line.encode().split()) for ticket, line in enumerate(lines)]
+    client.machine.handle_write(entry, [exec_command([b"XADD s * f v".split()] * 2, {}, [])])
+    assert [ticket for ticket, _ in entry.served] == tickets

@@ -291,8 +291,8 @@ def _blmove(argv: list[bytes]) -> Wait:
 
 @_blocking("blmovem", -6, "write denyoom blocking", **lists.MOVING_BATCH)
 def _blmovem(argv: list[bytes]) -> Wait:
-    batch = lists.read_batch(argv[3:5], argv[6:])
-    return _MoveBatch(argv[1], argv[2], read_timeout(argv[5]), batch)
+    from_left, to_left = lists.read_side(argv[3]), lists.read_side(argv[4])
+    return _MoveBatch(argv[1], argv[2], read_timeout(argv[5]), lists.read_batch(from_left, to_left, argv[6:]))
 
 
 @_blocking("brpoplpush", 4, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2")

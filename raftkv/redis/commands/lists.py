@@ -180,15 +180,15 @@ class Batch(NamedTuple):
     keeps_order: bool = False
 
 
-def read_batch(sides: list[bytes], words: list[bytes]) -> Batch:
-    """Read ``LEFT|RIGHT LEFT|RIGHT`` and ``[COUNT|EXACTLY count OBO|BULK]``. Raises Refused."""
-    from_left, to_left = map(read_side, sides)
+def read_batch(from_left: bool, to_left: bool, words: list[bytes]) -> Batch:
+    """Read ``[COUNT|EXACTLY count OBO|BULK]``. Raises Refused."""
     match [word.upper() for word in words]:
         case []:
             return Batch(from_left, to_left)
-        case [b"COUNT" | b"EXACTLY" as how, text, b"OBO" | b"BULK" as order]:
+        case [b"COUNT" | b"EXACTLY" as how, text, order]:
             count = at_least(1, text, NO_COUNT)
-            return Batch(from_left, to_left, count if how == b"EXACTLY" else 1, count, order == b"BULK")
+            if order in (b"OBO", b"BULK"):
+                return Batch(from_left, to_left, count if how == b"EXACTLY" else 1, count, order == b"BULK")
     raise Refused(SYNTAX)
 
 
@@ -204,7 +204,7 @@ MOVING_BATCH: Final[dict[str, Any]] = {
 
 @command("lmovem", -5, "write denyoom", **MOVING_BATCH)
 def lmovem(db: Database, argv: list[bytes]) -> Reply:
-    return move_batch(db, argv[1], argv[2], read_batch(argv[3:5], argv[5:]))
+    return move_batch(db, argv[1], argv[2], read_batch(read_side(argv[3]), read_side(argv[4]), argv[5:]))
 
 
 def move_batch(db: Database, source_name: bytes, target_name: bytes, batch: Batch) -> Reply:

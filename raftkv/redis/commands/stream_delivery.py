@@ -73,22 +73,26 @@ def read_as_group(db: Database, options: ReadOptions) -> Reply:
         count = min(count, options.limits[0])
     claims = options.claim_ms is not None
     for name, stream, group, after in reads:
+        if room is not None:
+            if room.is_full:
+                break
+            room.begin(name)
         note_attempt(db, name, group, options.consumer)
-        if room is not None and room.is_full:
-            continue
         if after is not None:
             claims = False  # as in Redis, CLAIM is also ignored for the streams after this one
             note_consumer(db, name, group, options.consumer, is_active=False)
-            found.append((name, _deliver_again(db, stream, group, options.consumer, after, count, room)))
-            continue
-        if claims:
+            entries = _deliver_again(db, stream, group, options.consumer, after, count, room)
+        elif claims:
             entries = _claim(db, name, stream, group, options, count, room)
             new = _deliver(db, name, stream, group, options, count - len(entries), room)
             entries += [[stream_id_text(entry_id), as_replies(fields), 0, 0] for entry_id, fields in new]
         else:
             entries = as_replies(_deliver(db, name, stream, group, options, count, room))
-        if entries:
+        # An empty history tells the consumer that nothing is pending. So it must not stand for a lack of room.
+        if entries or (after is not None and not (room is not None and room.is_full)):
             found.append((name, entries))
+            if room is not None:
+                room.end(len(entries))
     return KeyedReplies(found) if found else NULL_ARRAY
 
 
@@ -122,7 +126,7 @@ def _deliver(
 
 def _deliver_again(
     db: Database, stream: Stream, group: ConsumerGroup, consumer: bytes, after: int, count: int, room: Room | None
-) -> Reply:
+) -> list[Reply]:
     """Deliver entries again that this consumer has not acknowledged. An entry that was deleted has no fields."""
     now_ms, entries = db.keyspace.log_time_ms, list[Reply]()
     delivered = list(islice(group.consumers[consumer].pending.items(after + 1), count))

@@ -98,30 +98,46 @@ class ReadOptions(NamedTuple):
 
 
 class Room:
-    """What MAXCOUNT and MAXSIZE leave for the rest of a reply. The first entry always has room."""
+    """What MAXCOUNT and MAXSIZE leave for the rest of a reply. As in Redis, the entry that reaches MAXSIZE is the last
+    one, so the first entry always has room. Bytes are counted as in RESP2, whatever the client speaks.
+
+    For each stream, call `begin` and `take`. Then call `end` if the reply has this stream."""
 
     def __init__(self, count: int, size_bytes: int) -> None:
         self._count, self._size_bytes = count, size_bytes
+        self._name_bytes = 0
         self._is_empty = True
 
     @property
     def is_full(self) -> bool:
-        return self._count <= 0
+        return self._count <= 0 or (self._size_bytes <= 0 and not self._is_empty)
+
+    def begin(self, name: bytes) -> None:
+        self._name_bytes = _header_bytes(2) + _word_bytes(name)
 
     def take(self, entries: Iterable[_E]) -> Iterator[_E]:
         """Yield the first entries, as far as there is room."""
         for entry in entries:
-            fields = entry[1] or ()
-            self._size_bytes -= _ENTRY_BYTES + _WORD_BYTES * len(fields) + sum(map(len, fields))
-            if self.is_full or (self._size_bytes < 0 and not self._is_empty):
-                self._count = 0
+            self._size_bytes, self._name_bytes = self._size_bytes - self._name_bytes, 0
+            if self.is_full:
                 return
+            entry_id, fields = entry
+            size = _header_bytes(-1) if fields is None else _header_bytes(len(fields)) + sum(map(_word_bytes, fields))
+            self._size_bytes -= _header_bytes(2) + _word_bytes(stream_id_text(entry_id)) + size
             self._count, self._is_empty = self._count - 1, False
             yield entry
 
+    def end(self, count: int) -> None:
+        """`count`: how many entries of this stream the reply has."""
+        self._size_bytes -= self._name_bytes + _header_bytes(count)
 
-_ENTRY_BYTES, _WORD_BYTES = 32, 7
-"""About what RESP needs for an entry without fields, and around each of its words."""
+
+def _header_bytes(length: int) -> int:
+    return len(str(length)) + 3
+
+
+def _word_bytes(word: bytes) -> int:
+    return len(str(len(word))) + len(word) + 5
 
 
 def read_options(argv: list[bytes], *, in_script: bool = False, has_new_options: bool = True) -> ReadOptions:
@@ -242,7 +258,9 @@ def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
         if stream is not None and stream.length and stream.newest_id > after:
             count = options.count_max
             if room is not None:
+                room.begin(name)
                 count = sum(1 for _ in room.take(islice(stream.entries(after + 1, ID_MAX), count)))
+                room.end(count)
             if count != 0:
                 found.append((name, range_reply(stream, after + 1, ID_MAX, count)))
     return KeyedReplies(found) if found else NULL_ARRAY

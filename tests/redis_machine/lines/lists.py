@@ -11,7 +11,8 @@ elements = st.lists(element, min_size=1, max_size=6)
 index = st.one_of(st.integers(-8, 8).map(lambda n: b"%d" % n), integer_text)
 side = st.sampled_from([b"LEFT", b"RIGHT", b"left", b"right", b"foo"])
 count = st.sampled_from([[], [], [b"0"], [b"1"], [b"2"], [b"100"], [b"-1"], [b"x"], [b"1", b"2"]])
-batch = words((st.sampled_from([b"COUNT", b"exactly"]), small_integer_text, st.sampled_from([b"OBO", b"bulk"])), most=1)
+order = st.sampled_from([b"OBO", b"bulk"] * 5 + [b"x"])
+batch = words((st.sampled_from([b"COUNT", b"exactly"]), small_integer_text, order), most=1)
 
 LINES: dict[str, st.SearchStrategy[Argv]] = {
     "lpush": line("lpush", key, elements),

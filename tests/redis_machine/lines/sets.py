@@ -11,6 +11,11 @@ number = st.integers(-3, 12).map(lambda n: b"%d" % n)
 member = st.one_of(number, number, number, value)
 members = st.lists(member, min_size=1, max_size=5)
 many = st.integers(505, 515).map(lambda count: [b"%d" % n for n in range(count)])
+numkeys = st.sampled_from([b"1", b"2", b"2", b"3", b"0", b"-1", b"x", b"9"])
+counted_keys = st.one_of(st.tuples(numkeys, keys), keys.map(lambda names: (b"%d" % len(names), names))).map(
+    lambda drawn: [drawn[0], *drawn[1]]
+)
+limit = (b"LIMIT", st.sampled_from([b"0", b"1", b"2", b"-1", b"x"]))
 counts = st.sampled_from([b"0", b"100000", b"-1", b"x", b"01"])
 
 LINES: dict[str, st.SearchStrategy[Argv]] = {
@@ -31,12 +36,9 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
         words((b"MATCH", pattern), most=1),
     ),
     "sinter": line("sinter", keys),
-    "sintercard": line(
-        "sintercard",
-        st.sampled_from([b"1", b"2", b"2", b"3", b"0", b"-1", b"x", b"9"]),
-        keys,
-        words((b"LIMIT", st.sampled_from([b"0", b"1", b"2", b"-1", b"x"])), b"LIMIT", most=1),
-    ),
+    "sintercard": line("sintercard", counted_keys, words(limit, b"LIMIT", most=1)),
+    "sunioncard": line("sunioncard", counted_keys, words(limit, b"LIMIT", b"APPROX", most=2)),
+    "sdiffcard": line("sdiffcard", counted_keys, words(limit, b"LIMIT", b"APPROX", most=2)),
     "sinterstore": line("sinterstore", key, keys),
     "sunion": line("sunion", keys),
     "sunionstore": line("sunionstore", key, keys),

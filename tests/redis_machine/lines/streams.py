@@ -65,6 +65,10 @@ claim = st.one_of(
     st.tuples(st.just(b"CLAIM"), st.just(b"999999999999"), st.just(b"COUNT"), small_integer_text).map(list),
 )
 """COUNT is not for entries that were just delivered: which of them is the oldest depends on two clocks."""
+whole_limit = words((b"MAXCOUNT", small_integer_text), (b"MAXSIZE", st.sampled_from(b"1 0 x 9999999".split())), most=2)
+exact_size = st.integers(1, 250).map(lambda size: [b"MAXSIZE", b"%d" % size])
+_IN_RESP2 = "eval", b"return redis.pcall(unpack(ARGV))", b"0"
+"""Runs a line in RESP2. In RESP3, Redis counts other bytes for MAXSIZE."""
 sender = words(
     (b"IDMP", st.sampled_from([b"p", b"q", b""]), field), (b"IDMPAUTO", st.sampled_from([b"p", b""])), most=2
 )
@@ -119,8 +123,10 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "xlen": line("xlen", key),
     "xrange": line("xrange", key, limit, limit, count),
     "xrevrange": line("xrevrange", key, limit, limit, count),
-    "xread": line(
-        "xread", count, st.one_of(streams, streams, st.sampled_from([[b"STREAMS", b"a"], [b"STREAMS", b"a", b"+"]]))
+    "xread": st.one_of(
+        line("xread", count, streams | st.sampled_from([[b"STREAMS", b"a"], [b"STREAMS", b"a", b"+"]])),
+        line("xread", count, whole_limit, streams),
+        line(*_IN_RESP2, b"xread", count, exact_size, streams | st.just(b"STREAMS a b a 0 0 0".split())),
     ),
     "xdel": line("xdel", key, ids),
     "xtrim": st.one_of(
@@ -141,6 +147,8 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
             group_streams,
         ),
         line("xreadgroup", b"GROUP", group, consumer, words(b"NOACK", most=1), claim, group_streams),
+        line("xreadgroup", b"GROUP", group, consumer, count, whole_limit, group_streams),
+        line(*_IN_RESP2, b"xreadgroup", b"GROUP", group, consumer, exact_size, group_streams),
     ),
     "xack": line("xack", key, group, ids),
     "xpending": line(
