@@ -14,7 +14,7 @@ import pytest
 
 from raftkv.clients.huge_replies import HugeReplySender
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error, Push, Reply, SetReply, Simple
+from raftkv.commands.replies import Error, LazyItems, Push, Reply, SetReply, Simple
 from raftkv.group.request import Responder
 from raftkv.net.event_loop import HOLD_MS
 from raftkv.wire import resp_encode
@@ -156,7 +156,7 @@ def test_other_clients_are_served_while_a_huge_reply_is_sent(
             "call_in_turn",
             lambda who: (waiting.append if isinstance(who, HugeReplySender) else call_in_turn)(who),
         )
-        of_machine: dict[str, Reply] = {"smembers s": SetReply([*members])}
+        of_machine: dict[str, Reply] = {"smembers s": SetReply(LazyItems(len(members), lambda: members))}
         desk.take().answer(*(of_machine.get(line, b"x") for line in lines if line.startswith(("get", "sm"))))
         client.send(b"get c".split())
         pieces = 1
