@@ -37,7 +37,7 @@ SEQUENCES ?= 100
 AGAINST ?= redis-server
 INPUTS ?= 20000
 
-.PHONY: help env run test test-long test-pure coverage applications differential hostile sanitize try-pythons try-lowest verify fix package bench sim sim-long clean
+.PHONY: help env run test test-long test-pure coverage applications differential hostile sanitize try-pythons try-lowest lint verify fix package bench sim sim-long clean
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 21
@@ -92,10 +92,12 @@ try-pythons: ## install a wheel with the oldest and the newest Python at hand, a
 try-lowest: env ## use raftkv with the lowest versions of its dependencies that pyproject.toml allows
 	@.ci/try-lowest "$(VENV)"
 
-verify: env ## check format, lint, types and layers; changes nothing
+lint: env
 	@"$(VENV)/bin/ruff" format --check .
 	@"$(VENV)/bin/ruff" check .
 	@"$(VENV)/bin/mypy"
+
+verify: lint ## check format, lint, types and layers; changes nothing
 	@$(PYTEST) tests/test_architecture.py
 
 fix: env ## correct what a tool can correct, and write the generated files
