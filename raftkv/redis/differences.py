@@ -565,9 +565,10 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "XREAD and XREADGROUP with MAXSIZE",
-        "bytes are counted as in RESP2, and without the two numbers of CLAIM. If no entry of a stream has room, the "
-        "reply leaves the stream out; Redis may name it without entries",
-        "all members must deliver the same entries, and an empty list would tell a consumer that nothing is pending",
+        "bytes are counted as in RESP2, and without the two numbers of CLAIM. More than 4 MB mean 4 MB. If no entry "
+        "of a stream has room, the reply leaves the stream out; Redis may name it without entries",
+        "all members count the bytes, and must deliver the same entries. An empty list would tell a consumer that "
+        "nothing is pending",
     ),
     KeyDifference(
         "XCLAIM, XNACK",
@@ -686,7 +687,7 @@ NEWER_DIFFERENCES: Final = (
     KeyDifference(
         "members of sets and sorted sets with a time to live",
         "do not exist",
-        "neither Redis 8.8 nor Valkey 9.1 has commands for them",
+        "neither Redis 8.10 nor Valkey 9.1 has commands for them",
     ),
     KeyDifference(
         "DUMP, FUNCTION DUMP",

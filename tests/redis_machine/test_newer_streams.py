@@ -13,7 +13,7 @@ from raftkv.commands.refusals import NO_SUCH_KEY, WRONG_TYPE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, KeyedReplies
 from raftkv.machine.interface import Waiter
 from raftkv.machine.internal_commands import configure_command, exec_command
-from raftkv.redis.commands import costs, streams
+from raftkv.redis.commands import costs, stream_reading, streams
 from raftkv.redis.commands.blocking import wait_of
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.machine import RedisMachine
@@ -475,3 +475,16 @@ def test_the_order_in_which_the_clients_of_two_groups_are_served(version: int, t
     entry.waiters = [Waiter(ticket, 0, line.encode().split()) for ticket, line in enumerate(lines)]
     client.machine.handle_write(entry, [exec_command([b"XADD s * f v".split()] * 2, {}, [])])
     assert [ticket for ticket, _ in entry.served] == tickets
+
+
+def test_counting_bytes_for_maxsize_is_work_and_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stream_reading, "SIZE_BYTES_MAX", 100_000)
+    client = MachineClient()
+    for _ in range(5):
+        ask(client, "XADD s *" + " f v" * 4000)
+
+    def read_with(limit: str) -> tuple[int, int]:
+        [(_, found)] = ask(client, f"XREAD {limit} 999999999 STREAMS s 0").items
+        return len(found), client.machine.keyspace.budget.steps // 1000
+
+    assert (read_with("MAXSIZE"), read_with("MAXCOUNT")) == ((2, 8), (5, 0))

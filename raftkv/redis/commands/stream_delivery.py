@@ -68,7 +68,7 @@ def read_as_group(db: Database, options: ReadOptions) -> Reply:
         reads.append((name, stream, group, None if start == ID_MAX else start))
     found: list[tuple[bytes, Reply]] = []
     count = min(options.count_max or INT64_MAX, DELIVERED_MAX)
-    room = None if options.limits is None else Room(*options.limits)
+    room = None if options.limits is None else Room(db.keyspace.budget, *options.limits)
     if options.limits is not None:
         count = min(count, options.limits[0])
     claims = options.claim_ms is not None

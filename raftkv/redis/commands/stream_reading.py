@@ -22,11 +22,17 @@ from raftkv.redis.commands import costs
 from raftkv.redis.commands.arguments import integer, option_pairs, remembering
 from raftkv.redis.commands.stream_ids import parse_id, parse_interval
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.limits import Budget
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, SECOND_RELEASE
 from raftkv.redis.types.stream import ID_MAX, Stream
 
 command: Final = Rows("stream", acl="stream", version=SECOND_RELEASE)
+
+SIZE_BYTES_MAX: Final = 4 * 1024 * 1024
+"""A higher MAXSIZE means this one. Otherwise one command could count the words of its streams for minutes."""
+_SIZE_STEPS: Final = 4
+"""The steps to count the bytes of an entry. Each field takes one more."""
 
 _E = TypeVar("_E", bound=tuple[int, list[bytes] | None])
 
@@ -103,8 +109,10 @@ class Room:
 
     For each stream, call `begin` and `take`. Then call `end` if the reply has this stream."""
 
-    def __init__(self, count: int, size_bytes: int) -> None:
-        self._count, self._size_bytes = count, size_bytes
+    def __init__(self, budget: Budget, count: int, size_bytes: int) -> None:
+        self._budget, self._count = budget, count
+        self._has_size = size_bytes < INT64_MAX
+        self._size_bytes = min(size_bytes, SIZE_BYTES_MAX) if self._has_size else size_bytes
         self._name_bytes = 0
         self._is_empty = True
 
@@ -113,7 +121,7 @@ class Room:
         return self._count <= 0 or (self._size_bytes <= 0 and not self._is_empty)
 
     def begin(self, name: bytes) -> None:
-        self._name_bytes = _header_bytes(2) + _word_bytes(name)
+        self._name_bytes = _array_bytes([name])
 
     def take(self, entries: Iterable[_E]) -> Iterator[_E]:
         """Yield the first entries, as far as there is room."""
@@ -121,9 +129,10 @@ class Room:
             self._size_bytes, self._name_bytes = self._size_bytes - self._name_bytes, 0
             if self.is_full:
                 return
-            entry_id, fields = entry
-            size = _header_bytes(-1) if fields is None else _header_bytes(len(fields)) + sum(map(_word_bytes, fields))
-            self._size_bytes -= _header_bytes(2) + _word_bytes(stream_id_text(entry_id)) + size
+            if self._has_size:
+                entry_id, fields = entry
+                self._size_bytes -= _array_bytes([stream_id_text(entry_id)]) + _array_bytes(fields)
+                self._budget.add(_SIZE_STEPS + len(fields or ()) // 2)
             self._count, self._is_empty = self._count - 1, False
             yield entry
 
@@ -136,8 +145,12 @@ def _header_bytes(length: int) -> int:
     return len(str(length)) + 3
 
 
-def _word_bytes(word: bytes) -> int:
-    return len(str(len(word))) + len(word) + 5
+def _array_bytes(words: list[bytes] | None) -> int:
+    """Return the size of an array of words in RESP2. Each word has its length, one sign and two line ends."""
+    if words is None:
+        return _header_bytes(-1)
+    lengths = list(map(len, words))
+    return _header_bytes(len(words)) + sum(lengths) + len("".join(map(str, lengths))) + 5 * len(words)
 
 
 def read_options(argv: list[bytes], *, in_script: bool = False, has_new_options: bool = True) -> ReadOptions:
@@ -252,7 +265,7 @@ def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
             )
         else:
             ids.append(parse_id(text))
-    room = None if options.limits is None else Room(*options.limits)
+    room = None if options.limits is None else Room(db.keyspace.budget, *options.limits)
     for name, after in zip(options.names, ids, strict=True):
         stream = db.peek_as(name, Stream)
         if stream is not None and stream.length and stream.newest_id > after:
