@@ -238,12 +238,14 @@ def _mpop(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
 
 
 def _lmove(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
-    """LMOVE, LMOVEM, RPOPLPUSH, and their forms that wait. The source and the target may be the same key."""
+    """LMOVE, LMOVEM, RPOPLPUSH, and their forms that wait. The source and the target may be the same key. Then
+    LMOVEM tells of its pop first, as in Redis."""
     popped, pushed = (b"r", b"l") if len(argv) < 5 else (argv[3].lower(), argv[4].lower())
     target, source = changes[0], changes[-1]
+    push = "l", "lpush" if pushed.startswith(b"l") else "rpush", target
+    pop = "l", "lpop" if popped.startswith(b"l") else "rpop", source
     yield from _new(target)
-    yield "l", "lpush" if pushed.startswith(b"l") else "rpush", target
-    yield "l", "lpop" if popped.startswith(b"l") else "rpop", source
+    yield from (pop, push) if argv[1] == argv[2] and argv[0].lower().endswith(b"movem") else (push, pop)
     if not source.exists:
         yield "g", "del", source
 

@@ -117,6 +117,18 @@ def test_every_writing_command_has_its_events() -> None:
     assert writing - without == set(EVENTS), "add the group of the command to _LETTERS in raftkv/redis/notifications.py"
 
 
+@pytest.mark.parametrize(
+    ("line", "events"),
+    [("LMOVE a a", [b"rpush", b"lpop"]), ("LMOVEM a b", [b"rpush", b"lpop"]), ("LMOVEM a a", [b"lpop", b"rpush"])],
+)
+def test_the_events_of_a_move_have_the_order_of_redis_8_10(line: str, events: list[bytes]) -> None:
+    machine, entry = RedisMachine(), context(2)
+    machine.handle_write(context(1), [b"RPUSH a 1 2".split()])
+    changes_of(machine).report_events("Kl", lambda channel, text: None)
+    machine.handle_write(entry, [f"{line} LEFT RIGHT".encode().split()])
+    assert [text for _, text, _ in entry.published] == events
+
+
 @pytest.mark.redis
 @pytest.mark.parametrize("family", FAMILIES)
 def test_random_commands_cause_the_same_events(redis_port: int, family: str) -> None:
