@@ -115,8 +115,8 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
             return True
         case [b"set", _, _, *options] if {b"nx", b"xx"} & set(options):
             return options[0] not in (b"nx", b"xx") and any(word.startswith(b"if") for word in options)
-        case [b"geosearch" | b"geosearchstore", *rest] if b"bypolygon" in rest:
-            return any(word.startswith((b"-1", b"17", b"18")) for word in rest)  # longitudes near the date line
+        case [b"geosearch" | b"geosearchstore", *rest] if b"bypolygon" in rest and any(map(_is_near_date_line, rest)):
+            return True
         case [b"restore", _, _, _, *_]:
             return kind == "valkey" and argv[3] in _DAMAGED
         case [b"hsetex", *_] if kind == "valkey":
@@ -125,6 +125,10 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
             has_odd_score = any(word.lstrip(b"(-").startswith((b"0x", b" ")) for word in words)
             return has_odd_score or any(word == b"limit" and text[:1] == b"-" for word, text in pairwise(words))
     return False
+
+
+def _is_near_date_line(longitude: bytes) -> bool:
+    return longitude.startswith((b"-1", b"17", b"18"))
 
 
 def _is_small_intset(members: list[bytes]) -> bool:
