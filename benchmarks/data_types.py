@@ -15,9 +15,10 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from math import inf
 from pathlib import Path
 from random import Random
-from typing import Annotated, Final, NamedTuple, cast
+from typing import Annotated, Final, NamedTuple
 
 import typer
 
@@ -30,9 +31,12 @@ from benchmarks.processes import stop_all
 from benchmarks.resp import RespClient, ask
 
 SIZE: Final = 1_000_000
-ROUNDS: Final = 5
+ROUNDS: Final = 9
 SECONDS: Final = 0.3
 SECONDS_MAX: Final = 300
+REST_SECONDS: Final = 0.1
+RESTING_SHARE: Final = 0.25
+"""The servers rest if they use less than this share of one core for REST_SECONDS."""
 ADDED_TOGETHER: Final = 1000
 POPPED_SHARE: Final = 25
 """One round removes at most one in this many members."""
@@ -150,10 +154,10 @@ class Run:
             client.command("SPOP", "set")  # the first one builds an index
 
     def _rates(self, peers: list[Peer], load: str, about: str) -> None:
-        ports = [peer.main_port for peer in peers]
-        while any(b"rdb_bgsave_in_progress:1" in cast(bytes, ask(port, "INFO", "persistence")) for port in ports):
-            time.sleep(SECONDS)  # a snapshot of what was just written would slow down one server alone
-        rounds = [[self._rate(port, load, seed) for port in ports] for seed in range(1, ROUNDS + 1)]
+        rounds = []
+        for seed in range(1, ROUNDS + 1):
+            wait_for_rest(peers)
+            rounds.append([self._rate(peer.main_port, load, seed) for peer in peers])
         name = load.replace("__key__", "name").replace("__score__", "score")
         print_row(f"`{name}` {about}: 1/s", [statistics.median(rates) for rates in zip(*rounds, strict=True)])
 
@@ -171,6 +175,15 @@ class Run:
         if result.errors or result.nils:
             raise GeneratorFailed(f"{load}: {result.first_error or 'some replies were nil'}")
         return result.ops_per_second
+
+
+def wait_for_rest(peers: list[Peer]) -> None:
+    """Servers go on working after a load: followers catch up, or a snapshot is written. That would slow down the next
+    one."""
+    before = -inf
+    while (used := sum(peer.cpu_seconds() for peer in peers)) - before > RESTING_SHARE * REST_SECONDS:
+        before = used
+        time.sleep(REST_SECONDS)
 
 
 def print_row(name: str, figures: list[float | None]) -> None:
