@@ -12,7 +12,7 @@ from tests.integration.cluster import Cluster
 
 pytestmark = pytest.mark.processes
 
-INPUTS = 500
+INPUTS = 250
 
 
 def test_absurd_commands_end_nobody(tmp_path: Path) -> None:

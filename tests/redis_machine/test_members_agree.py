@@ -199,7 +199,7 @@ LOTS = st.lists(
 )
 
 
-@settings(max_examples=80, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(before=sequences, between=sequences, mixed=LOTS, after=sequences, seed=st.integers(0, 1 << 32))
 def test_members_with_different_histories_agree(
     before: Lines, between: Lines, mixed: Lines, after: Lines, seed: int

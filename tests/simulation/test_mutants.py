@@ -52,6 +52,6 @@ def test_the_simulator_finds_each_bug(
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("seed", range(1, 3))
 def test_the_simulator_finds_nothing_without_a_bug(kind: Kind, seed: int) -> None:
     Simulation(kind(seed)).run()

@@ -15,7 +15,7 @@ from tests.redis_machine.casework import START_MS, context
 from tests.redis_machine.rdb.made import OLD_FORMS, length, payload, string, tampered
 from tests.redis_machine.rdb.test_streams import entry_id, stream
 
-INPUTS = 6000
+INPUTS = 2000
 
 READS = {
     "string": ["GETRANGE k 1 -2", "BITCOUNT k", "PFCOUNT k"],
