@@ -18,7 +18,7 @@ from tests.raft.harness import Cluster
 from tests.raft.schedule import TIMING, Schedule
 
 STEPS = 400
-SEEDS = range(60)
+SEEDS = range(120)
 SEEDS_FOR_MUTANTS = range(1000)
 """The first dozen seeds find most bugs. The search ends when one finds the bug."""
 
