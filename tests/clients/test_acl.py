@@ -653,8 +653,11 @@ def test_the_example_file(make_cluster: MakeCluster, name: str) -> None:
     }
     client = cluster.connect()
     assert client.ask(f"auth {name} CHANGE-ME-{list(lines).index(name) + 1}") == OK
-    denied = [line for line in lines[name] + refused[name] if "NOPERM" in str(client.ask(line))]
-    assert denied == list(refused[name])
+    for line in lines[name]:
+        reply = client.ask(line)
+        assert not (isinstance(reply, Error) and reply.text.startswith("NOPERM")), line
+    for line in refused[name]:
+        assert client.ask(line).text.startswith("NOPERM"), line
 
 
 # ---- the log of refusals
