@@ -178,8 +178,8 @@ class Run:
 
 
 def wait_for_rest(peers: list[Peer]) -> None:
-    """Servers go on working after a load: followers catch up, or a snapshot is written. That would slow down the next
-    one."""
+    """Servers go on working after a load: followers catch up, or a snapshot is written. This work would slow down
+    the next measurement."""
     before = -inf
     while (used := sum(peer.cpu_seconds() for peer in peers)) - before > RESTING_SHARE * REST_SECONDS:
         before = used

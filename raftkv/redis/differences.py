@@ -565,8 +565,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "XREAD and XREADGROUP with MAXSIZE",
-        "bytes are counted as in RESP2, and without the two numbers of CLAIM. More than 4 MB mean 4 MB. If no entry "
-        "of a stream has room, the reply leaves the stream out; Redis may name it without entries",
+        "bytes are counted as in RESP2, and without the two numbers of CLAIM. A MAXSIZE above 4 MB is lowered to "
+        "4 MB. If no entry of a stream has room, the reply leaves the stream out; Redis may name it without entries",
         "all members count the bytes, and must deliver the same entries. An empty list would tell a consumer that "
         "nothing is pending",
     ),

@@ -239,7 +239,7 @@ def _mpop(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
 
 def _lmove(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
     """LMOVE, LMOVEM, RPOPLPUSH, and their forms that wait. The source and the target may be the same key. Then
-    LMOVEM tells of its pop first, as in Redis."""
+    LMOVEM sends the pop event before the push event, as in Redis."""
     popped, pushed = (b"r", b"l") if len(argv) < 5 else (argv[3].lower(), argv[4].lower())
     target, source = changes[0], changes[-1]
     push = "l", "lpush" if pushed.startswith(b"l") else "rpush", target

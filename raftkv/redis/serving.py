@@ -27,7 +27,7 @@ from raftkv.redis.engine.versions import OLDEST_FIRST_SINCE
 from raftkv.redis.notifications import publishing_events
 
 _Queue = deque[tuple[int, Waiter, Wait]]
-"""Each client has its turn. Among the queues of one key, the lowest turn is served first."""
+"""(turn, client, what it waits for). Among the queues of one key, the client with the lowest turn is served first."""
 
 
 class Serving:
@@ -45,6 +45,7 @@ class Serving:
     def begin(self) -> None:
         databases = self._keyspace.databases
         waiting: list[tuple[Waiter, Wait]] = []
+        # In older entries, all clients of a queue share one turn. So the queues are served one after another.
         is_queue_by_queue = self._keyspace.is_before(OLDEST_FIRST_SINCE)
         for turn, waiter in enumerate(self._context.waiters):
             wait = wait_of(waiter.command)

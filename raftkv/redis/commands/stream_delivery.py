@@ -88,7 +88,7 @@ def read_as_group(db: Database, options: ReadOptions) -> Reply:
             entries += [[stream_id_text(entry_id), as_replies(fields), 0, 0] for entry_id, fields in new]
         else:
             entries = as_replies(_deliver(db, name, stream, group, options, count, room))
-        # An empty history tells the consumer that nothing is pending. So it must not stand for a lack of room.
+        # An empty history tells the consumer that nothing is pending. So leave the stream out if the reply is full.
         if entries or (after is not None and not (room is not None and room.is_full)):
             found.append((name, entries))
             if room is not None:

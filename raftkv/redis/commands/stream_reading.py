@@ -30,7 +30,7 @@ from raftkv.redis.types.stream import ID_MAX, Stream
 command: Final = Rows("stream", acl="stream", version=SECOND_RELEASE)
 
 SIZE_BYTES_MAX: Final = 4 * 1024 * 1024
-"""A higher MAXSIZE means this one. Otherwise one command could count the words of its streams for minutes."""
+"""A higher MAXSIZE is lowered to this limit. Otherwise one command could spend minutes counting bytes."""
 _SIZE_STEPS: Final = 4
 """The steps to count the bytes of an entry. Each field takes one more."""
 
@@ -121,6 +121,7 @@ class Room:
         return self._count <= 0 or (self._size_bytes <= 0 and not self._is_empty)
 
     def begin(self, name: bytes) -> None:
+        """Note the size of the stream's header. It counts only if the reply has this stream."""
         self._name_bytes = _array_bytes([name])
 
     def take(self, entries: Iterable[_E]) -> Iterator[_E]:
