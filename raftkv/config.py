@@ -16,7 +16,7 @@ import difflib
 import re
 import tomllib
 import typing
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from operator import attrgetter
 from pathlib import Path
 
@@ -125,6 +125,8 @@ def _build(base: Settings | None, given: Mapping[str, _Given]) -> Settings:
     """A copy of `base` (None: the defaults) with the given values."""
     values = {each.name: each.default if base is None else each.get(base) for each in SETTINGS}
     settings = _complete(_assemble(values | {name: each.value() for name, each in given.items()}))
+    if base is None:
+        settings = _fit_old_defaults(settings, given)
     for names, reason in _broken(settings):
         raise _blame(names, given, settings).wrong(reason)
     replaced = {each.old_name: name for name, each in given.items() if each.old_name}
@@ -137,6 +139,18 @@ def _complete(settings: Settings) -> Settings:
         return settings
     members = {settings.node.id: settings.peer.address}
     return dataclasses.replace(settings, cluster=dataclasses.replace(settings.cluster, members=members))
+
+
+def _fit_old_defaults(settings: Settings, given: Container[str]) -> Settings:
+    """A settings file for version 0.1.0 may have values that fit only its defaults. It must still start a member."""
+    raft, peer = settings.raft, settings.peer
+    too_short_ms = range(3 * old_names.HEARTBEAT_INTERVAL_MS, 3 * raft.heartbeat_interval_ms)
+    if "raft.heartbeat_interval_ms" not in given and raft.election_timeout_ms_min in too_short_ms:
+        raft = dataclasses.replace(raft, heartbeat_interval_ms=old_names.HEARTBEAT_INTERVAL_MS)
+    if "peer.frame_bytes_max" not in given and old_names.FRAME_BYTES_MAX <= peer.queue_bytes_max < peer.frame_bytes_max:
+        # The queue grows. The frame must not shrink, because all members need the same.
+        peer = dataclasses.replace(peer, queue_bytes_max=peer.frame_bytes_max)
+    return dataclasses.replace(settings, raft=raft, peer=peer)
 
 
 def _blame(names: tuple[str, ...], given: Mapping[str, _Given], settings: Settings) -> _Given:

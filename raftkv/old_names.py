@@ -15,6 +15,10 @@ SETTINGS: Final[Mapping[str, tuple[str, str]]] = {
 }
 """Old setting, as a flag spells it -> (new setting, its value as text). ``{}`` stands for the value of the old one."""
 
+HEARTBEAT_INTERVAL_MS: Final = 50
+FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
+"""The defaults of version 0.1.0 that are lower than today's. Other settings must fit them (`config.py`)."""
+
 MODULES: Final[Mapping[str, tuple[str, ...]]] = {
     "raftkv.machines.declared": ("raftkv.machine.declared.machine",),
     "raftkv.machines.digests": ("raftkv.machine.digests",),

@@ -16,6 +16,7 @@ import pytest
 
 from raftkv.config import load
 from raftkv.errors import ConfigError
+from raftkv.settings import DEFAULTS
 from tests.support.surface import attributes, program, server, signature
 
 DATA = Path(__file__).parent / "data"
@@ -80,8 +81,33 @@ def refused_setting(name: str, text: str) -> Iterator[str]:
     try:
         load(None, {"RAFTKV_" + name.replace(".", "_").upper(): text}, {})
     except ConfigError as error:
-        if error.reason.startswith(("no such setting", "must be ")):  # others concern a second setting
+        if "TLS needs a certificate" not in error.reason:  # in every version
             yield error.reason
+
+
+@pytest.mark.parametrize(("timeout_ms", "heartbeat_ms"), [(150, 50), (299, 50), (300, 100)])
+def test_an_election_timeout_that_fits_only_the_heartbeat_of_0_1_0(timeout_ms: int, heartbeat_ms: int) -> None:
+    flags = {"raft.election_timeout_ms_min": str(timeout_ms)}
+    assert load(None, {}, flags).raft.heartbeat_interval_ms == heartbeat_ms
+
+
+def test_a_queue_that_fits_only_the_frame_of_0_1_0() -> None:
+    peer = load(None, {}, {"peer.queue_bytes_max": "67108864"}).peer
+    assert peer.queue_bytes_max == peer.frame_bytes_max == DEFAULTS.peer.frame_bytes_max
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        {"raft.election_timeout_ms_min": "149"},
+        {"raft.election_timeout_ms_min": "200", "raft.heartbeat_interval_ms": "100"},
+        {"peer.queue_bytes_max": "67108863"},
+        {"peer.queue_bytes_max": "67108864", "peer.frame_bytes_max": "75497472"},
+    ],
+)
+def test_settings_that_fit_in_no_version_are_refused(flags: dict[str, str]) -> None:
+    with pytest.raises(ConfigError, match=r"three heartbeat intervals|must be at most"):
+        load(None, {}, flags)
 
 
 # ---- signatures
