@@ -18,10 +18,11 @@ import msgspec
 from raftkv.commands.replies import Reply
 from raftkv.group.admission import Admission
 from raftkv.group.events import Event
+from raftkv.group.log_time import Report
 from raftkv.group.outbound import Outbound
 from raftkv.group.request import PendingRequests, Request
 from raftkv.group.settings import GroupSettings
-from raftkv.group.state import ReplicatedState, Report
+from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import Context
 from raftkv.raft.node import Node
 from raftkv.raft.state import Role

@@ -136,7 +136,7 @@ class Proposer(Part):
     def index_after(self, deadline_ms: int) -> int:
         """The entry that must be applied before reads, because the machine has a deadline that has passed. This entry
         tells the machine the time, so that a read does not find a key that should be gone."""
-        if self.proposals.waiting and self._time.newest_ms >= deadline_ms:
+        if self.proposals.waiting and self._time.proposed_ms >= deadline_ms:
             return self._node.log.last_index  # an entry under way carries a time that is late enough
         return self._propose_time()
 
@@ -170,14 +170,14 @@ class Proposer(Part):
     ) -> int:
         """Append an entry. It names the waiting clients that it may serve."""
         time_ms = self._time.stamp()
-        date_ms = time_ms + self._time.date_ahead_ms
+        date_ms, lag_ms = time_ms + self._time.date_ahead_ms, self._time.date_lag_ms
         if waiters is None and self._waiting.clients:
             waiters = self._waiting.choose(self._node.log.last_index + 1, commands, databases)
         if waiters:
             system = system or any(waiter.session for waiter in waiters)
         origins, shares = _origins_of(requests)
         seed = self.group.random.getrandbits(63)
-        batch = Batch(time_ms, seed, commands, databases, system, date_ms, waiters or [], origins)
+        batch = Batch(time_ms, seed, commands, databases, system, date_ms, waiters or [], origins, lag_ms)
         index = self._node.propose(_encode_batch(batch))
         began_ns = self._state.meter.begin_long()
         self.proposals.waiting.append(Proposal(index, self._node.term, batch, requests, shares, began_ns))

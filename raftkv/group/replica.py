@@ -30,7 +30,7 @@ A command meets these files, in this order. Every other capability is a part (`p
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from random import Random
 from typing import Final
@@ -44,6 +44,7 @@ from raftkv.group.admission import Admission
 from raftkv.group.applier import Applier
 from raftkv.group.events import Event, MembersChanged, PeerConnected, RoleChanged
 from raftkv.group.forwarding import Router
+from raftkv.group.log_time import LogTime, Report
 from raftkv.group.part import Group, Tick
 from raftkv.group.parts.backups import Backups
 from raftkv.group.parts.callbacks import Callbacks, initialise
@@ -68,14 +69,14 @@ from raftkv.group.request import LONG_BYTES, Request, Responder, answer
 from raftkv.group.settings import GroupSettings
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.group.snapshots.manager import Snapshots
-from raftkv.group.state import LogTime, ReplicatedState, Report, recover_node
+from raftkv.group.state import ReplicatedState, recover_node
 from raftkv.group.status import GroupStatus, PeerStatus
 from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.versions import Versions
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership
-from raftkv.raft.messages import AppendReply, HeartbeatReply, RaftMessage
+from raftkv.raft.messages import AppendReply, Heartbeat, HeartbeatReply, RaftMessage
 from raftkv.raft.state import Role
 from raftkv.storage.applying import Applying
 from raftkv.storage.interface import LogStore, SnapshotStore, Write
@@ -120,6 +121,7 @@ class Replica:
         applying: Applying | None = None,
         skipped: Mapping[int, int] = NONE_SKIPPED,
         meter: Meter | None = None,
+        read_clock: Callable[[], int] | None = None,
     ) -> None:
         """members: the members that the cluster began with. Snapshot and log may have newer ones.
         report: called with exceptions that do not stop this member, of the machine and of work with snapshots.
@@ -127,6 +129,8 @@ class Replica:
         skipped: index -> term of the entries that an operator has had skipped (`raftkv recover`). More may be added
             later.
         meter: measures the commands. Without one they are only counted.
+        read_clock: reads the monotonic clock. The process may be paused at any moment, so the last `on_clock` may be
+            long ago. Deadlines and leases must not depend on it.
 
         Raises MemberFailed if the machine's `init` raises an exception, and StorageCorrupt if snapshot or log cannot be
         used.
@@ -138,7 +142,8 @@ class Replica:
         meter.know(self.commands)
         meter.on_raised = report
         machine.use_meter(meter)
-        self.state = state = ReplicatedState(machine, system_machine, members, LogTime(machine, report, now_ms), meter)
+        time = LogTime(machine, report, now_ms, read_clock)
+        self.state = state = ReplicatedState(machine, system_machine, members, time, meter)
         newest = next(iter(snapshots.list()), None)
         if newest is not None:
             state.restore(snapshots, newest)
@@ -209,6 +214,8 @@ class Replica:
         )
         for part in group.parts:
             group.handlers.update(part.messages())
+        if settings.raft.lease_drift_percent_max:
+            group.handlers[Heartbeat] = self._grant_lease
         forwarder, applying = self._router.forwarder, applying or Applying()
         self.applier = Applier(group, proposer.proposals, forwarder, submit_again, applying, skipped)
 
@@ -367,6 +374,11 @@ class Replica:
                 self.snapshots.take_inputs()
         else:
             raise ProtocolError(f"a {kind.__name__} does not belong on this link")
+
+    def _grant_lease(self, sender: int, heartbeat: Heartbeat) -> None:
+        """This member votes for nobody for a while from *now*, and the leader relies on that."""
+        self.on_clock(self.state.time.read_clock())
+        self.node.on_message(sender, heartbeat)
 
     def on_synced(self, sequence: int) -> None:
         """All disk writes up to number `sequence` are durable."""

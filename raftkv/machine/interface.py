@@ -148,6 +148,8 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     date_ms: Unix time in milliseconds, as exact as the leader knows it. Old entries have 0; their date is `time_ms`.
     waiters: clients that wait for keys of these commands, in the order in which they began to wait.
     origins: which commands other members have forwarded.
+    date_lag_ms: how far `date_ms` may be behind the leader's own date. Small errors are not corrected, and must not
+        count as time that has passed while all members were down (`group/log_time.py`).
     """
 
     time_ms: int
@@ -158,6 +160,7 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     date_ms: int = 0
     waiters: list[Waiter] = []
     origins: list[Origin] = []
+    date_lag_ms: int = 0
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):

@@ -17,7 +17,6 @@ from raftkv.member.effect_runner import EffectRunner
 from raftkv.member.job_thread import JobThread
 from raftkv.member.links import Links
 from raftkv.member.pulse_thread import PulseThread
-from raftkv.raft.messages import Heartbeat
 from raftkv.raft.state import Role
 from raftkv.wire.peer import Pulse
 
@@ -94,13 +93,6 @@ class Driver:
             self.replica.on_clock(now)
         return now
 
-    def on_heartbeat(self, peer_id: int, message: Heartbeat) -> None:
-        """Hand over a heartbeat of a leader that reads by lease. This member votes for nobody for a while from *now*,
-        and the leader relies on it. Since the clock was read for this pass, this process may have been stopped, or busy
-        with other connections."""
-        self.read_clock()
-        self.replica.on_message(peer_id, message)
-
     def _hear_pulses(self) -> None:
         """Tell the core which members are alive. A pulse counts only from a member to which there is a link. A leader
         whose messages cannot reach this member must be replaced, even if its pulses do."""
@@ -138,8 +130,7 @@ class Driver:
             has_more = replica.apply()
             if has_more or not replica.needs_turn:
                 break
-            # Applying may have taken long. New entries must not carry an old time, and a lease must still hold after
-            # the answers were read.
+            # Applying may have taken long. A lease must still hold after the answers were read.
             self.read_clock()
         if replica.group.events:
             for event in replica.take_events():

@@ -13,9 +13,10 @@ import msgspec
 
 from raftkv.cluster.backup import TAKE_ANOTHER, OnBytes
 from raftkv.errors import StorageCorrupt
+from raftkv.group.log_time import LogTime
 from raftkv.group.parts.callbacks import initialise
 from raftkv.group.snapshots.slices import Slices, all_slices
-from raftkv.group.state import LogTime, ReplicatedState, commands_of
+from raftkv.group.state import ReplicatedState, commands_of
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import Batch, Context, StateMachine
 from raftkv.machine.meter import Meter

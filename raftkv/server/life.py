@@ -48,7 +48,6 @@ from raftkv.member.pulse_thread import PulseThread
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import Listeners, accept_clients
 from raftkv.net.rate_limit import RateLimit
-from raftkv.raft.messages import Heartbeat
 from raftkv.raft.state import Role
 from raftkv.settings import Settings
 from raftkv.storage import disk_space
@@ -176,6 +175,7 @@ class MemberLife:
             applying=self._applying,
             skipped=self._skipped.terms,
             meter=Meter(clock.now_ns),
+            read_clock=clock.now_ms,
         )
         if self._applying is not None and plan.settings.storage.fsync == "always":
             check_log_end(self._applying, self.replica.node.log.last_index, plan.settings.node.data_dir)
@@ -193,8 +193,6 @@ class MemberLife:
             queue_bytes_max=plan.settings.peer.queue_bytes_max,
             log=plan.log,
         )
-        if plan.settings.raft.lease_drift_percent_max:
-            self._links.receivers[Heartbeat] = self._driver.on_heartbeat
         self._driver.links = self._links
         self._driver.pulses = self._pulses = PulseThread(
             plan.settings.raft, self._driver.make_pulse, lambda: self._driver.turned_ms

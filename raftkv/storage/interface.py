@@ -129,7 +129,7 @@ def check_snapshot_position(new: LogPosition, old: LogPosition) -> None:
 class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     """Describes a snapshot: the state after the entry (`index`, `term`). All members store the same values.
 
-    time_ms, date_ms: the two times of that entry (`machine.interface.Batch`).
+    time_ms, date_ms, date_lag_ms: the times of that entry (`machine.interface.Batch`).
     membership: the members as of that entry, encoded by `raft/membership.py`.
     machine, machine_version, cluster_id: only members of this cluster, whose state machine has this name and knows this
         version, can use the snapshot.
@@ -143,6 +143,7 @@ class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     machine_version: int
     cluster_id: str
     date_ms: int = 0
+    date_lag_ms: int = 0
 
     @property
     def taken_ms(self) -> int:

@@ -223,15 +223,18 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
     """Sent by each member to all others once a second (`group/parts/health.py`).
 
     date_ms: the Unix time of the sender's clock.
-    time_ms: the running time of the log (`group/state.py`), 0 if the sender does not know it yet.
+    time_ms: a lower bound of the running time (`group/log_time.py`), 0 if the sender does not know it yet.
     has_room: whether the sender's disk has room for entries (`group/parts/disk_room.py`).
     matches: member -> the last entry that is certainly on its disk. Only a leader fills it.
+    term, sampled_ms: those of the lower bound. Members before version 0.4.0 do not send them.
     """
 
     date_ms: _Milliseconds
     time_ms: _Milliseconds = 0
     has_room: bool = True
     matches: dict[int, int] = {}
+    term: Number = 0
+    sampled_ms: _Milliseconds = 0
 
 
 class Greeting(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=27):

@@ -10,8 +10,9 @@ from raftkv.cli.archive import machine_maker, state_at
 from raftkv.cli.commands import app
 from raftkv.cli.history import show_history
 from raftkv.errors import NotDone, StorageCorrupt, YourFault
+from raftkv.group.log_time import LogTime
 from raftkv.group.snapshots.slices import all_slices
-from raftkv.group.state import LogTime, ReplicatedState
+from raftkv.group.state import ReplicatedState
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import Batch
 from raftkv.machine.meter import Meter

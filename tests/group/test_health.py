@@ -82,3 +82,13 @@ def test_info_and_status_show_the_offsets(three: ReportingCluster) -> None:
     info = client.ask("INFO raft")
     assert f"raft_clock_offset_ms:{OFF_MS}\r\n" in str(info).replace("\\r\\n", "\r\n")
     assert f"raft_clock_offsets_ms:1={OFF_MS},2=0,3=0" in str(info)
+
+
+def test_late_messages_do_not_look_like_wrong_clocks(three: ReportingCluster) -> None:
+    """Otherwise the leader would set the date of its entries back, and a restart would count that as downtime."""
+    leader = three.cluster.replicas[1]
+    late = {member: three.cluster.replicas[member].health._health() for member in (2, 3)}
+    three.cluster.advance(5000)
+    for member, health in [*late.items()] * SAMPLES:
+        leader.on_message(member, health)
+    assert leader.health.clocks.offsets_ms == {1: 0, 2: 0, 3: 0}

@@ -60,3 +60,12 @@ def test_trigger_election_is_refused_while_a_lease_forbids_it(make_three: Callab
     assert isinstance(reply, Error)
     assert reply.text.startswith("TRYAGAIN no election: this member has promised member 1 not to stand for a moment")
     assert client.ask("SET a 1") == OK, "the member is still a follower"
+
+
+def test_a_lease_counts_from_when_the_heartbeat_was_received(three: Cluster) -> None:
+    """The follower is paused between reading its clock and reading the socket. If its promise counted from before, it
+    would vote for another leader while the old one still reads by lease."""
+    follower, later_ms = three.replicas[2], three.now_ms + 8000
+    follower.state.time.read_clock = lambda: later_ms
+    follower.on_message(1, Heartbeat(follower.node.term, 0, 1))
+    assert follower.node.no_vote_before_ms == later_ms + follower.node.settings.election_timeout_ms_min

@@ -2,22 +2,15 @@
 
 from __future__ import annotations
 
-from random import Random
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from raftkv.group.replica import Replica, Turn
-from raftkv.group.settings import GroupSettings
-from raftkv.machine.register import RegisterMachine
+from raftkv.group.replica import Turn
 from raftkv.member.driver import Driver
-from raftkv.raft.membership import Membership
-from raftkv.raft.messages import Heartbeat
-from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import Role
 from raftkv.storage.interface import Write
-from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
 
 
 class WritingReplica:
@@ -81,29 +74,6 @@ def test_a_follower_that_always_gets_new_entries_still_applies() -> None:
         replica.needs_turn = replica.can_answer = True
         driver.turn()
     assert done == ["write", "write", "apply", "write", "write", "apply"]
-
-
-def test_a_lease_counts_from_when_the_heartbeat_was_received(monkeypatch: pytest.MonkeyPatch) -> None:
-    """This member was stopped between the reading of its clock and that of the socket. Once, its promise counted from
-    before, and it voted for another leader while the old one still read by lease."""
-    member = Replica(
-        2,
-        Membership((1, 2, 3)),
-        machine=RegisterMachine(),
-        store=MemoryLogStore(),
-        snapshots=MemorySnapshotStore(),
-        settings=GroupSettings(raft=RaftSettings(lease_drift_percent_max=10)),
-        random=Random(1),
-        now_ms=0,
-    )
-    driver = driver_of(member, [])
-    pulses: Any = SimpleNamespace(heard=())
-    driver.pulses = pulses
-    times_ms = [9000, 1000]
-    monkeypatch.setattr("raftkv.member.driver.now_ns", lambda: times_ms.pop() * 1_000_000)
-    driver.read_clock()
-    driver.on_heartbeat(1, Heartbeat(1, 0, 1))
-    assert member.node.no_vote_before_ms == 9000 + member.group.settings.raft.election_timeout_ms_min
 
 
 def test_the_link_to_an_unreachable_machine_is_closed() -> None:

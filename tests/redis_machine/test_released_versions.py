@@ -148,14 +148,14 @@ def test_entries_have_the_form_of_old_logs() -> None:
     batch = Batch(5, 7, [[b"SET", b"a", b"1"]], {0: 3}, True, 9)
     without_waiters = b"\x96\x05\x07\x91\x93\xc4\x03SET\xc4\x01a\xc4\x011\x81\x00\x03\xc3\x09"
     without_origins = b"\x97" + without_waiters[1:] + b"\x90"
-    encoded = b"\x98" + without_origins[1:] + b"\x90"
+    without_date_lag = b"\x98" + without_origins[1:] + b"\x90"
+    encoded = b"\x99" + without_date_lag[1:] + b"\x00"
     assert msgspec.msgpack.encode(batch) == encoded, (
         "Old logs and older members have another form of Batch: add a new field only at the end, with a default that"
         " keeps the meaning of old entries, and give this test the new bytes beside the old ones."
     )
-    assert msgspec.msgpack.decode(encoded, type=Batch) == batch
-    assert msgspec.msgpack.decode(without_waiters, type=Batch) == batch
-    assert msgspec.msgpack.decode(without_origins, type=Batch) == batch
+    for form in (encoded, without_date_lag, without_origins, without_waiters):
+        assert msgspec.msgpack.decode(form, type=Batch) == batch
 
 
 def test_transactions_have_the_form_of_old_logs() -> None:

@@ -7,6 +7,7 @@ report one of these rules as broken.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from operator import attrgetter
 from random import Random
@@ -15,9 +16,10 @@ import msgspec
 import pytest
 
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.group import state
+from raftkv.group import log_time, state
 from raftkv.group.applier import Applier
 from raftkv.group.forwarding import Forwarder
+from raftkv.group.log_time import LogTime, LowerBound
 from raftkv.group.outbound import Outbound
 from raftkv.group.part import Group
 from raftkv.group.parts.greetings import Greeted, Greeter
@@ -35,7 +37,7 @@ from raftkv.group.snapshots import slices as slices_file
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.group.snapshots.receiver import SnapshotReceiver
 from raftkv.group.snapshots.sender import SnapshotSender, _Transfer
-from raftkv.group.state import LogTime, ReplicatedState, Report
+from raftkv.group.state import ReplicatedState
 from raftkv.group.system import sessions
 from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.sessions import NEW, Session, SessionLimits, Sessions, SessionWalk
@@ -230,6 +232,45 @@ def with_failovers(seed: int) -> Scenario:
         expiring=False,
         fault_interval_ms=(30, 200),
         faults={"break_link": 6, "crash_leader": 2, "pause_leader": 2, "isolate_leader": 2, "trigger_election": 2},
+    )
+
+
+def with_long_delays(seed: int) -> Scenario:
+    """Members are paused in the middle of a step, messages are seconds late, and leaders change. Dates are right."""
+    return Scenario(
+        seed=seed,
+        replica=GroupSettings(
+            raft=RaftSettings(election_timeout_ms_min=400, election_timeout_ms_max=800, heartbeat_interval_ms=100)
+        ),
+        duration_ms=20_000,
+        tick_ms=40,
+        frames=False,
+        clients=2,
+        think_us=(20_000, 200_000),
+        fault_interval_ms=(200, 1500),
+        faults={
+            "pause_in_step": 5,
+            "delay_messages": 2,
+            "crash_leader": 1,
+            "transfer_leader": 3,
+            "trigger_election": 2,
+        },
+    )
+
+
+def with_drifting_clocks(seed: int) -> Scenario:
+    return msgspec.structs.replace(
+        with_long_delays(seed), drift_ppm_max=50_000, fault_interval_ms=(3000, 5000), faults={"transfer_leader": 1}
+    )
+
+
+def restarting_with_right_dates(seed: int) -> Scenario:
+    """Each change of the leader sets the date of entries back by the travel time of a message."""
+    return msgspec.structs.replace(
+        with_long_delays(seed),
+        delay_us=(10_000, 15_000),
+        sync_us=(10, 100),
+        faults={"transfer_leader": 4, "crash_all": 1},
     )
 
 
@@ -432,25 +473,85 @@ def believes_its_own_clock(patch: pytest.MonkeyPatch) -> None:
     """A new leader begins with the date of its own clock, even if earlier entries have a later time."""
     lead = LogTime.lead
 
-    def naive(self: LogTime, date_ms: int, date_ms_min: int) -> None:
-        lead(self, date_ms, date_ms_min)
-        self.newest_ms = 0
-        self._advance_to(date_ms)
+    def naive(self: LogTime, term: int, wall_ahead_ms: int, wall_ahead_ms_min: int) -> None:
+        lead(self, term, wall_ahead_ms, wall_ahead_ms_min)
+        self.applied_ms, self._bound.ahead_ms = 0, wall_ahead_ms
 
     patch.setattr(LogTime, "lead", naive)
 
 
 def lives_by_dates(patch: pytest.MonkeyPatch) -> None:
-    """The running time follows the leader's date, and stands still while this date is behind. This was so in an early
-    version."""
+    """The running time follows the leader's date, and stands still while this date is behind."""
     on_date = HealthExchange.on_date
 
     def dated(self: HealthExchange, now_ms: int, date_ms: int) -> None:
         on_date(self, now_ms, date_ms)
-        self.group.state.time._ahead_ms = date_ms - now_ms
+        self.group.state.time._bound.ahead_ms = date_ms - now_ms
 
     patch.setattr(HealthExchange, "on_date", dated)
-    patch.setattr(LogTime, "on_told", lambda self, time_ms, by_leader: None)
+    patch.setattr(LogTime, "on_told", lambda self, term, sampled_ms, time_ms: None)
+
+
+def _goes_by_the_last_reading(patch: pytest.MonkeyPatch, name: str) -> None:
+    """Let a method of `LogTime` use the time at which the step began."""
+    original = getattr(LogTime, name)
+
+    def careless(self: LogTime, *arguments: int, **named: bool) -> object:
+        read_clock, self.read_clock = self.read_clock, lambda: self._clock_ms
+        result = original(self, *arguments, **named)
+        self.read_clock = read_clock
+        return result
+
+    patch.setattr(LogTime, name, careless)
+
+
+def compares_messages_with_an_old_clock(patch: pytest.MonkeyPatch) -> None:
+    """A member that was paused before it read its socket takes the pause for time by which the leader is ahead."""
+    _goes_by_the_last_reading(patch, "on_told")
+
+
+def compares_entries_with_an_old_clock(patch: pytest.MonkeyPatch) -> None:
+    """The same for the time in an entry."""
+    _goes_by_the_last_reading(patch, "on_applied")
+
+
+def stamps_with_an_old_clock(patch: pytest.MonkeyPatch) -> None:
+    """A leader that was paused before it read a client's socket counts the time to live from before the pause."""
+    _goes_by_the_last_reading(patch, "stamp")
+
+
+def goes_by_the_last_four_samples(patch: pytest.MonkeyPatch) -> None:
+    """Late messages push good samples out, and the samples of all terms count alike. So one member sets the time back
+    when it leads, and the next leader sets it forward again."""
+    samples: dict[int, tuple[LowerBound, deque[float]]] = {}
+
+    def add(self: LowerBound, term: int, sampled_ms: int, ahead_ms: float) -> None:
+        _, last = samples.setdefault(id(self), (self, deque([self.ahead_ms], maxlen=4)))
+        last.append(ahead_ms)
+        self.term, self.ahead_ms = max(self.term, term), max(last)
+
+    patch.setattr(LowerBound, "add", add)
+
+
+def keeps_samples_of_earlier_terms(patch: pytest.MonkeyPatch) -> None:
+    """A member takes the time of an earlier leader for a lower bound of the present leader's."""
+    add = LowerBound.add
+
+    def of_any_term(self: LowerBound, term: int, sampled_ms: int, ahead_ms: float) -> None:
+        self.term = max(self.term, term)
+        add(self, self.term, sampled_ms, ahead_ms)
+
+    patch.setattr(LowerBound, "add", of_any_term)
+
+
+def expects_no_drift(patch: pytest.MonkeyPatch) -> None:
+    """A follower with a fast clock keeps what it has gained."""
+    patch.setattr(log_time, "DRIFT_MAX", 0)
+
+
+def counts_the_error_of_a_date_as_downtime(patch: pytest.MonkeyPatch) -> None:
+    """After all members were down, the time jumps ahead by what the date of the last entry was behind."""
+    patch.setattr(LogTime, "applied_date_lag_ms", property(lambda self: 0, lambda self, value: None), raising=False)
 
 
 # ---- exactly once
@@ -605,19 +706,20 @@ def restores_no_time(patch: pytest.MonkeyPatch) -> None:
 
     def timeless(self: ReplicatedState, store: SnapshotStore, info: SnapshotInfo) -> None:
         restore(self, store, info)
-        self.time.newest_ms = self.time.applied_ms = self.time.now_ms = 0
+        self.time.applied_ms = self.time.now_ms = 0
 
     patch.setattr(ReplicatedState, "restore", timeless)
 
 
 def counts_the_uptime(patch: pytest.MonkeyPatch) -> None:
-    """A member that begins with a snapshot adds the uptime of its computer to the age of the snapshot."""
-    init = LogTime.__init__
+    """A member compares the times of entries with the moment when its computer was started."""
+    on_applied = LogTime.on_applied
 
-    def forgetful(self: LogTime, machine: StateMachine, report: Report, clock_ms: int) -> None:
-        init(self, machine, report, 0)
+    def forgetful(self: LogTime, term: int, time_ms: int, date_ms: int, lag_ms: int, *, is_sample: bool = True) -> None:
+        on_applied(self, term, time_ms, date_ms, lag_ms, is_sample=is_sample)
+        self._bound.add(term, time_ms, time_ms)
 
-    patch.setattr(LogTime, "__init__", forgetful)
+    patch.setattr(LogTime, "on_applied", forgetful)
 
 
 def sends_chunks_of_the_wrong_place(patch: pytest.MonkeyPatch) -> None:
@@ -891,6 +993,13 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     (matches_proposals_by_index_alone, with_snapshots, {"state machine safety", "linearizability", "bounded waiting"}),
     (believes_its_own_clock, draw_scenario, {"log time"}),
     (lives_by_dates, draw_scenario, {"time to live"}),
+    (compares_messages_with_an_old_clock, with_long_delays, {"time to live"}),
+    (compares_entries_with_an_old_clock, with_long_delays, {"time to live"}),
+    (stamps_with_an_old_clock, with_long_delays, {"time to live"}),
+    (goes_by_the_last_four_samples, with_long_delays, {"time to live"}),
+    (keeps_samples_of_earlier_terms, with_long_delays, {"time to live"}),
+    (expects_no_drift, with_drifting_clocks, {"time to live"}),
+    (counts_the_error_of_a_date_as_downtime, restarting_with_right_dates, {"time to live"}),
     (forgets_sessions_at_restart, with_sessions, {"exactly once", "linearizability", "state machine safety"}),
     (applies_again_what_it_forgot, with_sessions, {"exactly once", "linearizability"}),
     (repeats_without_looking, with_sessions, {"exactly once", "linearizability"}),
@@ -902,7 +1011,7 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     (says_installed_before_it_is, with_snapshots, {"durable before promised"}),
     (restores_no_sessions, with_snapshots, {"exactly once", "linearizability", "state machine safety"}),
     (restores_no_time, restarting_together, {"log time"}),
-    (counts_the_uptime, with_snapshots, {"running time"}),
+    (counts_the_uptime, with_snapshots, {"running time", "time to live"}),
     (sends_chunks_of_the_wrong_place, with_snapshots, {"liveness", "state machine safety"}),
     (takes_chunks_of_any_place, with_repeated_chunks, {"liveness", "state machine safety", "no exception"}),
     (takes_with_the_members_of_the_logs_end, with_changes, {"state machine safety"}),

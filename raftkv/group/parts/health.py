@@ -1,8 +1,8 @@
-"""What members tell each other once a second, and at once on a new link: their date, the running time, and whether
-their disks have room (`Health`). The leader also tells how far each member is.
+"""What members tell each other once a second, and at once on a new link or with a new leader: their date, the running
+time, and whether their disks have room (`Health`). The leader also tells how far each member is.
 
-A new leader has heard from every member that has voted for it. It knows the running time, or at least the dates by
-which to find it again (`state.py`).
+A link keeps its order. So a member knows the running time before it gets the entries of a term, and a new leader has
+heard from a quorum before its first entry is committed (`log_time.py`).
 
 A wrong date ends no key too early or too late. But EXPIREAT and people who read dates suffer from it, until the clocks
 of the other members are known. So a leader whose clock has been wrong for some seconds hands over to a member with a
@@ -12,16 +12,21 @@ difference.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import msgspec
 
-from raftkv.group.clocks import SAMPLES, Clocks
+from raftkv.group.clocks import NEAR_MS, SAMPLES, Clocks
 from raftkv.group.part import Group, Handlers, Part, Tick
+from raftkv.raft.state import Role
 from raftkv.wire.peer import Health
 
 INTERVAL_MS: Final = 1000
+
+LATE_MS: Final = NEAR_MS // 2
+"""The date in a message that is later than this would look like a wrong clock. The running time shows how late a
+message is."""
 
 WRONG_LOOKS_MIN: Final = SAMPLES + 1
 """A clock that was wrong at this many looks, one in each interval, is called wrong. Many wrong clocks are set right at
@@ -71,18 +76,14 @@ class HealthExchange(Part):
 
     # ---- dates
 
-    @property
-    def date_ms(self) -> int:
-        """The best date now."""
-        return self._node.now_ms + self.clocks.best_ahead_ms
-
     def on_date(self, now_ms: int, date_ms: int) -> None:
         """This member's clock showed the date `date_ms` (Unix time), and right after that the monotonic clock showed
         `now_ms`. Call this before any link is up, and then with each tick."""
         self.clocks.on_date(self._node.id, date_ms - now_ms)
 
     def on_lead(self) -> None:
-        self._time.lead(self.date_ms, self._node.now_ms + self.clocks.cautious_ahead_ms)
+        self._time.lead(self._node.term, self.clocks.best_ahead_ms, self.clocks.cautious_ahead_ms)
+        self.tell_all()
 
     # ---- the exchange
 
@@ -94,16 +95,24 @@ class HealthExchange(Part):
             self._links.send(peer, self._health())
 
     def _on_health(self, sender: int, health: Health) -> None:
-        self.clocks.on_date(sender, health.date_ms - self._node.now_ms)
+        node, time = self._node, self._time
+        if health.time_ms and not health.term and sender == node.leader_id:  # a leader before version 0.4.0
+            time.on_told(node.term, health.time_ms, health.time_ms)
+        elif health.time_ms and (health.term <= node.term or node.role is not Role.LEADER):
+            time.on_told(health.term, health.sampled_ms, health.time_ms)
+        if not health.time_ms or time.now_ms - health.time_ms < LATE_MS:
+            self.clocks.on_date(sender, health.date_ms - time.read_clock())
         (self.without_room.discard if health.has_room else self.without_room.add)(sender)
         self.matches = health.matches or self.matches
-        if health.time_ms:
-            self._time.on_told(health.time_ms, by_leader=sender == self._node.leader_id)
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        if self._node.leader_id is not None:
+            self.tell_all()
 
     def on_tick(self, tick: Tick) -> None:
         node = self._node
         if node.leads_and_is_ready:
-            self._time.correct_date(self.date_ms)
+            self._time.correct_date(self.clocks.best_ahead_ms)
         if node.now_ms >= self._due_ms:
             self._due_ms = node.now_ms + INTERVAL_MS
             self.tell_all()
@@ -119,7 +128,8 @@ class HealthExchange(Part):
         date_ms = self._node.now_ms + self.clocks.own_ahead_ms
         progress = self._node.progress if self._node.leads_and_is_ready else {}
         matches = {member: each.match for member, each in progress.items()}
-        return Health(max(0, date_ms), self._time.now_ms if self._time.is_known else 0, self.has_room, matches)
+        term, sampled_ms, time_ms = self._time.tell()
+        return Health(max(0, date_ms), time_ms, self.has_room, matches, term, sampled_ms)
 
     # ---- wrong clocks
 

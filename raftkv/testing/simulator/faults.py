@@ -132,6 +132,9 @@ class Faults:
     def _duration_us(self) -> int:
         return self._random.choice((5_000, 50_000, 300_000, 900_000)) + self._random.randrange(10_000)
 
+    def _seconds_us(self) -> int:
+        return self._random.randint(300_000, 6_000_000)
+
     # ---- the network
 
     def partition(self) -> None:
@@ -171,6 +174,14 @@ class Faults:
         for sender, receiver in pairs:
             self._network.heal(sender, receiver)
 
+    def delay_messages(self) -> None:
+        """Let the messages to or from one member arrive seconds late."""
+        member = self._leader() if self._random.random() < 0.3 else self._any()
+        duration_us, is_sender = self._seconds_us(), self._random.random() < 0.5
+        self._events.record("delay", member.id, is_sender, duration_us)
+        for other in sorted(self._members.keys() - {member.id}):
+            self._network.delay(*((member.id, other) if is_sender else (other, member.id)), duration_us)
+
     def break_link(self) -> None:
         a, b = self._random.sample(sorted(self._members), 2)
         self._network.break_link(a, b)
@@ -204,6 +215,12 @@ class Faults:
     def _pause(self, member: SimulatedMember) -> None:
         member.pause()
         self._schedule.after(self._duration_us(), member.resume)
+
+    def pause_in_step(self) -> None:
+        """Pause a member between any two of its actions, often right after it has read its clock."""
+        member = self._leader() if self._random.random() < 0.3 else self._any()
+        duration_us = self._seconds_us() if self._random.random() < 0.5 else self._duration_us()
+        member.pause_in_step(self._random.choice((0, self._random.randrange(40))), duration_us)
 
     def compute(self) -> None:
         """Keep one member busy, as a long read or the parsing of a large command does."""

@@ -1,4 +1,4 @@
-"""One simulated member: a real `Replica` with a simulated disk, network and clock. It is driven as `member/clock.py`
+"""One simulated member: a real `Replica` with a simulated disk, network and clock. It is driven as `member/driver.py`
 drives a real one.
 
 Everything that reaches a member goes to its inbox. A moment later one step handles all of the inbox: the inputs, then a
@@ -6,7 +6,8 @@ tick if one is due, then turns until nothing is left to do.
 
   busy      A long command runs. Inputs wait. The member still sends pulses, until it has been busy for
             `Scenario.stall_ms_max`.
-  paused    The process is stopped (SIGSTOP). Inputs wait, and no pulses are sent.
+  paused    The process is stopped (SIGSTOP). Inputs wait, and no pulses are sent. This may happen in the middle of a
+            step, which then goes on with the time that it had read.
   crashed   The process is gone. Only its disk remains.
 
 The member's clocks run on in all three states.
@@ -15,7 +16,7 @@ The member's clocks run on in all three states.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random
@@ -51,6 +52,9 @@ TURNS_MAX = 1000
 class Observer:
     """Is told everything that a simulated member does. Each invariant is one, and overrides what it needs."""
 
+    def on_submit(self, commands: list[list[bytes]]) -> None:
+        """A client sends `commands` to a member."""
+
     def on_start(self, member: SimulatedMember) -> None:
         """The member's process has started, with what its disk had."""
 
@@ -74,8 +78,7 @@ def _input(
 
     def put(member: SimulatedMember, /, *given: _Given.args, **named: _Given.kwargs) -> None:
         if (replica := member.replica) is not None:
-            # Clients' commands come last, as in the real event loop.
-            inbox = member._submitted if handle.__name__ == "submit" else member._inbox
+            inbox = member._submitted if handle.__name__ == "_submit" else member._inbox
             inbox.append(partial(handle, member, replica, *given, **named))
             member._wake()
 
@@ -137,8 +140,11 @@ class SimulatedMember:
         self._links: dict[int, SimulatedLink] = {}
         self._pulses: dict[int, tuple[SimulatedLink, Pulse, int]] = {}
         """Peer -> (link, its newest pulse, when the pulse arrived)."""
-        self._inbox: list[Callable[[], None]] = []
-        self._submitted: list[Callable[[], None]] = []
+        self._inbox: deque[Callable[[], None]] = deque()
+        self._submitted: deque[Callable[[], None]] = deque()
+        self._rest_of_step: Iterator[bool] | None = None
+        self._pauses_after: tuple[int, int] | None = None
+        """After how many more actions the process is paused, and for how many microseconds."""
         self._woken = False
         self._ticked_ms = 0
         self._synced_sequence = 0
@@ -188,6 +194,7 @@ class SimulatedMember:
             settings=self._scenario.replica,
             random=Random(self._random.getrandbits(64)),
             now_ms=self._ticked_ms,
+            read_clock=self.clock.now_ms,
         )
         self.replica.health.on_date(self._ticked_ms, self.clock.wall_ms())
         self.replica.comparison.check.tell = _require_equal_states
@@ -206,7 +213,8 @@ class SimulatedMember:
         self.life += 1
         self.paused = False
         self.disk.crash()
-        self._inbox, self._submitted, self._links, self._pulses = [], [], {}, {}
+        self._inbox, self._submitted, self._links, self._pulses = deque(), deque(), {}, {}
+        self._rest_of_step = self._pauses_after = None
         self._synced_sequence = 0
         self._promises.clear()
         self._busy_until_us = 0
@@ -228,7 +236,12 @@ class SimulatedMember:
             self._events.record("pause", self.id)
             self.paused = True
 
+    def pause_in_step(self, actions: int, duration_us: int) -> None:
+        """Pause for `duration_us` after so many further `actions` of steps. 0: right after reading the clock."""
+        self._pauses_after = actions, duration_us
+
     def resume(self) -> None:
+        self._pauses_after = None
         if self.paused:
             self._events.record("resume", self.id)
             self.paused = False
@@ -297,24 +310,46 @@ class SimulatedMember:
         self._woken = False
         if self.replica is None or self.paused:
             return
-        inbox, self._inbox, self._submitted = self._inbox + self._submitted, [], []
+        step, self._rest_of_step = self._rest_of_step or self._actions(self.replica), None
+        for has_sent in step:
+            if self._pauses_after is None:
+                continue
+            actions, duration_us = self._pauses_after
+            self._pauses_after = (actions - 1, duration_us) if actions else None
+            if not actions:
+                self._rest_of_step = step
+                self.pause()
+                self._schedule.after(duration_us, self.resume)
+                if not has_sent:
+                    return
+                break
+        for observer in self._observers:
+            observer.after_step(self)
+
+    def _actions(self, replica: Replica) -> Iterator[bool]:
+        """Take one step. Yields after each action whether the observers have seen all its writes and messages."""
         now_ms = self.clock.now_ms()
-        self._hear_pulses(self.replica)
-        self.replica.on_clock(now_ms)
-        for handle in inbox:
-            handle()
+        self._hear_pulses(replica)
+        replica.on_clock(now_ms)
+        yield False
+        while inbox := self._inbox or self._submitted:  # clients' commands come last, as in the real event loop
+            inbox.popleft()()
+            yield False
         if now_ms - self._ticked_ms >= self._scenario.tick_ms // 2:
             self.awake_ms += min(now_ms - self._ticked_ms, 2 * self._scenario.tick_ms)
             self._ticked_ms = now_ms
-            self.replica.health.on_date(now_ms, self.clock.wall_ms())
-            self.replica.on_tick(now_ms)
-        self._turns(self.replica)
-        for event in self.replica.take_events():
+            date_ms = self.clock.wall_ms()
+            yield False
+            replica.health.on_date(self.clock.now_ms(), date_ms)
+            replica.on_tick(now_ms)
+            yield False
+        yield from self._turns(replica)
+        for event in replica.take_events():
             self.on_event(self, event)
-        if self.replica.effects.has_input:
-            self._begin_effects(self.replica)
-        for observer in self._observers:
-            observer.after_step(self)
+        if replica.effects.has_input:
+            self._begin_effects(replica)
+        if self._inbox or self._submitted:
+            self._wake()
 
     def _send(self, sends: Sequence[tuple[int, PeerMessage]]) -> None:
         for peer, message in sends:
@@ -323,16 +358,21 @@ class SimulatedMember:
                 observer.on_send(self, peer, message)
             self._network.send(self.id, peer, message, self._links.get(peer))
 
-    def _turns(self, replica: Replica) -> None:
+    def _turns(self, replica: Replica) -> Iterator[bool]:
         for _ in range(TURNS_MAX):
             if not replica.needs_turn and not replica.can_answer:
                 return
-            replica.on_clock(self.clock.now_ms())
             if replica.needs_turn:
-                self._carry_out(replica.turn())
+                turn = replica.turn()
+                yield False
+                self._carry_out(turn)
+                yield True
             if replica.apply():
                 self._wake()
                 return
+            yield True
+            replica.on_clock(self.clock.now_ms())
+            yield True
         raise RuleBroken("a step ends", f"member {self.id} took {TURNS_MAX} turns")
 
     def _carry_out(self, turn: Turn) -> None:
@@ -444,11 +484,16 @@ class SimulatedMember:
         """Make the member take a snapshot, as BGSAVE does."""
         replica.snapshots.request(replica.applied)
 
+    def submit(self, kind: Kind, commands: list[list[bytes]], database: int, responder: Responder) -> None:
+        """Hand in a client's commands. All of them use the same `database`."""
+        for observer in self._observers:
+            observer.on_submit(commands)
+        self._submit(kind, commands, database, responder)
+
     @_input
-    def submit(
+    def _submit(
         self, replica: Replica, kind: Kind, commands: list[list[bytes]], database: int, responder: Responder
     ) -> None:
-        """Hand in a client's commands. All of them use the same `database`."""
         size_bytes = sum(len(argument) for argv in commands for argument in argv)
         databases = dict.fromkeys(range(len(commands)), database) if database else {}
         system = any(map(replica.system_machine.is_system, commands))

@@ -108,6 +108,13 @@ class Network:
                 # Deliver now. Later they would be overtaken by messages that are on the way.
                 self._members[receiver].on_arrival(sender, link, what)
 
+    def delay(self, sender: int, receiver: int, duration_us: int) -> None:
+        """Hold back what `sender` sends to `receiver` on their link, but not its pulses, for `duration_us`."""
+        link = self._links.get(_pair(sender, receiver))
+        if link is not None:
+            stream = link.streams[sender]
+            stream.floor_us = max(stream.floor_us, self._schedule.now_us + duration_us)
+
     def heal_all(self) -> None:
         for sender, receiver in sorted(self._cut):
             self.heal(sender, receiver)

@@ -112,6 +112,8 @@ ALL_FAULTS = {
 
 SLOW_MACHINES = {"compute": 2, "compute_leader": 4, "compute_all": 1}
 
+LONG_DELAYS = {"pause_in_step": 6, "delay_messages": 3}
+
 SNAPSHOT_FAULTS = {"fail_job": 4}
 
 OPERATORS = {"change_members": 4, "transfer_leader": 3, "take_snapshot": 2}
@@ -132,6 +134,7 @@ def draw_scenario(seed: int) -> Scenario:
     transactions_random = Random(f"transactions of {seed}")
     sessions_random = Random(f"sessions/{seed}")
     waiting_random = Random(f"waiting clients/{seed}")
+    delays = Random(f"long delays/{seed}").choice(({}, {}, LONG_DELAYS))
     # With `datagrams` the pieces of a snapshot are large: a piece that overtakes another one, which no real link
     # allows, costs a long wait each time.
     chunk_bytes = files_random.choice((400, 1 << 18) if datagrams else (20, 100, 1 << 18))
@@ -146,7 +149,7 @@ def draw_scenario(seed: int) -> Scenario:
         spares=operators_random.choice((0, 0, 1, 2)),
         machine=choice(("redis", "redis", "redis", "register")),
         replica=_draw_settings(random, sessions_random, operators_random, reading_random, chunk_bytes),
-        duration_ms=choice((1500, 2500, 4000)),
+        duration_ms=choice((1500, 2500, 4000)) * (3 if delays else 1),
         tick_ms=choice((10, 20, 40)),
         delay_us=choice(((50, 300), (100, 2000), (500, 15_000))),
         datagrams=datagrams,
@@ -169,7 +172,8 @@ def draw_scenario(seed: int) -> Scenario:
         faults=_some_of(ALL_FAULTS, random, random.randint(2, len(ALL_FAULTS)))
         | _some_of(OPERATORS, operators_random, operators_random.choice((0, 0, 1, 3)))
         | files_random.choice(({}, {}, SNAPSHOT_FAULTS))
-        | slowness_random.choice(({}, {}, SLOW_MACHINES)),
+        | slowness_random.choice(({}, {}, SLOW_MACHINES))
+        | delays,
     )
 
 

@@ -68,7 +68,7 @@ class Simulation:
         self.network = Network(self.schedule, self.random, scenario)
         ids = range(1, scenario.members + 1)
         founders = Membership.founding({member_id: f"member{member_id}:1" for member_id in ids})
-        self.observed = ObservedCluster(founders, scenario.replica)
+        self.observed = ObservedCluster(founders, scenario, self.schedule)
         observers = [self.observed, *(kind(self.observed) for kind in ALL_INVARIANTS)]
         self.members = {
             member_id: SimulatedMember(

@@ -13,6 +13,7 @@ from raftkv.testing.simulator.invariants.log_matching import LogMatching
 from raftkv.testing.simulator.invariants.log_time import LogTimeIsMonotonic
 from raftkv.testing.simulator.invariants.membership_in_force import MembershipInForce
 from raftkv.testing.simulator.invariants.state_machine_safety import StateMachineSafety
+from raftkv.testing.simulator.invariants.time_to_live import TimeToLive
 
 ALL_INVARIANTS: tuple[type[Invariant], ...] = (
     ElectionSafety,
@@ -22,6 +23,7 @@ ALL_INVARIANTS: tuple[type[Invariant], ...] = (
     LeaderCompleteness,
     StateMachineSafety,
     LogTimeIsMonotonic,
+    TimeToLive,
     MembershipInForce,
     BoundedWaiting,
 )

@@ -9,14 +9,15 @@ first event that breaks its rule.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import ClassVar
+from typing import ClassVar, NoReturn
 
-from raftkv.group.settings import GroupSettings
 from raftkv.raft.membership import Membership, decode_membership, majority
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.storage.interface import Write
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.member import Observer, SimulatedMember
+from raftkv.testing.simulator.scenario import Scenario
+from raftkv.testing.simulator.schedule import Schedule
 
 
 class ObservedCluster(Observer):
@@ -27,8 +28,10 @@ class ObservedCluster(Observer):
     leaders    term -> id of the member that led it
     """
 
-    def __init__(self, founders: Membership, settings: GroupSettings) -> None:
-        self.settings = settings
+    def __init__(self, founders: Membership, scenario: Scenario, schedule: Schedule) -> None:
+        self.scenario = scenario
+        self.settings = scenario.replica
+        self.schedule = schedule
         self.founders = founders
         self.memberships = [founders]
         """Every membership that any member ever had in its log."""
@@ -65,4 +68,7 @@ class Invariant(Observer):
     def require(self, condition: bool, what: str) -> None:
         """Raise RuleBroken with the text `what` unless `condition` holds."""
         if not condition:
-            raise RuleBroken(self.name, what)
+            self.fail(what)
+
+    def fail(self, what: str) -> NoReturn:
+        raise RuleBroken(self.name, what)

@@ -1,0 +1,269 @@
+"""The two times of the log. The leader chooses both for each entry.
+
+The *running time* decides when keys, fields, sessions and the deadlines of a state machine expire. It begins as Unix
+time, and then follows monotonic clocks. So setting a clock can neither expire a key early nor keep it alive.
+
+**The rule.** Between two committed entries, the running time advances by no more than the real time does, apart from
+the drift of clocks. So a time to live lasts at least its length from the moment when the client sent the command. It
+holds whatever is paused or late, for these reasons:
+
+1. Within a term, the running time is the leader's monotonic clock plus a constant. The leader reads the clock when it
+   makes an entry, so after the commands have arrived (`stamp`).
+2. Each other member keeps a `LowerBound` of this time. Entries and `Health` messages are its samples. A sample is
+   compared only with a clock that is read after the sample has arrived. Delays and pauses then make it too low, never
+   too high. So the highest sample counts, and a late one does no harm.
+3. A new leader begins at its lower bound, after it has applied all earlier entries (`lead`). So the time of a term may
+   be behind that of the term before, and samples of an earlier term prove nothing.
+
+Members tell each other their bounds, also when they learn of a new leader (`parts/health.py`). So a change of the
+leader delays deadlines only by the travel time of the quickest messages.
+
+**After a restart**, a member has only old entries as samples. If no other member tells a new leader more, dates tell
+how long the members were down. Only then can a wrong date break the rule.
+
+The *date* is Unix time, as right as the members' clocks are together (`clocks.py`). It serves EXPIREAT, EXPIRETIME, and
+everything that people read. The date of an entry is its running time plus a fixed difference, which the leader changes
+only if the date would be wrong by more than DATE_ERROR_MS_MAX. So a client that sets a deadline as a date reads exactly
+the same date back.
+
+Keys expire by the time of entries alone. If the running time has passed the machine's next deadline, the leader first
+commits an empty batch with the new time, and then answers reads. Otherwise a client could see a key gone on one leader,
+and back on the next.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import floor
+from typing import Final
+
+import msgspec
+
+from raftkv.errors import Fatal
+from raftkv.machine.interface import StateMachine
+
+Report = Callable[[str, Exception], None]
+"""Takes an exception that does not stop the member, and the name of the work that has raised it."""
+
+DRIFT_MAX: Final = 1 / 8
+"""The monotonic clocks of two members may differ in speed by this share. chrony slews a clock by up to a twelfth."""
+
+ROUNDING_MS: Final = 1
+"""Clocks are read in whole milliseconds. So the difference of two clocks may seem larger than it is by this much."""
+
+DATE_ERROR_MS_MAX: Final = 100
+
+STUCK_DEADLINE_MS: Final = 1000
+"""How often a machine is told the time while its deadline has passed and does not move."""
+
+_LONG_AGO_MS: Final = -(2.0**62)
+
+
+class LowerBound(msgspec.Struct, gc=False):
+    """The running time of the leader of `term` is at least this member's monotonic clock plus `ahead_ms`.
+
+    sampled_ms: the newest sample. Since then the bound has followed the clocks of other members than the leader.
+    """
+
+    term: int = -1
+    sampled_ms: int = 0
+    ahead_ms: float = _LONG_AGO_MS
+
+    def add(self, term: int, sampled_ms: int, ahead_ms: float) -> None:
+        """Take in another bound. Of two in the same term, the older one loses what clocks may have drifted between
+        their samples. Otherwise a fast clock would gain time for weeks, and expire new keys at once when it leads."""
+        if term > self.term:
+            self.term, self.sampled_ms, self.ahead_ms = term, sampled_ms, ahead_ms
+        elif term == self.term:
+            drift_ms = (sampled_ms - self.sampled_ms) * DRIFT_MAX
+            if drift_ms > 0:
+                self.sampled_ms = sampled_ms
+                self.ahead_ms -= drift_ms
+            else:
+                ahead_ms += drift_ms
+            if ahead_ms > self.ahead_ms:
+                self.ahead_ms = ahead_ms
+
+
+class LogTime:
+    def __init__(
+        self, machine: StateMachine, report: Report, clock_ms: int, read_clock: Callable[[], int] | None = None
+    ) -> None:
+        """`clock_ms`: the time on this member's monotonic clock. `read_clock` reads this clock anew. Without it, time
+        stands still between two calls of `on_clock`."""
+        self.now_ms = 0
+        """The running time at the last reading of the clock. Never below `applied_ms`."""
+
+        self.proposed_ms = 0
+        """The running time of the newest entry that this leader has proposed."""
+
+        self.applied_ms = 0
+        """The running time of the last applied entry. It is the same on every member."""
+
+        self.applied_date_ahead_ms = 0
+        """The date of the last applied entry minus its running time."""
+
+        self.date_ahead_ms = 0
+        """The difference that this member, while it leads, adds to the running time of an entry to get its date."""
+
+        self.applied_date_lag_ms = self.date_lag_ms = 0
+        """`Batch.date_lag_ms` of the last applied entry, and of the entries that this leader proposes."""
+
+        self._clock_ms = clock_ms
+        self.read_clock = read_clock or (lambda: self._clock_ms)
+        self._bound = LowerBound()
+        self._told = LowerBound()
+        """The same without the entries. Those may be hours old, whereas a member that tells the time knows it."""
+
+        self._own_term = -1
+        """The term in which this member has led last. It needs no samples of that term."""
+
+        self._machine = machine
+        self._report = report
+        self._deadline_ms: int | None = None
+        self._deadline_is_known = False
+        """Whether the machine was asked for its deadline since the last entry. A leader needs the deadline in every
+        turn."""
+
+        self._told_deadline_ms: int | None = None
+        """The machine's deadline when it was last told the time. It is not told again for the same deadline before
+        `_tell_again_ms`."""
+        self._tell_again_ms = 0
+        self._said_stuck = False
+
+    @property
+    def applied_date_ms(self) -> int:
+        """The date of the last applied entry."""
+        return self.applied_ms + self.applied_date_ahead_ms
+
+    @property
+    def date_ms(self) -> int:
+        """The date now, on the leader."""
+        return self.now_ms + self.date_ahead_ms
+
+    @property
+    def _is_known(self) -> bool:
+        """Whether this member has led, or was told the time, in the term of its last entry or later."""
+        return self._told.term >= max(self._bound.term, 0)
+
+    # ---- how the running time moves on
+
+    def on_clock(self, clock_ms: int) -> None:
+        """This member's monotonic clock shows `clock_ms`."""
+        self._clock_ms = clock_ms
+        now_ms = clock_ms + floor(self._bound.ahead_ms)
+        self.now_ms = now_ms if now_ms > self.applied_ms else self.applied_ms
+
+    def on_applied(self, term: int, time_ms: int, date_ms: int, date_lag_ms: int, *, is_sample: bool = True) -> None:
+        """An entry of `term` with these times is being applied, or a snapshot that ends with such an entry. The times
+        of a snapshot are no sample: they may be from an earlier term than its last entry."""
+        self.applied_ms = time_ms
+        self.applied_date_ahead_ms = date_ms - time_ms
+        self.applied_date_lag_ms = date_lag_ms
+        self._deadline_is_known = False
+        if term != self._own_term:
+            clock_ms = self.read_clock()
+            self._bound.add(term, time_ms, time_ms - clock_ms - ROUNDING_MS if is_sample else _LONG_AGO_MS)
+            self.on_clock(clock_ms)
+
+    def on_told(self, term: int, sampled_ms: int, time_ms: int) -> None:
+        """Another member has sent what its `tell` has returned."""
+        if term != self._own_term:
+            clock_ms = self.read_clock()
+            for bound in (self._bound, self._told):
+                bound.add(term, sampled_ms, time_ms - clock_ms - ROUNDING_MS)
+            self.on_clock(clock_ms)
+
+    def tell(self) -> tuple[int, int, int]:
+        """Return this member's bound for the others: its term, its newest sample, and the running time that it gives
+        now. All are 0 if this member knows only entries."""
+        bound = self._bound if self._is_known else self._told
+        time_ms = max(0, self._clock_ms + floor(bound.ahead_ms))
+        return max(0, bound.term), time_ms if bound.term == self._own_term else bound.sampled_ms, time_ms
+
+    def lead(self, term: int, wall_ahead_ms: int, wall_ahead_ms_min: int) -> None:
+        """This member leads `term` from now on, and has applied all entries of earlier terms. The date is probably
+        `wall_ahead_ms` ahead of its monotonic clock, and not less than `wall_ahead_ms_min`."""
+        clock_ms = self.read_clock()
+        ahead_ms = max(self._bound.ahead_ms, self.applied_ms - clock_ms)
+        if not self._is_known:
+            # A date before the date of the last entry proves nothing. The running time then goes on from that entry.
+            # This also repairs old logs, whose only time was a date: it could be years ahead.
+            #
+            # The running time never moves ahead of the date here. Otherwise clocks that differ by seconds would add
+            # these seconds again and again, if different members led after several restarts.
+            dated_ms: float = wall_ahead_ms_min - max(0, self.applied_date_ahead_ms + self.applied_date_lag_ms)
+            if self._told.term >= 0:  # the time of an earlier term is no lower bound, but it limits a wrong date
+                dated_ms = min(dated_ms, self._told.ahead_ms)
+            ahead_ms = max(ahead_ms, dated_ms)
+        self._own_term = term
+        self._bound, self._told = LowerBound(term, 0, ahead_ms), LowerBound(term, 0, ahead_ms)
+        self.on_clock(clock_ms)
+        self._told_deadline_ms = None  # the entry with this deadline may be lost
+        self.proposed_ms = 0  # so may the entries that it proposed when it led before
+        self.date_ahead_ms = self.applied_date_ahead_ms
+        self.correct_date(wall_ahead_ms)
+
+    # ---- the times of new entries
+
+    def correct_date(self, wall_ahead_ms: int) -> None:
+        """The best date that this leader knows is `wall_ahead_ms` ahead of its monotonic clock. Use it for new entries,
+        if their date would be too wrong otherwise."""
+        right_ms = wall_ahead_ms - floor(self._bound.ahead_ms)
+        if abs(right_ms - self.date_ahead_ms) > DATE_ERROR_MS_MAX:
+            self.date_ahead_ms = right_ms
+        self.date_lag_ms = right_ms - self.date_ahead_ms + ROUNDING_MS
+
+    def stamp(self) -> int:
+        """Return the running time for an entry that is proposed now."""
+        self.on_clock(self.read_clock())
+        self.proposed_ms = self.now_ms
+        return self.now_ms
+
+    # ---- the machine's deadline
+
+    def on_state_changed(self) -> None:
+        """The machine may have another deadline from now on."""
+        self._deadline_is_known = False
+
+    def on_keys_removed(self) -> None:
+        """The machine is not stuck, even if its deadline stays: more keys may have this deadline than one entry
+        removes."""
+        self._told_deadline_ms = None
+
+    def deadline_due(self) -> int | None:
+        """The machine's deadline, if it has passed and the machine has to be told so by an entry."""
+        if not self._deadline_is_known:
+            self._deadline_ms = self._ask_machine()
+            self._deadline_is_known = True
+        deadline_ms = self._deadline_ms
+        if deadline_ms is None or deadline_ms > self.now_ms:
+            return None
+        if deadline_ms == self._told_deadline_ms and self.applied_ms >= deadline_ms:
+            # The machine was told, and its deadline has not moved, for example because `on_time` raises an exception.
+            # Telling it in every turn would fill the log for ever. Reads need not wait, because nothing will change by
+            # the time alone.
+            if self.now_ms < self._tell_again_ms:
+                return None
+            if not self._said_stuck:
+                self._said_stuck = True
+                self._report("deadline_ms", ValueError(f"{deadline_ms} is past, and stays when its time is told"))
+        else:
+            self._said_stuck = False
+        return deadline_ms
+
+    def _ask_machine(self) -> int | None:
+        """Ask the machine for its deadline. If it raises an exception, time changes nothing until the next entry.
+        Otherwise each new leader would end at once."""
+        try:
+            return self._machine.deadline_ms()
+        except (Fatal, MemoryError):
+            raise
+        except Exception as error:
+            self._report("deadline_ms", error)
+            return None
+
+    def on_telling(self) -> None:
+        """An entry is being proposed to tell the machine the time."""
+        self._told_deadline_ms = self._deadline_ms
+        self._tell_again_ms = self.now_ms + STUCK_DEADLINE_MS
