@@ -56,6 +56,8 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.watches import Watches, WatchTable
 from raftkv.redis.machine import RedisMachine
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotStore
+from raftkv.testing.simulator import simulation
+from raftkv.testing.simulator.invariants import time_to_live
 from raftkv.testing.simulator.scenario import Scenario, draw_scenario
 from raftkv.wire.peer import PROTOCOL_VERSION, Greeting, PeerMessage
 from tests.raft.mutants import counts_learners
@@ -505,13 +507,9 @@ def _goes_by_the_last_reading(patch: pytest.MonkeyPatch, name: str) -> None:
     patch.setattr(LogTime, name, careless)
 
 
-def compares_messages_with_an_old_clock(patch: pytest.MonkeyPatch) -> None:
+def compares_samples_with_an_old_clock(patch: pytest.MonkeyPatch) -> None:
     """A member that was paused before it read its socket takes the pause for time by which the leader is ahead."""
     _goes_by_the_last_reading(patch, "on_told")
-
-
-def compares_entries_with_an_old_clock(patch: pytest.MonkeyPatch) -> None:
-    """The same for the time in an entry."""
     _goes_by_the_last_reading(patch, "on_applied")
 
 
@@ -531,6 +529,9 @@ def goes_by_the_last_four_samples(patch: pytest.MonkeyPatch) -> None:
         self.term, self.ahead_ms = max(self.term, term), max(last)
 
     patch.setattr(LowerBound, "add", add)
+    # Keys also expire late, and that would be found first.
+    patch.setattr(time_to_live, "LATE_MS_MAX", 10**9)
+    patch.setattr(simulation, "TTL_LATE_MS_MAX", 10**9)
 
 
 def keeps_samples_of_earlier_terms(patch: pytest.MonkeyPatch) -> None:
@@ -538,8 +539,8 @@ def keeps_samples_of_earlier_terms(patch: pytest.MonkeyPatch) -> None:
     add = LowerBound.add
 
     def of_any_term(self: LowerBound, term: int, sampled_ms: int, ahead_ms: float) -> None:
-        self.term = max(self.term, term)
-        add(self, self.term, sampled_ms, ahead_ms)
+        kept_ms = self.ahead_ms if term > self.term else ahead_ms
+        add(self, term, sampled_ms, max(ahead_ms, kept_ms))
 
     patch.setattr(LowerBound, "add", of_any_term)
 
@@ -993,8 +994,7 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     (matches_proposals_by_index_alone, with_snapshots, {"state machine safety", "linearizability", "bounded waiting"}),
     (believes_its_own_clock, draw_scenario, {"log time"}),
     (lives_by_dates, draw_scenario, {"time to live"}),
-    (compares_messages_with_an_old_clock, with_long_delays, {"time to live"}),
-    (compares_entries_with_an_old_clock, with_long_delays, {"time to live"}),
+    (compares_samples_with_an_old_clock, with_long_delays, {"time to live"}),
     (stamps_with_an_old_clock, with_long_delays, {"time to live"}),
     (goes_by_the_last_four_samples, with_long_delays, {"time to live"}),
     (keeps_samples_of_earlier_terms, with_long_delays, {"time to live"}),
