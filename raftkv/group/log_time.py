@@ -16,7 +16,8 @@ holds whatever is paused or late, for these reasons:
    be behind that of the term before, and samples of an earlier term prove nothing.
 
 Members tell each other their bounds, also when they learn of a new leader (`parts/health.py`). So a change of the
-leader delays deadlines only by the travel time of the quickest messages.
+leader delays deadlines by the travel time of the quickest messages. That is seconds only if no member that the new
+leader hears has had a timely message of the old one.
 
 **After a restart**, a member has only old entries as samples. If no other member tells a new leader more, dates tell
 how long the members were down. Only then can a wrong date break the rule.

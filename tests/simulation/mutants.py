@@ -57,7 +57,6 @@ from raftkv.redis.engine.watches import Watches, WatchTable
 from raftkv.redis.machine import RedisMachine
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotStore
 from raftkv.testing.simulator import simulation
-from raftkv.testing.simulator.invariants import time_to_live
 from raftkv.testing.simulator.scenario import Scenario, draw_scenario
 from raftkv.wire.peer import PROTOCOL_VERSION, Greeting, PeerMessage
 from tests.raft.mutants import counts_learners
@@ -529,9 +528,7 @@ def goes_by_the_last_four_samples(patch: pytest.MonkeyPatch) -> None:
         self.term, self.ahead_ms = max(self.term, term), max(last)
 
     patch.setattr(LowerBound, "add", add)
-    # Keys also expire late, and that would be found first.
-    patch.setattr(time_to_live, "LATE_MS_MAX", 10**9)
-    patch.setattr(simulation, "TTL_LATE_MS_MAX", 10**9)
+    patch.setattr(simulation, "TTL_LATE_MS_MAX", 10**9)  # keys also expire late, and that would be found first
 
 
 def keeps_samples_of_earlier_terms(patch: pytest.MonkeyPatch) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 
 from raftkv.commands.command import Kind
@@ -110,3 +112,52 @@ def test_with_two_members_nobody_hands_over() -> None:
     leader.clock.wall_offset_ms += HOUR_MS
     simulation.run_for(10_000)
     assert leader.leads
+
+
+def lock_lasts(simulation: Simulation, ttl_ms: int, meanwhile: Callable[[], None]) -> None:
+    """Check that a key lasts its time to live, and at most a second longer."""
+    sent_us = simulation.schedule.now_us
+    set_key(simulation, b"PX", b"%d" % ttl_ms)
+    meanwhile()
+    leader = leader_of(simulation)
+    simulation.run_until(lambda: leader.leads and not has_key(leader), ttl_ms + 1000, "the end of the key")
+    assert 0 <= (simulation.schedule.now_us - sent_us) / 1000 - ttl_ms < 1000
+
+
+def hand_over(simulation: Simulation, successor: SimulatedMember) -> None:
+    successor.trigger_election()
+    simulation.run_until(lambda: successor.leads, 1000, "the election")
+    simulation.run_for(50)
+
+
+def test_a_follower_is_paused_after_reading_its_clock_and_then_leads() -> None:
+    simulation = directed(3, IMPATIENT)
+    follower = simulation.members[leader_of(simulation).id % 3 + 1]
+
+    def meanwhile() -> None:
+        follower.pause_in_step(0, 5_000_000)
+        simulation.run_for(5100)
+        hand_over(simulation, follower)
+
+    lock_lasts(simulation, 8000, meanwhile)
+
+
+def test_a_follower_finds_only_late_messages_and_then_leads() -> None:
+    """The third member still has the right time. It tells the new leader, and then takes over from it."""
+    simulation = directed(3, IMPATIENT)
+    leader = leader_of(simulation)
+    late, other = (member for member in simulation.members.values() if member is not leader)
+
+    def meanwhile() -> None:
+        late.pause()
+        simulation.run_for(20_000)
+        leader.crash()
+        other.pause()
+        simulation.run_for(7000)
+        late.resume()
+        simulation.run_for(50)
+        other.resume()
+        hand_over(simulation, late)
+
+    lock_lasts(simulation, 30_000, meanwhile)
+    lock_lasts(simulation, 6000, lambda: hand_over(simulation, other))

@@ -5,6 +5,9 @@ the first entry whose running time is later by the time to live. So we compare e
 ones, by the simulator's true time. That covers every key, field, session and deadline, with every time to live.
 
 An entry gets its time after the last of its commands was sent, and before its leader writes it.
+
+A new leader cannot know how late a message was. If all that tell the time were seconds late, deadlines move by as much.
+So in runs with such delays, only the time within a term must keep up.
 """
 
 from __future__ import annotations
@@ -17,8 +20,11 @@ from raftkv.machine.interface import Batch
 from raftkv.storage.interface import Write
 from raftkv.testing.simulator.invariants.base import Invariant, ObservedCluster
 from raftkv.testing.simulator.member import SimulatedMember
+from raftkv.testing.simulator.scenario import LONG_DELAYS
 
 LATE_MS_MAX = 1000
+
+_NO_ENTRY = (inf, 0, 0.0)
 
 
 class TimeToLive(Invariant):
@@ -41,10 +47,7 @@ class TimeToLive(Invariant):
 
         self._starts_ms: list[float] = []
         self._had_wrong_date = bool(drift)
-        self._forget()
-
-    def _forget(self) -> None:
-        self._earliest = self._latest = (inf, 0, 0.0)
+        self._earliest = self._latest = _NO_ENTRY
         """The entry whose keys expire soonest, and latest: by how much that is so, its running time, its true time."""
 
     @property
@@ -69,7 +72,9 @@ class TimeToLive(Invariant):
             if written := self._written.get((entry.index, entry.term)):
                 batch, written_ms, had_wrong_date = written
                 if entry.term != self._term and had_wrong_date and self._may_go_by_dates(written_ms):
-                    self._forget()
+                    self._earliest = self._latest = _NO_ENTRY
+                if entry.term != self._term and LONG_DELAYS.keys() & self.observed.scenario.faults.keys():
+                    self._latest = _NO_ENTRY
                 self._term, self._written_ms = entry.term, written_ms
                 self._compare(entry.index, batch, written_ms)
         self._checked = len(self.observed.committed)
