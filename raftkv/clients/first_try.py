@@ -17,7 +17,7 @@ from raftkv.clients.access import redirection
 from raftkv.clients.internal_requests import InternalRequest
 from raftkv.clients.member import ClientState
 from raftkv.clients.no_reply import NoReply
-from raftkv.commands.command import READ, Command, Kind
+from raftkv.commands.command import READ, Command
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Encoded, Error, NullArray, Reply
 from raftkv.machine.interface import waiting_of
@@ -46,22 +46,27 @@ def wait_ms_of(client: ClientState, row: Command, argv: list[bytes]) -> int | Er
 def carry_out(client: ClientState, row: Command, argv: list[bytes], timeout_ms: int) -> Reply | NoReply:
     """Carry out a command whose client wants to wait."""
     replica = client.server.replica
-    only_reads = row.kind is READ
-    if only_reads or waiting_of(replica.machine).can_answer(argv, client.db):
+    if row.kind is READ or waiting_of(replica.machine).can_answer(argv, client.db):
         # The client waits for what is new to this member. If the leader answered, this member could still be behind,
         # and take an older entry for one that came after the `$` of XREAD.
-        first_try = _FirstTry(client, row.kind, argv, timeout_ms)
+        first_try = _FirstTry(client, row, argv, timeout_ms)
         return first_try.submit(row.kind, argv, sum(map(len, argv)))
-    return redirection(client, row, argv) or client.server.waiting.begin(client, argv, timeout_ms)
+    return redirection(client, row, argv) or _wait(client, row, argv, timeout_ms)
+
+
+def _wait(client: ClientState, row: Command, argv: list[bytes], timeout_ms: int) -> NoReply:
+    if client.tracking is not None:
+        client.tracking.on_blocked(row, argv)
+    return client.server.waiting.begin(client, argv, timeout_ms, only_reads=row.kind is READ)
 
 
 class _FirstTry(InternalRequest):
     """The command as an ordinary write, because there seems to be an element. Another client may be faster. Then
     the reply is null, and the client begins to wait. A command that only reads always begins like this."""
 
-    def __init__(self, client: ClientState, kind: Kind, argv: list[bytes], timeout_ms: int) -> None:
+    def __init__(self, client: ClientState, row: Command, argv: list[bytes], timeout_ms: int) -> None:
         super().__init__(client, argv)
-        self._only_reads = kind is READ
+        self._row = row
         self._timeout_ms = timeout_ms
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
@@ -74,6 +79,6 @@ class _FirstTry(InternalRequest):
     def _answer(self, reply: Reply, *, is_null: bool) -> None:
         client = self.client
         if is_null and not client.closed:
-            client.server.waiting.begin(client, self.argv, self._timeout_ms, only_reads=self._only_reads)
+            _wait(client, self._row, self.argv, self._timeout_ms)
         else:
             client.answer(reply, self.resp3)

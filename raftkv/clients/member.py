@@ -124,7 +124,7 @@ class ServingMember(Member):
         self.usage = Usage(self, self.latency, self.commands.find)
         self.staleness = Staleness(self)
         self.publishing = Publishing(self)
-        self.tracking = TrackingTable(self, self.clients)
+        self.tracking = TrackingTable(self, self.clients, self.staleness)
         self.pause = Pause(self)
         self.waiting = Waiting(self, self.tracking.report_also)
         self.copies = RdbCopies(self)
@@ -474,6 +474,8 @@ class ClientState(Transport, ABC):
         """Forget the queued commands and the watched keys, however the transaction has ended."""
         self.transaction = None
         self.watched = {}
+        if self.tracking is not None:
+            self.tracking.is_marked = False  # a CLIENT CACHING in the transaction ends with it
 
     def log_in(self, account: Account, *, authenticated: bool = True) -> None:
         self.account = account

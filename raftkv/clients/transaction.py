@@ -270,5 +270,12 @@ class TransactionRequest(InternalRequest):
     def _carry_out_own(self) -> Iterator[bytes | None]:
         """The machine has carried out its part, so now the connection does. Yields the connection's replies, with None
         in the places of the machine's. Each reply is encoded at once, because HELLO changes the protocol version."""
+        client, has_new_tracking = self.client, False
         for row, argv in self._transaction.queue:
-            yield encode(_own_reply(self.client, row, argv), self.client.resp3) if row.kind is LOCAL else None
+            if row.kind is LOCAL:
+                has_new_tracking |= row.name == "client" and argv[1].lower() in (b"tracking", b"caching")
+                yield encode(_own_reply(client, row, argv), client.resp3)
+            else:
+                if has_new_tracking and client.tracking is not None:  # the machine has read before this was in force
+                    client.tracking.on_untracked(row, argv)
+                yield None

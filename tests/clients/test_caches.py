@@ -2,8 +2,8 @@
 
 Clients with a real cache are connected to one member, which may be leader, follower or cut off for a while. Messages
 between the members are slow, and each link has its own speed. So the leader sends answers from states that this member
-has not reached yet, or has already passed. In the end all messages arrive. Then every cached value must be equal to the
-value in the cluster.
+has not reached yet, or has already passed. From time to time all messages arrive. Then every cached reply must be
+equal to the reply of the cluster.
 
 `python -m tests.clients.test_caches 1000` tries more seeds.
 """
@@ -21,14 +21,20 @@ import pytest
 
 from raftkv.clients.parts.tracking import Tracking
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Push
+from raftkv.commands.replies import Error, Push
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.wire.peer import PeerMessage
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import read_reply
 
-KEYS = [b"a", b"b", b"c"]
-STEPS = 400
+KEYS = ["a", "b"]
+STREAMS = ["s", "t"]
+READS = [
+    *(f"{read} {key}" for key in KEYS for read in ("GET", "DIRTYGET", "EVAL_RO return(redis.call('get',KEYS[1])) 1")),
+    *(f"XREAD {block} STREAMS {streams}" for block in ("", "BLOCK 500") for streams in ("s 0", "t 0", "s t 0 0")),
+]
+STEPS = 600
+STEPS_PER_CHECK = 150
 SEEDS = 12
 
 
@@ -62,36 +68,43 @@ class SlowCluster(Cluster):
 
 
 class CachingClient:
-    """Caches the values that it reads, as redis-py does. It answers from its cache, and drops a key when the server
-    says so."""
+    """Caches the replies to its reads, as redis-py does. It drops those of a key when the server says so."""
 
-    def __init__(self, client: Client, options: bytes) -> None:
+    def __init__(self, client: Client, options: str) -> None:
         client._socket.setblocking(False)
         self._client = client
-        self._asked: deque[list[bytes]] = deque()
-        self._drops_own_changes = b"NOLOOP" in options
-        self.cache: dict[bytes, Any] = {}
-        self.send([b"CLIENT", b"TRACKING", b"ON", *options.split()])
+        self._options = options
+        self._asked: deque[tuple[str, str | None]] = deque()
+        """The commands without a reply, each with the read whose reply it brings."""
 
-    def send(self, *commands: list[bytes]) -> None:
-        self._client.post(*commands)
-        self._asked += commands
+        self.cache: dict[str, Any] = {}
+        """Read -> its reply."""
+
+        self._send(f"CLIENT TRACKING ON {options}")
+
+    def _send(self, line: str, brings: str | None = None) -> None:
+        self._client.post(line.encode().split())
+        self._asked.append((line, brings))
 
     def read(self, random: Random) -> None:
-        """Read a key that is not in the cache, in one of several ways."""
-        missing = [key for key in KEYS if key not in self.cache]
-        if not missing or self._asked:
-            return
-        key = random.choice(missing)
-        way = random.randrange(4)
-        if way == 0:  # the leader answers this read, because the pipeline also has a write
-            self.send([b"GET", key], [b"INCR", random.choice(KEYS)])
-        elif way == 1:
-            self.send([b"MULTI"], [b"GET", key], [b"EXEC"])
-        elif way == 2:
-            self.send([b"DIRTYGET", key])
-        else:
-            self.send([b"GET", key])
+        """Send a read that is not in the cache, in one of several ways."""
+        read = random.choice(READS)
+        if read in self.cache or self._asked:
+            return None
+        way = random.choice(("alone", "alone", "before a write", "before a blocking command", "multi", "in multi"))
+        caching = ["CLIENT CACHING YES"] if self._options == "OPTIN" else []
+        if "multi" in way:
+            for line in [*caching, "MULTI", read] if way == "multi" else ["MULTI", *caching, read]:
+                self._send(line)
+            return self._send("EXEC", read)
+        for line in caching:
+            self._send(line)
+        self._send(read, read)
+        if way == "before a write":  # so the read goes through the log
+            self._send(f"INCR {random.choice(KEYS)}")
+        elif way == "before a blocking command":
+            self._send(random.choice(("XREAD STREAMS other 0", "BLPOP other 0.02")))
+        return None
 
     def receive(self) -> None:
         try:
@@ -102,26 +115,25 @@ class CachingClient:
         while stream.tell() < len(data):
             reply = read_reply(stream)
             if isinstance(reply, Push):
-                self._on_push(reply)
+                keys: Any = reply.items[1]
+                self._drop([*KEYS, *STREAMS] if keys is None else [key.decode() for key in keys])
                 continue
-            asked = self._asked.popleft()
-            if asked[0] in (b"GET", b"DIRTYGET") and (reply is None or isinstance(reply, bytes)):
-                self.cache[asked[1]] = reply
-            elif asked[0] == b"INCR" and self._drops_own_changes:
-                self.cache.pop(asked[1], None)
-            elif asked[0] == b"MULTI":
-                self._transaction = self._asked[0][1]
-            elif asked[0] == b"EXEC" and isinstance(reply, list):
-                self.cache[self._transaction] = reply[0]
+            line, read = self._asked.popleft()
+            if line == "EXEC" and isinstance(reply, list):
+                reply = reply[-1]
+            if read is not None and not isinstance(reply, Error):
+                self.cache[read] = reply
+            elif line.startswith("INCR") and self._options == "NOLOOP":
+                self._drop(line.split()[1:])
 
-    def _on_push(self, message: Push) -> None:
-        assert isinstance(message.items, list)
-        keys: Any = message.items[1]
-        if keys is None:
-            self.cache.clear()
-        else:
-            for key in keys:
-                self.cache.pop(key, None)
+    def _drop(self, keys: list[str]) -> None:
+        self.cache = {read: reply for read, reply in self.cache.items() if set(keys).isdisjoint(read.split())}
+
+
+def write(random: Random, step: int) -> list[bytes]:
+    key, stream = random.choice(KEYS), random.choice(STREAMS)
+    lines = [f"SET {key} {step}", f"SET {key} {step} PX 30", f"XADD {stream} MAXLEN 1 * f {step}", f"DEL {stream}"]
+    return random.choices([*lines, "FLUSHALL"], (10, 3, 10, 5, 1))[0].encode().split()
 
 
 class Nobody:
@@ -133,22 +145,24 @@ class Nobody:
         return lambda *args: None
 
 
-def stale_values(seed: int) -> list[tuple[bytes, Any, Any]]:
-    """Let clients read and others write for a while. Return the wrong values of their caches: (key, cached value, true
-    value)."""
+def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
+    """Let clients read and others write for a while. Return the wrong replies in their caches: (read, cached reply,
+    true reply)."""
     random = Random(seed)
     cluster = SlowCluster(voters=3, at=random.randrange(1, 4), newest=True)
     cluster.random = random
-    modes = [b"", b"", b"NOLOOP", b"BCAST", b"OPTOUT"]
-    clients = [CachingClient(cluster.connect(resp3=True), random.choice(modes)) for _ in range(3)]
+    modes = ["", "", "NOLOOP", "BCAST", "OPTOUT", "OPTIN"]
+    clients = [CachingClient(cluster.connect(resp3=True), random.choice(modes)) for _ in range(4)]
+    judge = cluster.connect(resp3=True)
     cluster.run()
-    for step in range(STEPS):
+    wrong = []
+    for step in range(1, STEPS + 1):
         chance = random.random()
         if chance < 0.25:
             random.choice(clients).read(random)
         elif chance < 0.35:
             replica = random.choice(list(cluster.replicas.values()))
-            replica.submit(Kind.WRITE, [[b"SET", random.choice(KEYS), b"%d" % step]], IN_DATABASE_0, 50, Nobody())
+            replica.submit(Kind.WRITE, [write(random, step)], IN_DATABASE_0, 50, Nobody())
         elif chance < 0.75:
             cluster.deliver_some(random.randrange(1, 4))
         elif chance < 0.76:
@@ -161,16 +175,18 @@ def stale_values(seed: int) -> list[tuple[bytes, Any, Any]]:
                 replica.on_tick(cluster.now_ms)
         cluster.step()
         cluster.event_loop.send_all()
+        if step % STEPS_PER_CHECK == 0:
+            cluster.cut_off = set()
+            cluster.advance(6000, step_ms=50)
         for client in clients:
             client.receive()
-    cluster.cut_off = set()
-    cluster.advance(8000, step_ms=50)
-    for client in clients:
-        client.receive()
-    found = cluster.connect().call(b"MGET", *KEYS)
+        if step % STEPS_PER_CHECK == 0:
+            truth = {read: judge.ask(read) for read in READS}
+            wrong += [
+                (read, got, truth[read]) for each in clients for read, got in each.cache.items() if got != truth[read]
+            ]
     cluster.close()
-    truth = dict(zip(KEYS, found, strict=True))
-    return [(key, value, truth[key]) for each in clients for key, value in each.cache.items() if value != truth[key]]
+    return wrong
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -180,7 +196,7 @@ def test_no_cache_stays_stale(seed: int) -> None:
 
 def test_the_checker_finds_invalidations_that_overtake_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Tracking, "tell", Tracking._send)
-    assert any(stale_values(seed) for seed in range(5))
+    assert any(stale_values(seed) for seed in range(SEEDS))
 
 
 def test_the_checker_finds_reads_that_are_tracked_too_late(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -198,10 +214,32 @@ def test_the_checker_finds_reads_that_are_tracked_too_late(monkeypatch: pytest.M
 
     monkeypatch.setattr(Tracking, "on_command", note_later)
     monkeypatch.setattr(Tracking, "on_answered", note_now)
-    assert any(stale_values(seed) for seed in range(1, 4))
+    assert any(stale_values(seed) for seed in range(SEEDS))
+
+
+def test_the_checker_finds_commands_that_only_could_block(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Here no message waits for the reply to a command with the flag "blocking"."""
+    on_command = Tracking.on_command
+
+    def by_flag(self: Tracking, row: Any, *args: Any) -> None:
+        on_command(self, row, *args)
+        self.is_busy = self.is_busy and not (row is not None and "blocking" in row.flags)
+
+    monkeypatch.setattr(Tracking, "on_command", by_flag)
+    assert any(stale_values(seed) for seed in range(SEEDS))
+
+
+def test_the_checker_finds_blocked_reads_whose_keys_have_left_the_table(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Tracking, "on_blocked", lambda self, *_: self.on_answered())
+    assert any(stale_values(seed) for seed in range(SEEDS))
+
+
+def test_the_checker_finds_untracked_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Tracking, "on_untracked", lambda *_: None)
+    assert any(stale_values(seed) for seed in range(SEEDS))
 
 
 if __name__ == "__main__":
     for number in range(int(sys.argv[1])):
         if wrong := stale_values(number):
-            print(f"seed {number}: (key, cached, right) {wrong}")
+            print(f"seed {number}: (read, cached, right) {wrong}")

@@ -9,6 +9,7 @@ import pytest
 
 from raftkv.clients.parts import tracking
 from raftkv.commands.replies import OK, Push, Simple
+from raftkv.group.events import KeysChanged
 from tests.support.cluster import Client, Cluster
 
 
@@ -163,7 +164,7 @@ def test_a_member_without_a_leader_does_not_let_its_clients_trust_their_caches(m
     reader = caching(members)
     reader.ask("get a")
     members.cut_off = {members.server.settings.node.id}
-    members.advance(tracking.LEADERLESS_MS_MAX + 10_000, step_ms=100)
+    members.advance(tracking.LAG_MS_MAX + 1000, step_ms=100)
     assert reader.ask("ping") == EVERYTHING
     assert reader.receive().text == "PONG"
 
@@ -214,3 +215,97 @@ def test_nothing_is_reported_when_nobody_tracks(cluster: Cluster) -> None:
     reader.connection.close("test")
     assert not databases[0].has_observers
     assert len(cluster.server.tracking) == 0
+
+
+def test_an_idle_cluster_leaves_the_caches_alone(members: Cluster) -> None:
+    reader = caching(members)
+    reader.ask("get a")
+    members.advance(3 * tracking.LAG_MS_MAX, step_ms=50)
+    assert received(members, reader) == []
+
+
+def test_a_member_with_a_full_disk_has_its_clients_drop_everything_again_and_again(make_cluster) -> None:
+    """The member has a leader, which answers its reads. But it gets no entries, so it sees no change."""
+    cluster = make_cluster(voters=3, at=2, newest=True)
+    reader, writer = caching(cluster), cluster.connect(at=1)
+    cluster.replicas[2].disk_room.on_measured(is_enough=False)
+    cluster.advance(1000)
+    for value in (None, b"1"):
+        assert reader.ask("get a") == value
+        writer.ask("incr a")
+        cluster.advance(tracking.LAG_MS_MAX + 500, step_ms=50)
+        assert received(cluster, reader) == [EVERYTHING]
+
+
+def test_with_noloop_a_client_hears_of_its_own_write_if_it_has_read_the_old_value_since(make_cluster) -> None:
+    cluster = make_cluster(voters=3, at=2, newest=True)
+    reader = caching(cluster, "noloop")
+    cluster.replicas[2].disk_room.on_measured(is_enough=False)
+    cluster.advance(1000)
+    assert reader.ask("set a 1") == OK
+    assert reader.ask("dirtyget a") is None
+    cluster.replicas[2].disk_room.on_measured(is_enough=True)
+    cluster.advance(2000)
+    assert received(cluster, reader) == [changed("a")]
+
+
+@pytest.mark.parametrize(
+    "lines", [["xread streams a 0"], ["get a", "xread streams s 0"], ["xread block 0 streams a 0"]]
+)
+def test_a_command_that_could_block_does_not_let_a_message_overtake_the_reply(make_cluster, lines: list[str]) -> None:
+    cluster = make_cluster(voters=3, at=2, newest=True)
+    reader, writer = caching(cluster), cluster.connect(at=1)
+    writer.ask("xadd a 1-0 f v")
+    reader.post(*(line.encode().split() for line in lines))
+    cluster.event_loop._pass(0.0)  # the member has taken the commands, and has not asked the leader yet
+    cluster.server.on_event(KeysChanged([(b"a", 0)]))
+    cluster.run()
+    assert not any(isinstance(reader.receive(), Push) for _ in lines)
+    assert received(cluster, reader) == [changed("a")]
+
+
+@pytest.mark.parametrize("options", ["", "bcast"])
+def test_a_blocked_read_gets_messages_at_once_and_those_about_its_keys_again(members: Cluster, options: str) -> None:
+    reader, writer = caching(members, options), members.connect()
+    reader.ask("get a")
+    reader.send(b"xread block 0 streams s 0".split())
+    writer.ask("set a 1")
+    assert reader.receive() == changed("a")
+    writer.ask("xadd s 1-0 f v")
+    assert [reader.receive() for _ in range(2)] == [changed("s"), {b"s": [[b"1-0", [b"f", b"v"]]]}]
+    assert received(members, reader) == [changed("s")]
+
+
+def test_a_blocked_pop_gets_each_message_once(members: Cluster) -> None:
+    reader, writer = caching(members), members.connect()
+    reader.ask("llen q")
+    reader.send(b"blpop q 0".split())
+    writer.ask("flushall")
+    assert reader.receive() == EVERYTHING
+    writer.ask("rpush q 1")
+    assert reader.receive() == [b"q", b"1"]
+    assert received(members, reader) == []
+
+
+@pytest.mark.parametrize(("before", "inside"), [("off", "tracking on"), ("on optin", "caching yes")])
+def test_a_read_whose_transaction_turns_tracking_on_is_not_cached(members: Cluster, before: str, inside: str) -> None:
+    reader = members.connect(resp3=True)
+    reader.ask(f"client tracking {before}")
+    assert reader.pipeline("multi", "get b", f"client {inside}", "get a", "exec")[-1] == [None, OK, None]
+    assert received(members, reader) == [changed("a")]
+
+
+def test_client_caching_in_a_transaction_ends_with_it(cluster: Cluster) -> None:
+    reader = caching(cluster, "optout")
+    reader.pipeline("multi", "client caching no", "exec", "get a")
+    cluster.connect().ask("set a 1")
+    assert received(cluster, reader) == [changed("a")]
+
+
+def test_the_stored_reply_of_a_script_is_not_cached(members: Cluster) -> None:
+    reader, writer = caching(members), members.connect()
+    once = [b"RAFT.ONCE", b"%d" % reader.ask("raft.session open"), b"1"]
+    for _ in range(2):
+        assert reader.call(*once, b"EVAL", b"return redis.call('get', KEYS[1])", b"1", b"a") is None
+        assert received(members, reader) == [changed("a")]
+        writer.ask("incr a")

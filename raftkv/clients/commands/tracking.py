@@ -74,7 +74,7 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
             return refusal
         kept = list({*kept, *(prefixes or [b""])})
     mode = modes.pop() if modes else "default"
-    ticket = client.server.waiting.new_ticket() if no_loop else 0
+    ticket = table.new_ticket() if no_loop else 0
     table.start(Tracking(client, table, mode, redirect, sorted(kept), ticket, signs=no_loop and _may_sign(client)))
     return OK
 

@@ -1,4 +1,4 @@
-"""How old this member's state may be: for DIRTYGET with MAXLAG, and for RAFT.STALENESS.
+"""How old this member's state may be: for DIRTYGET with MAXLAG, for RAFT.STALENESS, and for the caches of clients.
 
 **The promise.** A staleness of S ms means: this member has every write that was acknowledged to any client more than S
 ms ago. It may have newer ones, too.
@@ -93,12 +93,16 @@ class Staleness(Part[Client], OwnResponder):
     def on_tick(self, now_ms: int) -> bool:
         if now_ms >= self._wanted_until_ms:
             return False
-        is_due = now_ms - self._asked_ms >= self.member.settings.client.staleness_interval_ms
-        if is_due and not self._is_asking and self._is_applied():
+        if now_ms - self._asked_ms >= self.member.settings.client.staleness_interval_ms:
+            self.ask(now_ms)
+        return True
+
+    def ask(self, now_ms: int) -> None:
+        """Ask once, unless the last question is not answered and applied yet."""
+        if not self._is_asking and self._is_applied():
             self._asked_ms = now_ms
             self._is_asking = True
             self.member.replica.submit(Kind.READ, [], IN_DATABASE_0, 0, self)
-        return True
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
         """This member leads. Everything that it has applied by now is at or above the read index."""

@@ -8,13 +8,16 @@
 Every member tells its own clients, because every member applies every entry. The members need no messages for this.
 
 **Why no cache is stale for ever.** For each key in a client's cache, one of these is always true: the value is as new
-as this member's state, or a message about the key is on its way. Three rules make it so:
+as this member's state, or a message about the key is on its way. Four rules make it so:
 
 - The key is noted *before* the read is sent on. Otherwise a change between the read and the note would be missed.
 - While a client waits for answers, its messages wait, too. The leader may answer from a state that this member has
   already left behind. If the client heard of the change first, it would put the old value into its cache afterwards.
+  A blocked client may wait for hours, so it gets its messages at once. Those about the keys of the blocking read come
+  again after the reply.
+- A reply that cannot be tracked is followed by a message about its keys (`Tracking.on_untracked`).
 - Whenever this member may have missed changes, its clients have to drop everything: after a snapshot has replaced the
-  state, after a restart inside the process, and when there has been no leader for some seconds.
+  state, after a restart inside the process, and again and again while the member is behind (`LAG_MS_MAX`).
 
 A message also removes the client from the table. To hear of the next change, the client has to read the key again.
 Clients in the mode BCAST are not in this table: they hear of all keys with certain prefixes.
@@ -31,11 +34,13 @@ import msgspec
 
 from raftkv.clients.part import EventHandlers, Part
 from raftkv.clients.parts.publishing.subscriptions import Subscriber
+from raftkv.clients.parts.staleness import Staleness
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error, Push, Reply
 from raftkv.group.events import KeysChanged
 from raftkv.machine.interface import changes_of
+from raftkv.member import clock
 from raftkv.member.member import Member
 from raftkv.wire.resp_encode import encode
 
@@ -65,9 +70,12 @@ DELAYED_KEYS_MAX: Final = 10_000
 """How many changed keys may wait for the answers of a client. With more, the client has to drop everything instead. A
 long key counts once more for each KEY_BYTES."""
 
-LEADERLESS_MS_MAX: Final = 10_000
-"""After this time without a leader, clients have to drop everything. Other members may have gone on without this
-one."""
+LAG_MS_MAX: Final = 10_000
+"""If this member's state may be older than this, clients have to drop everything. The others may have gone on without
+this member: it is cut off, or its disk is full or hangs."""
+
+ASK_AFTER_MS: Final = 2000
+"""If the state may be older than this, the member asks the leader for its read index."""
 
 
 class TrackingClient(Subscriber, Protocol):
@@ -106,6 +114,7 @@ class Tracking(msgspec.Struct, eq=False):
     is_broken: whether the client that should get the messages is gone.
     is_marked: whether the client has sent CLIENT CACHING for its next command or transaction.
     is_busy: whether the client expects answers of the machine.
+    blocked_keys: while the client is blocked, the keys that its command reads. Otherwise None.
     delayed: messages that leave after these answers.
     """
 
@@ -119,6 +128,7 @@ class Tracking(msgspec.Struct, eq=False):
     is_broken: bool = False
     is_marked: bool = False
     is_busy: bool = False
+    blocked_keys: frozenset[bytes] | None = None
     delayed: list[list[bytes] | None] = []
     delayed_keys: int = 0
 
@@ -132,10 +142,12 @@ class Tracking(msgspec.Struct, eq=False):
             if row.name == "client":
                 return
             if row.kind is not Kind.LOCAL:
-                self.is_busy = "blocking" not in row.flags  # a BLPOP may wait for hours
+                self._expect_answers()
                 self._note(row, argv)
+                if row.name == "raft.once":  # a repeat gets the first reply, however old that is
+                    self.on_untracked(self.table.member.replica.machine.commands.get(argv[3].lower()), argv[3:])
             elif row.name == "exec":
-                self.is_busy = True
+                self._expect_answers()
                 for command in queued:
                     self._note(*command)
             elif row.name == "multi":
@@ -147,11 +159,29 @@ class Tracking(msgspec.Struct, eq=False):
         has to be looked at by itself. `rows`: all commands."""
         if self.signs or self.mode in ("optin", "optout"):
             return False
-        self.is_busy = True
+        self._expect_answers()
         if self.mode == "default":
             for argv in commands:
                 self.table.note(self.client.id, keys_read(rows[argv[0]], argv))
         return True
+
+    def _expect_answers(self) -> None:
+        """With NOLOOP, each pipeline has its own ticket. This member may apply a write long after its reply, or after
+        -UNKNOWN. If the client has read the old value meanwhile, it has to hear of its own change."""
+        if self.signs and not self.is_busy:
+            self.ticket = self.table.new_ticket()
+        self.is_busy = True
+
+    def on_untracked(self, row: Command | None, argv: list[bytes]) -> None:
+        """The reply to this command may be older than a change that nobody will report. Have the client drop it."""
+        if row is not None and row.takes(len(argv)) and (keys := keys_read(row, argv)):
+            self.is_busy = True
+            self.tell(list(keys))
+
+    def on_blocked(self, row: Command, argv: list[bytes]) -> None:
+        """The client begins to wait for a key. It has the replies to all earlier commands."""
+        self.blocked_keys = frozenset(keys_read(row, argv))
+        self._tell_delayed()
 
     def _note(self, row: Command, argv: list[bytes]) -> None:
         """Note the keys that a command reads, unless CLIENT CACHING is missing (OPTIN) or forbids it (OPTOUT)."""
@@ -162,7 +192,15 @@ class Tracking(msgspec.Struct, eq=False):
         """Send the client one message about these keys. None: any key may have changed."""
         if not self.is_busy:
             self._send(keys)
-        elif self.delayed != [None]:
+        elif self.blocked_keys is None:
+            self._delay(keys)
+        else:
+            self._send(keys)
+            if again := self.blocked_keys.intersection(self.blocked_keys if keys is None else keys):
+                self._delay(sorted(again))
+
+    def _delay(self, keys: list[bytes] | None) -> None:
+        if self.delayed != [None]:
             self.delayed_keys += sum(1 + len(key) // KEY_BYTES for key in keys or ())
             if keys is None or self.delayed_keys > DELAYED_KEYS_MAX:
                 self.delayed = [None]
@@ -171,11 +209,14 @@ class Tracking(msgspec.Struct, eq=False):
 
     def on_answered(self) -> None:
         """The client has all its answers."""
-        self.is_busy = False
+        self.is_busy, self.blocked_keys = False, None
         if self.delayed:
-            messages, self.delayed, self.delayed_keys = self.delayed, [], 0
-            for keys in messages:
-                self._send(keys)
+            self._tell_delayed()
+
+    def _tell_delayed(self) -> None:
+        messages, self.delayed, self.delayed_keys = self.delayed, [], 0
+        for keys in messages:
+            self.tell(keys)
 
     def _send(self, keys: list[bytes] | None) -> None:
         client = self.client
@@ -194,7 +235,7 @@ class Tracking(msgspec.Struct, eq=False):
 class TrackingTable(Part[TrackingClient]):
     """Which clients of this member have read which keys. As in Redis, a name means the same key in all databases."""
 
-    def __init__(self, member: Member, clients: Mapping[int, TrackingClient]) -> None:
+    def __init__(self, member: Member, clients: Mapping[int, TrackingClient], staleness: Staleness) -> None:
         """`clients`: all clients of this member, by their ids."""
         super().__init__(member)
         self.trackings: dict[int, Tracking] = {}
@@ -223,10 +264,11 @@ class TrackingTable(Part[TrackingClient]):
         self._prefix_lengths: Counter[int] = Counter()
         """Length -> how many prefixes have it."""
 
-        self._led_ms = member.now_ms()
-        """When this member last had a leader."""
+        self._staleness = staleness
+        self._emptied_ms = 0
+        """When all caches were last empty."""
 
-        self._is_cut_off = False
+        self._last_ticket = clock.new_instance()
         self._has_adopted = False
         self._encoded: tuple[list[bytes] | None, bytes] = (None, EVERYTHING)
         """The last message and its keys. Ten thousand clients may get the same one."""
@@ -237,6 +279,11 @@ class TrackingTable(Part[TrackingClient]):
 
     def find(self, client_id: int) -> TrackingClient | None:
         return self._clients.get(client_id)
+
+    def new_ticket(self) -> int:
+        """Return a number for NOLOOP. The numbers begin at a random one, so that no other member gives the same."""
+        self._last_ticket += 1
+        return self._last_ticket
 
     def encoded(self, keys: list[bytes] | None) -> bytes:
         """Return the message about these keys in RESP3."""
@@ -249,6 +296,8 @@ class TrackingTable(Part[TrackingClient]):
     def start(self, tracking: Tracking) -> None:
         """Let a client hear of changes from now on, and in no other way than this."""
         client = tracking.client
+        if not self.trackings:
+            self._emptied_ms = self.member.now_ms()
         if (old := client.tracking) is not None:  # a transaction may change the mode while messages are delayed
             self._drop(old)
             tracking.is_busy, tracking.delayed, tracking.delayed_keys = old.is_busy, old.delayed, old.delayed_keys
@@ -399,11 +448,14 @@ class TrackingTable(Part[TrackingClient]):
         if self._has_adopted:  # only now, because messages may go to a client that was adopted later
             self._has_adopted = False
             self.invalidate_all()
-        if self.member.replica.leader_id is not None:
-            self._led_ms, self._is_cut_off = now_ms, False
-        elif not self._is_cut_off and now_ms - self._led_ms > LEADERLESS_MS_MAX:
-            self._is_cut_off = True
+        if not self.trackings:
+            return False
+        lag_ms = now_ms - max(self._emptied_ms, self._staleness.fresh_ms or 0)
+        if lag_ms > LAG_MS_MAX:
+            self._emptied_ms = now_ms
             self.invalidate_all()
+        elif lag_ms > ASK_AFTER_MS:
+            self._staleness.ask(now_ms)
         return False
 
 
