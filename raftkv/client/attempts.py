@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Container
 from typing import Any
 
@@ -15,6 +16,10 @@ CONNECTION_COMMANDS = frozenset(
     b" unwatch watch".split()
 )
 """They change a connection for all commands that follow. The client's tasks share its connections."""
+
+SCRIPTS = frozenset({b"eval", b"evalsha", b"fcall"})
+REFUSAL = re.compile(r"^(CLUSTERDOWN|MOVED|LOADING|NOAUTH|NOPERM|OOM|MISCONF) |(not|Nothing was) carried out")
+"""Finds the errors with which a member refuses a command. Other errors are the result of the command itself."""
 
 
 class PendingCommand:
@@ -94,7 +99,9 @@ class PendingCommand:
 
     def on_reply(self, reply: Any) -> None:
         code = reply.code if isinstance(reply, CommandError) and self._numbered else ""
-        if isinstance(reply, NotDone):
+        if isinstance(reply, NotDone) and self.name in SCRIPTS and not REFUSAL.search(str(reply)):
+            self._settle(CommandError(str(reply)))  # the script may have written before it returned its own BUSY
+        elif isinstance(reply, NotDone):
             self._failure = reply
         elif isinstance(reply, OutcomeUnknown):
             self.on_no_answer(reply)
@@ -102,6 +109,8 @@ class PendingCommand:
             self._on_no_session(reply)
         elif code == "REPLYGONE":
             self._settle(OutcomeUnknown(str(reply)))
+        elif code and REFUSAL.search(str(reply)):
+            self.give_up(reply)  # it says nothing of earlier attempts
         else:
             self._settle(reply)
 

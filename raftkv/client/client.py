@@ -61,8 +61,8 @@ class Client:
     **Exceptions** are in `raftkv.errors`. Their classes say what is certain:
 
     `CommandError`
-        Not done. The command is wrong, or does not fit the data (WRONGTYPE). The same command will fail again. `code`
-        is the first word of the error.
+        The command is wrong, or does not fit the data (WRONGTYPE). The same command will fail again. `code` is the
+        first word of the error. Nothing was done, unless the text says so, or a script has written before it failed.
     `NotDone`
         Certainly not done, now or later: there is no leader (`NoLeaderFound`), the cluster is overloaded
         (`Overloaded`), or the command never left this process. The client has already tried for `retry_for_ms`. You

@@ -3,7 +3,7 @@
 `Connection` (trio) and `BlockingConnection` (plain sockets, for the command line) only move the bytes. So both of them
 say the same about a failure, and the class of an error says what is certain::
 
-    CommandError              not done: the command itself is wrong
+    CommandError              the command itself has failed
     NotDone, NotSent, Moved   not done: try again
     OutcomeUnknown, Lost      unknown: the command may have been carried out
 """

@@ -8,8 +8,7 @@ from typing import Self
 import trio
 
 from raftkv.client.connection import Connection
-from raftkv.client.protocol import Lost
-from raftkv.errors import CommandError, NotDone, RaftkvError
+from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError
 
 TTL_MS = 60_000
 NUMBERS_MAX = 64
@@ -31,7 +30,7 @@ class OnceSession:
         """Raises NotDone if no session can be opened now, and CommandError if the members do not know sessions."""
         try:
             [reply] = await connection.call_all([("RAFT.SESSION", "OPEN", "TTL", TTL_MS)])
-        except Lost as error:
+        except OutcomeUnknown as error:
             raise NotDone(str(error)) from error  # if a session was opened, it expires unused
         return cls(reply)
 

@@ -253,7 +253,7 @@ class Calls:
     def close(self) -> None:
         """Tell all callers that they will get no answer."""
         for call in self._waiting:
-            if call.kind is Kind.WRITE:
+            if call.kind in (Kind.WRITE, Kind.ADMIN):
                 call.fail(
                     OutcomeUnknown("the member stopped while the command was under way; read before trying again")
                 )
@@ -264,7 +264,11 @@ class Calls:
 
 
 def decode(replies: Sequence[bytes]) -> Outcome:
-    """The values of encoded replies. Error replies become CommandErrors in their places."""
-    reader = hiredis.Reader(replyError=command_error, notEnoughData=NOTHING_YET)
+    """The values of encoded replies. Error replies become exceptions in their places."""
+    reader = hiredis.Reader(replyError=_exception, notEnoughData=NOTHING_YET)
     reader.feed(b"".join(replies))
     return [reader.gets() for _ in replies]
+
+
+def _exception(text: str) -> RaftkvError:
+    return OutcomeUnknown(text) if text.startswith("UNKNOWN ") else command_error(text)

@@ -43,7 +43,8 @@ TOO_MANY_OWN: Final = Error(
 )
 _NULL_ARRAYS: Final = (b"*-1\r\n", b"_\r\n")
 _REPLY_TOO_LARGE: Final = encode(REPLY_TOO_LARGE, False)
-"""The one error reply of a transaction that was carried out."""
+_NO_REFUSALS: Final = (REPLY_TOO_LARGE.text, "UNKNOWN ", "ERR internal error in ")
+"""How the errors begin after which a transaction was carried out, or may have been. EXECABORT would deny that."""
 
 
 # ---- between MULTI and EXEC
@@ -200,11 +201,9 @@ def exec_abort(refusal: Error) -> Error:
 
 def _exec_reply(reply: Reply) -> Reply:
     """EXEC's reply, made from the machine's reply."""
-    if isinstance(reply, Error):
-        return exec_abort(reply)
-    if isinstance(reply, Encoded) and reply.data.startswith(b"-") and reply.data != _REPLY_TOO_LARGE:
-        return exec_abort(Error(reply.data[1:-2].decode(errors="replace")))
-    return reply
+    if isinstance(reply, Encoded) and reply.data.startswith(b"-"):
+        reply = Error(reply.data[1:-2].decode(errors="replace"))
+    return exec_abort(reply) if isinstance(reply, Error) and not reply.text.startswith(_NO_REFUSALS) else reply
 
 
 def _own_reply(client: ClientState, row: Command, argv: list[bytes]) -> Reply:

@@ -30,6 +30,10 @@ wait for them.
 The outcome of a write is unknown in three cases: no majority answers in time; a snapshot has taken the place of the
 entry; or the leader had version 0.2.0, whose entries name nobody.
 
+**Commands of operators** may take hours, so they have no time limit while their leader leads and is linked. No entry
+names a change of the members or of the leader. So if the leader is lost, the outcome is unknown, and the change is not
+sent again: a refusal of the second attempt would deny the first.
+
 A read without commands asks for the leader's *read index*. Its one reply is an index at or above everything that was
 committed before the question.
 """
@@ -53,6 +57,7 @@ from raftkv.group.parts.users import Users
 from raftkv.group.put_off import Submit, continued
 from raftkv.group.reads import FollowerReads
 from raftkv.group.request import (
+    CHANGE_UNKNOWN,
     OUTCOME_UNKNOWN,
     REMOVED,
     TIMED_OUT_UNKNOWN,
@@ -69,6 +74,9 @@ from raftkv.wire.resp_encode import encode
 
 SHORT_BYTES_MAX: Final = 64 * 1024
 """A longer request goes to the leader in another message than short ones."""
+
+_CHANGES: Final = (b"raft.node", b"raft.transfer_leader")
+"""The other commands of kind ADMIN only ask."""
 
 
 class _Forwarded(msgspec.Struct, eq=False):
@@ -89,6 +97,11 @@ class _Forwarded(msgspec.Struct, eq=False):
     known: list[Reply] | None = None
     replies: list[bytes] = []
     unfinished: bytearray = msgspec.field(default_factory=bytearray)
+
+    @property
+    def is_change(self) -> bool:
+        """Whether this is a change of the members or of the leader."""
+        return self.message.kind == Kind.ADMIN and self.message.commands[0][0].lower() in _CHANGES
 
     def stop_in(self, origin: Origin) -> int:
         """The position behind the last of these commands in the entry that names them."""
@@ -115,7 +128,7 @@ class _Forwarded(msgspec.Struct, eq=False):
             answer(self.requests, self.known)
         else:
             for request in self.requests:
-                request.responder.on_unknown(error)
+                request.responder.on_unknown(CHANGE_UNKNOWN if self.is_change else error)
 
 
 class Forwarder:
@@ -186,7 +199,7 @@ class Forwarder:
                 continue
             if forwarded.greeting is not greeted.greeting:
                 del self.under_way[number]
-                if forwarded.known is None and forwarded.is_certain:
+                if forwarded.known is None and forwarded.is_certain and not forwarded.is_change:
                     again += forwarded.requests
                 else:
                     forwarded.end(OUTCOME_UNKNOWN)
@@ -237,12 +250,18 @@ class Forwarder:
         forwarded = self._asked(sender, message.request_id)
         return [] if forwarded is None else self.under_way.pop(message.request_id).requests
 
+    def on_leader_linked(self, leader_id: int, now_ms: int) -> None:
+        """The time limit of the operators' commands that this leader has begins anew."""
+        for forwarded in self.under_way.values():
+            if forwarded.message.kind == Kind.ADMIN and forwarded.leader_id == leader_id:
+                forwarded.since_ms = now_ms
+
     def give_up_older_than(self, since_ms: int) -> list[Request]:
-        """Give up what was sent before `since_ms`. Returns everything that does not write: it has to be sent again."""
+        """Give up what was sent before `since_ms`. Returns everything that changes nothing: it has to be sent again."""
         again: list[Request] = []
         for number in [number for number, each in self.under_way.items() if each.since_ms < since_ms]:
             forwarded = self.under_way.pop(number)
-            if forwarded.message.life:
+            if forwarded.message.life or forwarded.is_change:
                 forwarded.end(TIMED_OUT_UNKNOWN)
             else:
                 again += forwarded.requests
@@ -286,6 +305,9 @@ class Router(Part):
         self._users_needed = 0  # a faulty leader may have asked for an entry that never comes
 
     def on_tick(self, tick: Tick) -> None:
+        leader_id = self.group.node.leader_id
+        if leader_id is not None and leader_id in self.group.links.connected:
+            self.forwarder.on_leader_linked(leader_id, tick.now_ms)
         self.group.pending.requeue(self.forwarder.give_up_older_than(tick.timed_out_ms))
 
     def on_restored(self) -> None:

@@ -50,6 +50,9 @@ OUTCOME_UNKNOWN: Final = Error(
 TIMED_OUT_UNKNOWN: Final = Error(
     "UNKNOWN No quorum confirmed the command in time; it may or may not be applied, read before trying again"
 )
+CHANGE_UNKNOWN: Final = Error(
+    "UNKNOWN The leader was lost while the change was under way; it may still be completed, asking again is harmless"
+)
 TOO_LONG_TO_WAIT: Final = Error("ERR the command is too long to wait; it was not carried out")
 TOO_MANY_WAIT: Final = Error(
     "ERR too many clients of this member wait; the command was not carried out, try again later"

@@ -13,6 +13,7 @@ from raftkv.client import client as client_module
 from raftkv.client import session as session_module
 from raftkv.commands.replies import Error
 from raftkv.errors import CommandError, NoAnswer, NoLeaderFound, NotDone, OutcomeUnknown, Overloaded, RaftkvError
+from raftkv.machine.interface import PUT_OFF
 from tests.client.fake import CLOSE, SILENCE, FakeCluster, in_turn
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, let_run_until, wait_until
@@ -169,6 +170,32 @@ async def test_what_was_in_doubt_is_never_sent_in_another_session(one: FakeClust
         with pytest.raises(OutcomeUnknown, match="in doubt before"):
             await client.call("INCR", "a")
     assert len(one.members[0].asked) == 3
+
+
+@pytest.mark.parametrize("text", ["NOPERM no", "OOM no", "MISCONF no", "ERR too old; it was not carried out"])
+async def test_a_refused_repeat_does_not_deny_the_first_attempt(one: FakeCluster, text: str) -> None:
+    one.members[0].answer = in_turn(77, Error(text), CLOSE, Error(text), CLOSE, Error("WRONGTYPE no"))
+    async with raftkv.connect(one.addresses, exactly_once=True) as client:
+        with pytest.raises(CommandError, match=text):
+            await client.call("INCR", "a")
+        with pytest.raises(OutcomeUnknown, match="an earlier attempt may have been carried out"):
+            await client.call("INCR", "a")
+        with pytest.raises(CommandError, match="WRONGTYPE"):
+            await client.call("INCR", "a")
+
+
+async def test_a_session_whose_outcome_is_unknown_is_opened_again(one: FakeCluster) -> None:
+    one.members[0].answer = in_turn(UNKNOWN, 77, b"done")
+    async with raftkv.connect(one.addresses, exactly_once=True) as client:
+        assert await client.call("INCR", "a") == b"done"
+
+
+@pytest.mark.parametrize("text", ["BUSY the lock is taken", "TRYAGAIN later"])
+async def test_a_script_that_returns_its_own_error_was_carried_out(one: FakeCluster, text: str) -> None:
+    one.members[0].answer = in_turn(CLUSTERDOWN, PUT_OFF, Error(text), b"twice")
+    async with raftkv.connect(one.addresses) as client:
+        with pytest.raises(CommandError, match=text):
+            await client.call("EVAL", "...", 0)
 
 
 async def test_reads_go_without_a_session(one: FakeCluster) -> None:

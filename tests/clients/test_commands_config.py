@@ -288,3 +288,12 @@ def test_the_version_of_redis_rises_when_all_members_have_its_commands(make_clus
     new.advance(100)
     assert versions(new.connect(at=2)) == {b"8.4.0"}
     assert "three numbers" in new.connect().ask("config set redis-version 8").text
+
+
+def test_a_change_of_which_only_a_part_is_refused_says_so(cluster) -> None:
+    client = cluster.connect()
+    cluster.server.replica.admission.checks.append(lambda *_: Error("ERR it was not carried out"))
+    assert client.ask("config set hash-max-listpack-entries 7") == Error("ERR it was not carried out")
+    reply = client.ask("config set maxmemory-samples 9 hash-max-listpack-entries 7")
+    assert reply.text.startswith("ERR CONFIG SET has changed only some settings")
+    assert client.ask("config get maxmemory-samples") == [b"maxmemory-samples", b"9"]

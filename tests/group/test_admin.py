@@ -10,7 +10,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.group.parts.members import BAD_ADDRESS, BAD_ID
 from raftkv.group.replica import Replica
-from raftkv.group.request import LEADERSHIP_LOST, REMOVED
+from raftkv.group.request import CHANGE_UNKNOWN, LEADERSHIP_LOST, REMOVED
 from raftkv.group.system.commands import SYNTAX
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.membership import Membership
@@ -323,13 +323,37 @@ def test_a_change_whose_leader_is_lost_may_still_be_completed(cluster: Cluster) 
     responder = ask(cluster, "RAFT.NODE REMOVE 3")
     assert responder.replies is None
     cluster.advance(3000)
-    [error] = current(responder.replies)
-    assert error.text.startswith("TRYAGAIN The leader changed while the change was under way")
+    assert current(responder.replies) == [CHANGE_UNKNOWN]
     cluster.cut_off.clear()
     cluster.advance(2000)
     assert leader_of(cluster).node.membership.voters == (1, 2, 3), (
         "the change was only in the old leader's log, and the new leader has overwritten it"
     )
+
+
+def test_a_follower_waits_for_a_slow_change_as_long_as_the_leader_does(cluster: Cluster) -> None:
+    cluster.cut_off = {4}
+    client = cluster.connect(at=2)
+    client.send(b"RAFT.NODE ADD 4 127.0.0.1:8004".split())
+    cluster.advance(25_000, step_ms=50)
+    assert client.is_silent
+    cluster.advance(6000, step_ms=50)
+    assert client.receive().text.startswith("TIMEOUT Member 4 is a learner")
+
+
+@pytest.mark.parametrize("lost", [{1}, {1, 3}], ids=["another leader", "no leader"])
+@pytest.mark.parametrize("link_breaks", [False, True])
+def test_a_follower_does_not_deny_a_change_whose_leader_is_lost(
+    cluster: Cluster, lost: set[int], link_breaks: bool
+) -> None:
+    cluster.cut_off = {4}
+    responder = ask(cluster, "RAFT.NODE ADD 4 127.0.0.1:8004", at=2)
+    cluster.cut_off |= lost
+    if link_breaks:
+        cluster.replicas[2].on_link_down(1)
+    cluster.advance(12_000, step_ms=50)
+    assert responder.replies == [CHANGE_UNKNOWN]
+    assert 4 in cluster.replicas[2].node.membership.learners
 
 
 def test_a_request_that_has_not_begun_is_reported_as_not_done(cluster: Cluster) -> None:

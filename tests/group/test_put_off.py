@@ -124,3 +124,17 @@ def test_commands_that_are_put_off_are_estimated_anew(lone: Alone) -> None:
         lone.replica.on_quiet()
         lone.run()
     assert [responder.replies for responder in three.responders] == [[1], [3], [2]]
+
+
+def test_a_transaction_that_was_put_off_is_not_called_discarded_if_its_outcome_is_unknown(make_cluster) -> None:
+    cluster = cluster_of_three(make_cluster, at=1)
+    client, leader = cluster.connect(), cluster.replicas[1]
+    client.post(list(LONG), [b"MULTI"], list(INCR), [b"EXEC"])
+    before = leader.applied
+    while leader.applied == before:
+        cluster.step()
+    cluster.cut_off = {1}
+    cluster.advance(8000, step_ms=50)
+    *first, last = [client.receive() for _ in range(4)]
+    assert first[:2] == [2, OK]
+    assert last.text.startswith("UNKNOWN ")

@@ -22,6 +22,7 @@ import trio.testing
 
 import raftkv
 from raftkv import config
+from raftkv.clients.calls import decode
 from raftkv.errors import (
     CommandError,
     ConfigError,
@@ -31,6 +32,7 @@ from raftkv.errors import (
     NoLeaderFound,
     NotDone,
     OutcomeUnknown,
+    RaftkvError,
     Removed,
     ServerStopped,
     StorageFailed,
@@ -43,6 +45,8 @@ from raftkv.member.driver import Driver
 from raftkv.storage.wal import Wal
 from tests.integration.cluster import Client
 from tests.support.machines import Recorder, Words
+from tests.support.ports import free_ports
+from tests.support.waiting import let_run_until
 
 FAST = {
     "storage.fsync": "off",
@@ -541,6 +545,28 @@ async def test_stop_answers_what_is_under_way(opened: Callable[..., Any]) -> Non
             await trio.testing.wait_all_tasks_blocked()
             await server.stop()
     assert replies == [b"OK"] * 10
+
+
+async def test_a_change_of_the_members_that_has_begun_is_not_denied_at_the_end(opened: Callable[..., Any]) -> None:
+    outcome: list[BaseException] = []
+    [port] = free_ports(1)
+
+    async def add(server: Any) -> None:
+        try:
+            await server.add_server(2, f"127.0.0.1:{port}")
+        except RaftkvError as error:
+            outcome.append(error)
+
+    async with trio.open_nursery() as nursery, opened() as server:
+        await server.write("PUT", "a", 1)
+        nursery.start_soon(add, server)
+        await let_run_until("member 2 is a learner", lambda: 2 in server.members)
+    assert [type(error) for error in outcome] == [OutcomeUnknown]
+
+
+def test_a_reply_that_says_unknown_is_no_error_of_the_command() -> None:
+    outcome = decode([b"-UNKNOWN The leader was lost\r\n", b"-ERR no\r\n"])
+    assert [type(error) for error in outcome] == [OutcomeUnknown, CommandError]
 
 
 async def test_what_cannot_be_answered_any_more_is_told_so(opened: Callable[..., Any]) -> None:

@@ -6,7 +6,7 @@ members, and stay. So do the thresholds of encodings, which belong to the machin
 here are accepted and shown, but have no effect (`unused_names.py`).
 
 One CONFIG SET changes all its settings or none: every value is checked first. The changes that go through the log come
-first, because they may fail.
+first, because they may fail. They are up to two commands, and if only one of them fails, the error says so.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ command: Final = LocalRows("server")
 
 
 NO_FILE: Final = Error("ERR The server is running without a config file")
+_IN_PART: Final = b"-ERR CONFIG SET has changed only some settings, see CONFIG GET. The reply for the others: "
 _FIT_FOR_STREAM: Final = (Simple("none"), Simple("stream"))
 
 
@@ -218,7 +219,10 @@ class Configuring(InternalRequest):
         client = self.client
         refused = next((reply for reply in replies if reply.startswith(b"-")), None)
         if refused is not None:
-            return client.answer(Encoded(refused), self.resp3)
+            is_in_part = (
+                self._change.shared and self._change.of_machine and not all(each[:1] == b"-" for each in replies)
+            )
+            return client.answer(Encoded(_IN_PART + refused[1:] if is_in_part else refused), self.resp3)
         if client.closed:
             return self._change.make_here(client.server)
         index = int(replies[0][1:])  # an integer reply: the entry that has the new values

@@ -28,7 +28,7 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.errors import InvalidMembership, LastServer, NotDone, RaftkvError, UnstableLeader, YourFault
 from raftkv.group.part import Applied, Group, Part, Tick
-from raftkv.group.request import LEADERSHIP_LOST, MATCHES, Request
+from raftkv.group.request import CHANGE_UNKNOWN, LEADERSHIP_LOST, MATCHES, Request
 from raftkv.group.system.commands import SYNTAX
 from raftkv.raft.membership import Membership, are_enough, voter_sets_of
 from raftkv.raft.node import Node
@@ -41,9 +41,6 @@ MEMBERS_MAX: Final = 100
 
 BAD_ID: Final = Error("ERR invalid member id: a number from 1 on is wanted")
 BAD_ADDRESS: Final = Error("ERR invalid address: host:port is wanted, with a host name or IP address")
-LEADER_CHANGED: Final = Error(
-    "TRYAGAIN The leader changed while the change was under way; it may still be completed, asking again is harmless"
-)
 
 Goal = Callable[[Membership], Membership]
 """Makes the wanted membership from the present one. Returns the same membership if nothing is missing but time."""
@@ -119,7 +116,7 @@ class Members(Part):
     def _change_membership(self, change: _MembershipChange, goal: Goal, node: Node) -> Reply | None:
         present = node.membership
         if node.role is not Role.LEADER:
-            return LEADER_CHANGED if change.begun else LEADERSHIP_LOST
+            return CHANGE_UNKNOWN if change.begun else LEADERSHIP_LOST
         if not _is_settled(node) or not node.leads_and_is_ready:
             return None
         if change.member_id in present.joining and self._is_stuck(change, node):
@@ -223,7 +220,8 @@ def _comes_no_further(member_id: int, patience_ms: int, node: Node) -> Error:
 
 
 def _not_handed_over(leader_id: int) -> Error:
-    return Error(f"ERR leadership was not handed over in time; member {leader_id} leads")
+    """The successor may have been told to stand for election, and may do so late."""
+    return Error(f"ERR leadership was not handed over in time; member {leader_id} leads, but that may still change")
 
 
 def _answer(request: Request, reply: Reply) -> None:
