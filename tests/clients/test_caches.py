@@ -22,6 +22,7 @@ import pytest
 from raftkv.clients.parts.tracking import Tracking
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Push
+from raftkv.group.request import ErrorResponder
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.wire.peer import PeerMessage
 from tests.support.cluster import Client, Cluster
@@ -136,15 +137,6 @@ def write(random: Random, step: int) -> list[bytes]:
     return random.choices([*lines, "FLUSHALL"], (10, 3, 10, 5, 1))[0].encode().split()
 
 
-class Nobody:
-    """The responder of a write whose client does not care."""
-
-    resp3 = remote = readonly = False
-
-    def __getattr__(self, name: str) -> Any:
-        return lambda *args: None
-
-
 def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
     """Let clients read and others write for a while. Return the wrong replies in their caches: (read, cached reply,
     true reply)."""
@@ -162,7 +154,7 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
             random.choice(clients).read(random)
         elif chance < 0.35:
             replica = random.choice(list(cluster.replicas.values()))
-            replica.submit(Kind.WRITE, [write(random, step)], IN_DATABASE_0, 50, Nobody())
+            replica.submit(Kind.WRITE, [write(random, step)], IN_DATABASE_0, 50, ErrorResponder(lambda _: None))
         elif chance < 0.75:
             cluster.deliver_some(random.randrange(1, 4))
         elif chance < 0.76:
