@@ -71,7 +71,10 @@ def __getattr__(name: str) -> Any:
         if name in names:
             import importlib
 
-            value = globals()[name] = getattr(importlib.import_module(module), name)
+            from raftkv.net.linux import explaining_imports
+
+            with explaining_imports():
+                value = globals()[name] = getattr(importlib.import_module(module), name)
             return value
     from raftkv.old_names import find
 

@@ -20,6 +20,7 @@ from rich.markup import escape
 from raftkv.cli.local_cluster import LocalCluster, LocalMember, count_of
 from raftkv.cluster import origin
 from raftkv.errors import YourFault
+from raftkv.net.linux import require_linux
 from raftkv.storage.directory import load_identity
 from raftkv.storage.files import Files
 
@@ -42,6 +43,7 @@ class BasePorts(NamedTuple):
 
 def run_cluster(nodes: int, data: Path, base_ports: BasePorts, machine: str, serve_flags: list[str]) -> int:
     """Run a cluster until a signal, or until all members have ended. Returns the exit code."""
+    require_linux()
     members = plan(nodes, data, base_ports, ["--machine", machine, *serve_flags])
     check_directories(data, nodes)
     check_owner(data, members, machine)

@@ -32,11 +32,13 @@ def main() -> None:
     from raftkv.cli.commands import app
     from raftkv.cli.options import explained
     from raftkv.errors import Fatal, RaftkvError, Unavailable
+    from raftkv.net.linux import explaining_imports
 
     if is_usual:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        app(prog_name="raftkv")
+        with explaining_imports():
+            app(prog_name="raftkv")
     except KeyboardInterrupt:  # the command had not begun
         sys.exit(EXIT_INTERRUPTED)
     except RaftkvError as error:

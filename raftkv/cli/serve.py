@@ -22,6 +22,7 @@ from typer.core import TyperCommand
 
 from raftkv import old_names
 from raftkv.config import FILE_VARIABLE, load
+from raftkv.net.linux import require_linux
 from raftkv.settings import SETTINGS, Setting, Settings
 
 ConfigOption = Annotated[
@@ -98,6 +99,7 @@ def serve(config: ConfigOption = None, **texts: str | None) -> None:
       raftkv serve
       RAFTKV_LOG_LEVEL=debug raftkv serve --config conf/node1.toml
     """
+    require_linux()
     # Until the server itself handles these signals, no file is open that matters. An exception would not do: some code
     # that runs during imports ignores all exceptions, and the member would go on.
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -239,15 +239,16 @@ class SharedEventLoop(EventLoop):
             self.send_all()
 
 
-EVENTS = select.EPOLLIN | select.EPOLLOUT | select.EPOLLRDHUP | select.EPOLLET
-_ARRIVED, _ENDING = select.EPOLLIN, select.EPOLLRDHUP
-ROOM = select.EPOLLOUT
+# The events are numbers here, because tools also import this file on systems whose `select` lacks the names.
+_ARRIVED, _ENDING, _EDGE_TRIGGERED = 0x1, 0x2000, 1 << 31  # EPOLLIN, EPOLLRDHUP, EPOLLET
+_BROKEN = 0x8 | 0x10  # EPOLLERR, EPOLLHUP
+ROOM = 0x4  # EPOLLOUT
 """The event that only says that the socket takes more bytes now."""
 
 DATA = _ARRIVED | ROOM
 """The events of a healthy connection on which bytes have arrived."""
 
-_BROKEN = select.EPOLLERR | select.EPOLLHUP
+EVENTS = _ARRIVED | ROOM | _ENDING | _EDGE_TRIGGERED
 
 
 End = int | TlsSocket

@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 import trio
 
 from raftkv.errors import ConfigError, Unavailable
+from raftkv.net.linux import require_linux
 from raftkv.net.rate_limit import RateLimit
 from raftkv.settings import Settings, join_address
 
@@ -42,7 +43,10 @@ class Listeners:
 
     @classmethod
     async def listen(cls, settings: Settings) -> Listeners:
-        """Open the ports. Raises ConfigError if a port cannot be used, and Unavailable if it may be free later."""
+        """Open the ports. Raises ConfigError if a port cannot be used, and Unavailable if it may be free later.
+
+        Each member begins here. So this also raises Unsupported if the system is not Linux."""
+        require_linux()
         opened: list[list[trio.SocketListener]] = []
         try:
             for name in ("client", "peer", "http"):

@@ -190,12 +190,12 @@ class Files:
         os.ftruncate(fd, size)
 
     def fdatasync(self, fd: int) -> None:
-        os.fdatasync(fd)
+        getattr(os, "fdatasync", os.fsync)(fd)  # tools also run on macOS
 
     def drop_cached(self, fd: int) -> None:
         """Have the next read come from the disk, not from the page cache, if the system can do so. Unsynced pages stay
         in the cache."""
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError, AttributeError):
             os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
 
     # ---- free space

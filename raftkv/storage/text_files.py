@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from raftkv.storage.files import Files
+if TYPE_CHECKING:
+    from raftkv.storage.files import Files
 
 _MARKS: Final = {b"\xef\xbb\xbf": "utf-8-sig", b"\xff\xfe": "utf-16", b"\xfe\xff": "utf-16"}
 """Byte order mark -> encoding."""
@@ -18,14 +19,14 @@ _MARKS: Final = {b"\xef\xbb\xbf": "utf-8-sig", b"\xff\xfe": "utf-16", b"\xfe\xff
 
 def read(path: str, files: Files | None = None) -> bytes:
     """Return a text in UTF-8, with ordinary line ends. Raises OSError."""
-    return plain((files or Files()).read_whole(path))
+    return plain((files or _files()).read_whole(path))
 
 
 @contextmanager
 def plain_path(path: str) -> Iterator[str]:
     """Yield the path of a file with the same text, as `read` returns it. For libraries that open a file themselves.
     Raises OSError."""
-    files = Files()
+    files = _files()
     data = files.read_whole(path)
     text = plain(data)
     if text == data:
@@ -43,3 +44,9 @@ def plain(data: bytes) -> bytes:
                 data = data.decode(encoding).encode()
             break
     return data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+
+
+def _files() -> Files:
+    from raftkv.storage.files import Files  # Windows cannot import it, and the client library imports this file
+
+    return Files()

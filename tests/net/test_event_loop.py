@@ -12,6 +12,7 @@ from collections.abc import Iterator
 import pytest
 import trio
 
+from raftkv.net import event_loop as events
 from raftkv.net.event_loop import EVENTS, HOLD_MS, EventLoop, Traffic, Transport, Waker
 
 
@@ -322,3 +323,8 @@ def test_a_wake_during_the_handler_is_not_lost(monkeypatch: pytest.MonkeyPatch) 
     assert done == ["first", "second", "third"]
     waker.close()
     event_loop.close()
+
+
+def test_the_events_have_the_numbers_of_linux() -> None:
+    assert (events._ARRIVED, events._ENDING, events.ROOM) == (select.EPOLLIN, select.EPOLLRDHUP, select.EPOLLOUT)
+    assert (events._EDGE_TRIGGERED, events._BROKEN) == (select.EPOLLET, select.EPOLLERR | select.EPOLLHUP)

@@ -1,0 +1,89 @@
+"""On macOS and Windows, no member starts, and one sentence says what to do. Clients and tools work."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cluster import Cluster
+
+pytestmark = pytest.mark.processes
+
+SYSTEMS = ("darwin", "win32")
+PROGRAM = "from raftkv.cli.main import main; main()"
+EMBEDDED = """
+import raftkv, raftkv.errors, sys, trio
+async def main():
+    async with raftkv.open_server(data="data"):
+        pass
+try:
+    trio.run(main)
+except raftkv.errors.Unsupported as error:
+    print(error)
+    sys.exit(2)
+"""
+CLIENTS = """
+import raftkv, sys, trio
+async def main():
+    async with raftkv.connect(sys.argv[1:]) as client:
+        await client.call("SET", "system", sys.platform)
+trio.run(main)
+with raftkv.connect_sync(sys.argv[1:]) as client:
+    print(client.call("GET", "system").decode())
+"""
+
+
+def run_on(system: str, directory: Path, *words: str) -> tuple[int, str]:
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.support.other_system", system, *words],
+        cwd=directory,
+        env=os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+    return done.returncode, done.stdout
+
+
+@pytest.fixture(scope="module")
+def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with Cluster(tmp_path_factory.mktemp("linux"), 1) as cluster:
+        yield f"127.0.0.1:{cluster.wait_leader().port}"
+
+
+@pytest.mark.parametrize("system", SYSTEMS)
+@pytest.mark.parametrize("words", [(PROGRAM, "serve"), (PROGRAM, "dev"), (EMBEDDED,)], ids=["serve", "dev", "embedded"])
+def test_no_member_starts(system: str, words: tuple[str, ...], tmp_path: Path) -> None:
+    sentence = (
+        f"this part of raftkv needs Linux, not {system}: run it in a container (see docs/install.md) or on a machine"
+        " with Linux\n"
+    )
+    assert run_on(system, tmp_path, *words) == (2, sentence)
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("system", SYSTEMS)
+def test_clients_and_tools_that_ask_a_member_work(system: str, address: str, tmp_path: Path) -> None:
+    assert run_on(system, tmp_path, CLIENTS, address) == (0, f"{system}\n")
+    for words in (("status", address), ("member", "list", "--at", address)):
+        code, output = run_on(system, tmp_path, PROGRAM, *words)
+        assert (code, "lead" in output) == (0, True), output
+
+
+def test_tools_that_write_files_work_on_macos(address: str, tmp_path: Path) -> None:
+    for line in (
+        f"backup {address} copy",
+        "restore copy",
+        "wal verify restored",
+        f"export a.rdb --at {address}",
+        "secret key",
+    ):
+        code, output = run_on("darwin", tmp_path, PROGRAM, *line.split())
+        assert code == 0, output
