@@ -11,4 +11,5 @@ from raftkv import old_names
 for _name in old_names.MODULES:
     _module = sys.modules[_name] = ModuleType(_name)
     _module.__getattr__ = partial(old_names.find, _name)  # type: ignore[method-assign]
-    globals()[_name.rpartition(".")[2]] = _module
+    _parent, _, _child = _name.rpartition(".")
+    setattr(sys.modules[_parent], _child, _module)

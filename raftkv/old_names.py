@@ -5,8 +5,9 @@ If you rename something that users write, add its old name here.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import wraps
 from operator import attrgetter
 from typing import Any, Final
 
@@ -22,13 +23,19 @@ FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
 MODULES: Final[Mapping[str, tuple[str, ...]]] = {
     "raftkv.machines.declared": ("raftkv.machine.declared.machine",),
     "raftkv.machines.digests": ("raftkv.machine.digests",),
+    "raftkv.machines.fields": ("raftkv.machine.declared.fields",),
     "raftkv.machines.interface": ("raftkv.machine.interface", "raftkv.commands.command"),
     "raftkv.machines.marks": ("raftkv.machine.declared.decorators",),
     "raftkv.machines.numbers": ("raftkv.commands.numbers",),
+    "raftkv.machines.redis": (),
+    "raftkv.machines.redis.machine": ("raftkv.redis.machine",),
     "raftkv.machines.register": ("raftkv.machine.register",),
     "raftkv.machines.replies": ("raftkv.commands.replies",),
+    "raftkv.machines.returned": ("raftkv.machine.declared.returned_values",),
     "raftkv.machines.signatures": ("raftkv.machine.declared.signatures",),
     "raftkv.machines.state": ("raftkv.machine.declared.state",),
+    "raftkv.machines.strict": ("raftkv.machine.strict",),
+    "raftkv.machines.values": ("raftkv.machine.declared.values",),
 }
 """Old module -> the modules that have its names today. All of them are in `raftkv.machines` (`machines.py`)."""
 
@@ -71,3 +78,19 @@ def keep_attributes(old_owner: type, *new_owners: type) -> None:
         for name, value in vars(owner).items():
             if not name.startswith("_"):
                 setattr(old_owner, name, value)
+
+
+def pass_on(old_owner: type, part: str, contract: type) -> None:
+    """Give a class back the methods of `contract`, which have moved to the object in its attribute `part`. Each calls
+    this object. Subclasses may override and call them."""
+
+    def passing_on(method: Callable[..., Any]) -> Callable[..., Any]:
+        @wraps(method)
+        def passed_on(self: object, *arguments: Any, **named: Any) -> Any:
+            return getattr(getattr(self, part) or contract(), method.__name__)(*arguments, **named)
+
+        return passed_on
+
+    for name, value in vars(contract).items():
+        if callable(value) and not name.startswith("_"):
+            setattr(old_owner, name, passing_on(value))

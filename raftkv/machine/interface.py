@@ -580,13 +580,14 @@ old_names.keep_attributes(StateMachine, Waiting, Changes)
 
 
 def waiting_of(machine: StateMachine) -> Waiting:
-    """Return the machine's `waiting_part`. A machine for version 0.2.0 has these methods itself."""
-    return machine.waiting_part or cast(Waiting, machine)
+    """Return the machine's `waiting_part`, unless the machine has these methods itself. Machines for version 0.2.0 do,
+    and so does `RedisMachine`, whose subclasses may override them."""
+    return machine if isinstance(machine, Waiting) else machine.waiting_part or cast(Waiting, machine)
 
 
 def changes_of(machine: StateMachine) -> Changes:
     """Like `waiting_of`, for `changes_part`."""
-    return machine.changes_part or cast(Changes, machine)
+    return machine if isinstance(machine, Changes) else machine.changes_part or cast(Changes, machine)
 
 
 @singledispatch

@@ -18,6 +18,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv import old_names
 from raftkv.commands.command import Kind, fits
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE
@@ -65,7 +66,7 @@ _SCRIPT_COMMANDS: Final = script_commands(COMMANDS)
 _rights_of: Final = rights_reader(COMMANDS)
 
 
-class RedisMachine(StateMachine):
+class RedisMachine(StateMachine, Waiting, Changes):
     """`databases`: how many numbered databases there are. It must be the same on all members."""
 
     name = "redis"
@@ -73,8 +74,11 @@ class RedisMachine(StateMachine):
     commands = COMMANDS
     long_commands = frozenset(row.name.encode() for row in ROWS if row.cost is not None)
     has_transactions = True
+    reports_changes = True
+    knows_origins_since = SECOND_RELEASE
     evictor: KeyEvictor
     changes_part: KeyChanges
+    space = old_names.attribute("keyspace")
 
     def __init__(self, databases: int = DATABASES) -> None:
         self.waiting_part = WaitingForKeys(self)
@@ -238,6 +242,10 @@ class RedisMachine(StateMachine):
         }
 
 
+old_names.pass_on(RedisMachine, "waiting_part", Waiting)
+old_names.pass_on(RedisMachine, "changes_part", Changes)
+
+
 class WaitingForKeys(Waiting):
     """BLPOP and its relatives. `serving.py` serves them."""
 
@@ -275,8 +283,8 @@ class WaitingForKeys(Waiting):
 class KeyChanges(Changes):
     """CLIENT TRACKING and notifications. They are no part of the state, so they outlive a keyspace."""
 
-    reports_changes = True
-    knows_origins_since = SECOND_RELEASE
+    reports_changes = RedisMachine.reports_changes
+    knows_origins_since = RedisMachine.knows_origins_since
 
     def __init__(self, machine: RedisMachine) -> None:
         self._machine = machine

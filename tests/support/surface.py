@@ -29,7 +29,7 @@ from tests.support.ports import free_ports
 WHOLE_MODULES = (
     *("raftkv.errors", "raftkv.testing.conformance"),
     *(f"raftkv.commands.{name}" for name in ("command", "numbers", "refusals", "replies")),
-    *(f"raftkv.machine.{name}" for name in ("digests", "interface", "register")),
+    *(f"raftkv.machine.{name}" for name in ("changes", "digests", "eviction", "interface", "register", "waiting")),
     *(f"raftkv.machines.{name}" for name in ("digests", "interface", "numbers", "register", "replies")),
 )
 """Modules for hand-written state machines and for tests. Not every version has all of them."""
@@ -40,6 +40,9 @@ OTHER_MODULES = (
     *(f"raftkv.machines.{name}" for name in ("declared", "marks", "signatures", "state")),
 )
 """Users may have imported the names of `raftkv` from here."""
+
+REDIS_MACHINE = ("raftkv.machines.redis.machine", "raftkv.redis.machine")
+"""The modules of `RedisMachine`, which a state machine may hold or derive from."""
 
 MADE_BY_RAFTKV = ("Batch", "Client", "EmbeddedServer", "Map", "SyncClient")
 """Classes that users do not call."""
@@ -60,7 +63,7 @@ def python_names() -> Iterator[str]:
     for name in raftkv.__all__:
         yield from described(f"raftkv.{name}", getattr(raftkv, name))
     yield from described("raftkv.config.load", importlib.import_module("raftkv.config").load)
-    for name in (*WHOLE_MODULES, *OTHER_MODULES):
+    for name in (*WHOLE_MODULES, *OTHER_MODULES, *REDIS_MACHINE):
         try:
             module = importlib.import_module(name)
         except ModuleNotFoundError:
@@ -69,7 +72,7 @@ def python_names() -> Iterator[str]:
             value = getattr(module, each)
             if id(value) in exported:
                 yield f"python {name}.{each} is {exported[id(value)]}"
-            elif name in WHOLE_MODULES:
+            elif name in WHOLE_MODULES or each == "RedisMachine":
                 yield from described(f"{name}.{each}", value)
 
 
