@@ -6,6 +6,7 @@ Run it from a checkout of the released commit. The directory then has:
 
 - log/: the log of a member, with a snapshot and entries after it
 - backup.raftkv: a backup from the time of the snapshot
+- archive/: a backup from that time, too, and the entries after it
 - read.json: what clients read at the end
 """
 
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.integration.cluster import Client, Member, ReplyError, free_ports, wait_until
+from tests.integration.past import wait_archived
 from tests.redis_machine.casework import words
 from tests.support.forked import run_raftkv
 
@@ -26,6 +28,12 @@ LINES = r"""
 CONFIG SET notify-keyspace-events KEg
 CONFIG SET hash-max-listpack-entries 100
 CONFIG SET script-steps-max 50000
+CONFIG SET maxmemory-policy allkeys-lrm
+CONFIG SET redis-version 7.2.4
+CONFIG SET notify-stream "$:changes $:hash $:fields $:li*"
+CONFIG SET notify-stream-max-len 500
+SELECT 5
+SETRANGE $:sparse 1048576 end
 SELECT 3
 SET $:elsewhere "database 3"
 SELECT 0
@@ -73,6 +81,30 @@ SCRIPT LOAD "return 'kept by $'"
 FUNCTION LOAD "#!lua name=$\nredis.register_function('add_$', function(keys) return redis.call('INCR', keys[1]) end)"
 FCALL add_$ 1 $:number
 ACL SETUSER $ on >secret ~$:* &news* +@read -@dangerous
+ACL SETUSER $-in-3 on nopass ~* +get db=3
+HSETEX $:fields PXAT 4102444800000 FIELDS 3 lasting 1 kept 2 ended 3
+HPERSIST $:fields FIELDS 1 kept
+HPEXPIREAT $:fields 1 FIELDS 1 ended
+HPEXPIREAT $:bighash 4102444800123 FIELDS 2 field1 field120
+HGETDEL $:bighash FIELDS 1 field2
+MSETEX 2 $:first 1 $:second 2 PXAT 4102444800000
+SET $:first 3 IFEQ 1 KEEPTTL
+DELEX $:second IFEQ 2
+INCREX $:bounded BYINT 70 UBOUND 50 SATURATE
+BITOP ONE $:one $:bits $:string
+EVAL "for i = 1, 600 do redis.call('SADD', KEYS[1], i * 7) end" 1 $:bigset
+EVAL "for i = 1, 250 do redis.call('XADD', KEYS[1], i .. '-1', 'n', i) end" 1 $:bigstream
+XGROUP CREATE $:bigstream workers 0
+XREADGROUP GROUP workers anna COUNT 5 STREAMS $:bigstream >
+XNACK $:bigstream workers FAIL IDS 1 1-1
+XACKDEL $:bigstream workers DELREF IDS 1 2-1
+XDELEX $:bigstream KEEPREF IDS 1 3-1
+XCFGSET $:bigstream IDMP-DURATION 86400 IDMP-MAXSIZE 7
+XADD $:bigstream IDMP sender first * n 251
+XADD $:bigstream IDMP sender first * n 252
+EVAL "redis.call('SET', KEYS[1], coroutine.wrap(loadstring('coroutine.yield(7)'))())" 1 $:coroutine
+RPUSH $:queue served
+WATCH $:tx
 MULTI
 SET $:tx 1
 INCR $:string
@@ -93,10 +125,23 @@ QUESTIONS = r"""
 CONFIG GET notify-keyspace-events
 CONFIG GET hash-max-listpack-entries
 CONFIG GET script-steps-max
+CONFIG GET maxmemory-policy
+CONFIG GET redis-version
+CONFIG GET notify-stream
+CONFIG GET notify-stream-max-len
+HPEXPIRETIME snapshot:fields FIELDS 3 lasting kept ended
+HPEXPIRETIME log:bighash FIELDS 3 field1 field2 field3
+XPENDING snapshot:bigstream workers
+XPENDING log:bigstream workers
 SCRIPT EXISTS d13c35ac458a8b5ac20280dbda879b8c6872dc49 98a5155a0315d10be251c81c03ab785c25f94dd5
 FUNCTION LIST WITHCODE
 ACL LIST
+SELECT 5
+BITPOS snapshot:sparse 1
+BITPOS log:sparse 1
+SELECT 0
 """
+"""The long strings have a database of their own, because their payloads would make `read.json` large."""
 
 YEARS_MS = 10 * 365 * 24 * 3_600_000
 
@@ -129,6 +174,19 @@ def read_keys(client: Client) -> dict[str, Any]:
     return found
 
 
+def write(member: Member, part: str, session: int, repeated: list[list[Any]]) -> None:
+    """Send LINES and ONCE, while another client waits for an element. Append the session's commands to `repeated`."""
+    with member.client() as client, member.client() as waiter:
+        waiter.send("BLMOVE", f"{part}:queue", f"{part}:taken", "LEFT", "LEFT", 0)
+        wait_until("the client waits", lambda: b"blocked_clients:1" in client("INFO", "clients"))
+        for argv in parsed(LINES, part):
+            print(argv[0], answer(client, argv)[:200])
+        print(waiter.receive())
+        for argv in parsed(ONCE, part):
+            repeated.append([b"RAFT.ONCE", b"%d" % session, b"%d" % (len(repeated) + 1), *argv])
+            print(answer(client, repeated[-1]))
+
+
 def main(target: Path) -> None:
     directory = Path(tempfile.mkdtemp(prefix="raftkv-old-data-"))
     port, peer_port = free_ports(2)
@@ -136,33 +194,35 @@ def main(target: Path) -> None:
     flags = {
         "members": members,
         "storage-segment-bytes": 1 << 16,
+        "snapshot-keep": 1,
         "session-ttl-ms": YEARS_MS,
         "session-ttl-ms-max": YEARS_MS,
     }
     member = Member(1, port, peer_port, directory, [f"--{name}={value}" for name, value in flags.items()])
-    member.start()
+    repeated: list[list[Any]] = []
     try:
+        member.start()
         wait_until("the member leads", lambda: (member.status() or {}).get("role") == "leader")
         target.mkdir(parents=True)
         with member.client() as client:
             session = client("RAFT.SESSION", "OPEN")
-            repeated: list[list[Any]] = []
-            for part in ("snapshot", "log"):
-                for argv in parsed(LINES, part):
-                    print(answer(client, argv)[:200])
-                for argv in parsed(ONCE, part):
-                    repeated.append([b"RAFT.ONCE", b"%d" % session, b"%d" % (len(repeated) + 1), *argv])
-                    print(answer(client, repeated[-1]))
-                if part == "snapshot":
-                    code, output = run_raftkv("backup", f":{port}", target / "backup.raftkv")
-                    assert code == 0, output
+        write(member, "snapshot", session, repeated)
+        code, output = run_raftkv("backup", f":{port}", target / "backup.raftkv")
+        assert code == 0, output
+        member.terminate()
+        member.start(f"--backup-directory={directory / 'archive'}", "--backup-log-every=1s")
+        wait_archived(member)
+        write(member, "log", session, repeated)
+        with member.client() as client:
             replies = [
                 ([word.decode("latin-1") for word in argv], answer(client, argv))
                 for argv in parsed(QUESTIONS) + repeated
             ]
             read = {"members": members, "keys": read_keys(client), "replies": replies}
         (target / "read.json").write_text(json.dumps(read, indent=1, sort_keys=True) + "\n", "utf-8")
+        wait_archived(member)
         member.terminate()
+        shutil.copytree(directory / "archive", target / "archive")
         shutil.copytree(member.data, target / "log", ignore=shutil.ignore_patterns("LOCK"))
     finally:
         member.kill()

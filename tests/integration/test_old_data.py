@@ -1,4 +1,4 @@
-"""raftkv can still open data of its released versions: a log, a snapshot and a backup.
+"""raftkv can still open data of its released versions: a log, a snapshot, a backup and an archive.
 
 `tests/data/` has one small example of each (`old_data.py`), in a directory with the name of the commit that wrote them.
 The log directory needs both its snapshot and the entries after it.
@@ -15,6 +15,7 @@ import pytest
 
 from tests.integration.cluster import Client, Member, free_ports, wait_until
 from tests.integration.old_data import answer, read_keys
+from tests.integration.past import restored
 from tests.integration.test_backup import raftkv
 
 pytestmark = pytest.mark.processes
@@ -22,7 +23,7 @@ pytestmark = pytest.mark.processes
 DATA = Path(__file__).parent.parent / "data"
 
 
-@pytest.fixture(params=["18050e3", "a23bdbbd"])
+@pytest.fixture(params=["18050e3", "a23bdbbd", "74259c79"])
 def old(request: pytest.FixtureRequest) -> Path:
     """The data of one released version."""
     return DATA / request.param
@@ -50,16 +51,20 @@ def started(directory: Path, *argv: str) -> Member:
     return member
 
 
-def test_a_log_and_a_snapshot_open(old: Path, tmp_path: Path) -> None:
+def assert_has_everything(client: Client, old: Path) -> None:
     """The replies of exactly-once sessions are part of the old data. Their commands are not carried out again."""
+    assert read_keys(client) == read_at_that_time(client, old)
+    for argv, reply in read_json(old)["replies"]:
+        assert answer(client, [word.encode("latin-1") for word in argv]) == reply, argv
+
+
+def test_a_log_and_a_snapshot_open(old: Path, tmp_path: Path) -> None:
     shutil.copytree(old / "log", tmp_path / "data")
     read = read_json(old)
     member = started(tmp_path, "--members", read["members"], "--peer-advertise", read["members"].partition("=")[2])
     try:
         with member.client() as client:
-            assert read_keys(client) == read_at_that_time(client, old)
-            for argv, reply in read["replies"]:
-                assert answer(client, [word.encode("latin-1") for word in argv]) == reply, argv
+            assert_has_everything(client, old)
     finally:
         member.kill()
 
@@ -73,3 +78,11 @@ def test_a_backup_is_restored(old: Path, tmp_path: Path) -> None:
             assert found == read_at_that_time(client, old, ":snapshot:")
     finally:
         member.kill()
+
+
+@pytest.mark.parametrize("version", ["74259c79"])
+def test_an_archive_is_restored(version: str, tmp_path: Path) -> None:
+    archive = DATA / version / "archive"
+    assert "log:fields: HPERSIST" in raftkv("history", archive, "--keys", "*:fields")
+    with restored(tmp_path / "new", archive) as client:
+        assert_has_everything(client, DATA / version)

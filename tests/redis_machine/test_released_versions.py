@@ -66,11 +66,17 @@ COMMANDS_OF_VERSION: Final = {
         """,
         Kind.READ: "eval_ro evalsha_ro fcall_ro xinfo xlen xpending xrange xread xrevrange",
     },
-    11: {},  # what a step of a script or of RESTORE costs is closer to the time that it takes
+    11: {
+        Kind.WRITE: """
+            blmovem delex delifeq hexpire hexpireat hgetdel hgetex hpersist hpexpire hpexpireat hsetex increx lmovem
+            msetex xackdel xcfgset xdelex xnack
+        """,
+        Kind.READ: "digest hexpiretime hpexpiretime hpttl httl sdiffcard sunioncard",
+    },
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 
-RELEASED: Final = 10
+RELEASED: Final = 11
 """The version of the last release. Whoever makes a release raises it, and lists the new commands above."""
 
 PINNED: Final = {

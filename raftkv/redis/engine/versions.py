@@ -52,3 +52,4 @@ OLDEST_FIRST_SINCE: Final = 11
 """Clients that wait for the same key are served oldest first, even if they want different things."""
 
 NEWEST: Final = 11
+"""Version 11 is that of raftkv 0.3.0."""
