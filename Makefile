@@ -86,7 +86,7 @@ sanitize: env ## look for memory errors in the compiled code
 		LD_PRELOAD=$$(cc -print-file-name=libasan.so) ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc \
 		PYTHONPATH="$$directory" $(PYTEST) tests/test_compiled*.py tests/wire
 
-try-pythons: ## install a wheel with the oldest and the newest Python at hand, and compare their states
+try-pythons: ## build a wheel with each Python at hand, use it with another one, and compare their states
 	@.ci/try-pythons "$(PYTHON)"
 
 try-lowest: env ## use raftkv with the lowest versions of its dependencies that pyproject.toml allows

@@ -38,6 +38,9 @@ def _load() -> tuple[dict[str, Any], str]:
             modules[name] = importlib.import_module(f"_raftkv_{zlib.crc32(source):08x}")
     if len(modules) == len(NAMES):
         return modules, "yes"
+    if modules:
+        missing = " and ".join(f"compiled_{name}.pyx" for name in NAMES if name not in modules)
+        return modules, f"in part, {missing} could not be built, or changed since"
     return modules, "no, raftkv was installed without a C compiler, or before its source has changed"
 
 

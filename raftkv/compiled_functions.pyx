@@ -396,13 +396,13 @@ cpdef set_(db, list argv):
 
 
 cdef Py_ssize_t _natural(word):
-    """Return the number that a word spells, or -1 if it is not spelled as usual, or has more than 18 digits."""
+    """Return the number that a word spells, or -1 if it is not spelled as usual, or has so many digits that it may not fit."""
     cdef Py_ssize_t value = 0, at, end
     if type(word) is not bytes:
         return -1
     cdef const char *text = PyBytes_AsString(word)
     end = PyBytes_Size(word)
-    if end == 0 or end > 18 or (text[0] == c'0' and end > 1):
+    if end == 0 or end > (18 if sizeof(Py_ssize_t) == 8 else 9) or (text[0] == c'0' and end > 1):
         return -1
     for at in range(end):
         if not c'0' <= text[at] <= c'9':
@@ -625,7 +625,7 @@ def decompress(packed, length):
     cdef Py_ssize_t at = 0, end, size = 0, most, count, distance, step
     cdef const unsigned char *data
     cdef unsigned char *out
-    if type(packed) is not bytes or not 0 < length <= REPEATED_MAX * PyBytes_Size(packed):
+    if type(packed) is not bytes or not 0 < length <= min(REPEATED_MAX * <long long>len(packed), PY_SSIZE_T_MAX):
         return python["decompress"](packed, length)
     data, end, most = <const unsigned char *>PyBytes_AsString(packed), PyBytes_Size(packed), length
     result = PyBytes_FromStringAndSize(NULL, most)
@@ -1025,7 +1025,8 @@ cdef list _INTEGERS = [b"%d" % number for number in range(128)]
 
 def unpack(data, elements_max=float("inf")):
     cdef const unsigned char *content
-    cdef Py_ssize_t at = LISTPACK_HEADER_BYTES, end = len(data) - 1, size, number, place, room
+    cdef Py_ssize_t at = LISTPACK_HEADER_BYTES, end = len(data) - 1, size, place, room
+    cdef long long number
     cdef list elements = []
     if type(data) is not bytes or end < at:
         return python["unpack"](data, elements_max)
@@ -1150,6 +1151,11 @@ cdef extern from *:
        2**-126. The Python functions (lua/elementary.py) are fixed-point too, and round once at the end. Before that, the
        last bits may be wrong, by less than `doubt` units. If this could change the rounded result, it is NaN. */
 
+    #ifndef __SIZEOF_INT128__ /* Machines with 32 bits lack the type, so they leave everything to Python. */
+    static double same_sine(double angle) { return NAN; }
+    static double same_cosine(double angle) { return NAN; }
+    static double same_arc_sine(double number) { return NAN; }
+    #else
     typedef unsigned __int128 Fixed;
 
     static const Fixed ONE = (Fixed)1 << 126;
@@ -1203,6 +1209,7 @@ cdef extern from *:
             found += (__int128)((double)(__int128)(fixed(number) - fixed_sine(found)) / slope);
         return rounded(found, 256 / slope);
     }
+    #endif
     """
     double same_sine(double) noexcept
     double same_cosine(double) noexcept

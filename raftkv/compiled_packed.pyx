@@ -263,9 +263,9 @@ cdef bint _integer(word, int64_t *number) except -1:
     return True
 
 
-cdef bint _index_range(list argv, Py_ssize_t length, int64_t *first, int64_t *end) except -1:
+cdef bint _index_range(list argv, int64_t length, int64_t *first, int64_t *end) except -1:
     """Like `index_range`, for the two words behind the key. Set `first` and `end`, and return whether the words are
-    integers."""
+    integers. With a Py_ssize_t for `length`, Cython would give `min` and `max` that type, which may have 32 bits."""
     cdef int64_t start, stop
     if not (_integer(argv[2], &start) and _integer(argv[3], &stop)):
         return False

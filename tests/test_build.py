@@ -1,0 +1,67 @@
+"""`hatch_build.py` puts the compiled modules into the wheel. `.ci/try-pythons` tests whole wheels."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+import zipfile
+import zlib
+from pathlib import Path
+
+import pytest
+
+from raftkv import compiled
+
+ROOT = Path(__file__).parents[1]
+GOOD, BROKEN = "answer = 42\n", 'cdef extern from "no_such_header.h":\n    pass\n'
+
+
+def module_name(source: bytes) -> str:
+    return f"_raftkv_{zlib.crc32(source):08x}"
+
+
+def wheel_of(directory: Path, **sources: str) -> tuple[Path, str]:
+    """Build a project that has only these modules. Returns the wheel, and the warnings."""
+    (directory / "raftkv").mkdir()
+    for name in ("hatch_build.py", "pyproject.toml", "README.md", "LICENSE"):
+        (directory / name).write_bytes((ROOT / name).read_bytes())
+    for name, source in sources.items():
+        (directory / "raftkv" / f"compiled_{name}.pyx").write_text(source, "utf-8")
+    command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel"]
+    env = os.environ | {"CC": "cc -O0"}
+    done = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, check=True)
+    [wheel] = directory.glob("dist/*.whl")
+    return wheel, done.stdout + done.stderr
+
+
+def test_a_module_that_fails_does_not_drop_the_others(tmp_path: Path) -> None:
+    wheel, said = wheel_of(tmp_path, broken=BROKEN, good=GOOD)
+    assert "compiled_broken.pyx could not be built" in said
+    assert "-cp311-abi3-linux_" in wheel.name
+    with zipfile.ZipFile(wheel) as files:
+        assert [name for name in files.namelist() if name.endswith(".so")] == [f"{module_name(GOOD.encode())}.abi3.so"]
+
+
+def test_a_wheel_without_modules_serves_every_machine(tmp_path: Path) -> None:
+    wheel, _ = wheel_of(tmp_path, broken=BROKEN)
+    assert wheel.name.endswith("-py3-none-any.whl")
+
+
+@pytest.mark.parametrize("name", compiled.NAMES)
+def test_the_other_modules_are_used_and_the_missing_one_is_named(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    source = (ROOT / "raftkv" / f"compiled_{name}.pyx").read_bytes()
+    monkeypatch.setitem(sys.modules, module_name(source), None)
+    modules, status = compiled._load()
+    assert modules.keys() == {*compiled.NAMES} - {name}
+    assert status.startswith(f"in part, compiled_{name}.pyx could not be built")
+
+
+def test_no_c_code_needs_integers_of_128_bits() -> None:
+    """Machines with 32 bits do not have them."""
+    sources = "".join(path.read_text("utf-8") for path in ROOT.glob("raftkv/compiled_*.pyx"))
+    code = "".join(re.findall(r'(?s)cdef extern from \*:\s+"""(.*?)"""', sources))
+    without = ["cc", "-E", "-U__SIZEOF_INT128__", "-"]
+    assert "__int128" in code
+    assert "__int128" not in subprocess.run(without, input=code, capture_output=True, text=True, check=True).stdout
