@@ -20,10 +20,11 @@ from raftkv.client.protocol import Command, Lost, Moved, NotSent, complete_addre
 from raftkv.client.session import NUMBERS_MAX, OnceSession
 from raftkv.client.tls import make_context
 from raftkv.errors import CommandError, NoLeaderFound, NotDone, RaftkvError
+from raftkv.net.dialling import time_limit
 from raftkv.wire.words import Word
 
 CONNECT_S_MAX = 2.0
-"""For connecting and logging in. Then the next member is tried."""
+"""For connecting and logging in, without the look-up of the name. Then the next member is tried."""
 
 LOOK_FOR_LEADER_S = 1.0
 CHECK_LEADER_S = 10.0
@@ -225,7 +226,7 @@ class Client:
 
     async def _open(self, address: str) -> Connection:
         """Connect and log in. Raises NotDone, CommandError."""
-        with trio.move_on_after(CONNECT_S_MAX):
+        with suppress(trio.TooSlowError), time_limit(CONNECT_S_MAX, "no login"):
             connection = await open_connection(
                 address,
                 tls=self._options.tls,

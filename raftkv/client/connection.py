@@ -17,6 +17,7 @@ import trio
 from raftkv.client.protocol import ClientProtocol, Command, NotSent
 from raftkv.client.tls import why_refused
 from raftkv.errors import RaftkvError
+from raftkv.net.dialling import open_tcp_stream
 from raftkv.settings import split_address
 
 RECEIVE_BYTES = 64 * 1024
@@ -167,7 +168,7 @@ async def open_connection(
     stream: trio.SocketStream | trio.SSLStream[trio.SocketStream]
     try:
         host, port = split_address(address)
-        stream = plain = await trio.open_tcp_stream(host, port)
+        stream = plain = await open_tcp_stream(host, port)
     except (OSError, ValueError) as error:
         raise NotSent(address, str(error)) from error
     if tls is not None:

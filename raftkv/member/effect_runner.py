@@ -22,6 +22,7 @@ import trio
 from raftkv.group.parts.effects import Due
 from raftkv.group.replica import Replica
 from raftkv.machine.interface import StateMachine
+from raftkv.net.dialling import time_limit
 from raftkv.settings import EffectSettings as EffectSettings
 
 
@@ -118,7 +119,7 @@ class EffectRunner:
             try:
                 result = self._machine.run_effect(due.effect, due.id)
                 if inspect.isawaitable(result):
-                    with trio.fail_after(self._settings.timeout_ms / 1000):
+                    with time_limit(self._settings.timeout_ms / 1000, "not done (effects.timeout_ms)"):
                         await result
                 well = True
             except Exception as error:

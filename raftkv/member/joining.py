@@ -21,6 +21,7 @@ from raftkv.client.client import Client, connect
 from raftkv.cluster.origin import ClusterOrigin
 from raftkv.errors import CommandError, ConfigError, NotDone, Unavailable, YourFault
 from raftkv.member.certificates import context_for_asking
+from raftkv.net.dialling import time_limit
 from raftkv.settings import Settings
 from raftkv.wire.words import Word
 
@@ -62,7 +63,7 @@ async def ask_to_join(settings: Settings, addresses: Sequence[str], patience_s: 
     refusal: YourFault | None = None
     """Says more than the silence of another member, which may have come later."""
 
-    with trio.move_on_after(patience_s):
+    with suppress(trio.TooSlowError), time_limit(patience_s, "no answer"):
         while True:
             for address in addresses:
                 try:
@@ -127,7 +128,7 @@ def _connected(settings: Settings, address: str) -> AbstractAsyncContextManager[
 async def status_of(settings: Settings, address: str) -> dict[bytes, Any]:
     """RAFT.STATUS of the cluster at `address`. Raises RaftkvError."""
     try:
-        with trio.fail_after(ANSWER_S_MAX):
+        with time_limit(ANSWER_S_MAX, "no answer"):
             async with _connected(settings, address) as client:
                 fields: dict[bytes, Any] = await client.call("RAFT.STATUS")
     except trio.TooSlowError as error:

@@ -32,6 +32,7 @@ from raftkv.client.connection import background_tasks
 from raftkv.client.tls import make_context
 from raftkv.errors import NotDone, YourFault
 from raftkv.migration.exporting import DATABASE, END, EXPIRES_MS
+from raftkv.net.dialling import open_tcp_stream, time_limit
 from raftkv.net.listeners import TCP_USER_TIMEOUT
 from raftkv.redis.rdb.fields import encoded_length, encoded_string
 from raftkv.redis.rdb.payload import FOOTER_BYTES
@@ -242,7 +243,7 @@ class ReplicaLink:
 async def newest_offset(source: SourceAddress) -> int | None:
     """Ask a Redis for the offset of its newest command. None: it does not answer."""
     try:
-        with trio.fail_after(5):
+        with time_limit(5, "no answer"):
             async with _conversation_with(source) as conversation:
                 info = await conversation.ask("INFO", "replication")
     except (*CONNECTION_ERRORS, YourFault):
@@ -282,12 +283,10 @@ def key_counts(keyspace: bytes | str) -> dict[int, int]:
 async def _conversation_with(source: SourceAddress) -> AsyncIterator[_Conversation]:
     """Connect and log in. Raises YourFault if the source does not let us in."""
     stream: trio.abc.Stream
-    with trio.fail_after(SILENCE_S_MAX):
-        if source.has_tls:
-            stream = await trio.open_ssl_over_tcp_stream(source.host, source.port, ssl_context=make_context())
-            tcp = stream.transport_stream
-        else:
-            stream = tcp = await trio.open_tcp_stream(source.host, source.port)
+    with time_limit(SILENCE_S_MAX, "no connection"):
+        stream = tcp = await open_tcp_stream(source.host, source.port)
+    if source.has_tls:
+        stream = trio.SSLStream(tcp, make_context(), server_hostname=source.host)
     try:
         tcp.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(SILENCE_S_MAX * 1000))
         conversation = _Conversation(stream)
@@ -306,7 +305,7 @@ class _Conversation:
         self._rest = b""
 
     async def send(self, *words: str | bytes) -> None:
-        with trio.fail_after(SILENCE_S_MAX):
+        with time_limit(SILENCE_S_MAX, "nothing was accepted"):
             await self._stream.send_all(hiredis.pack_command(words))  # type: ignore[arg-type]
 
     async def ask(self, *words: str | bytes) -> str:
@@ -372,7 +371,7 @@ class _Conversation:
 
     async def _more(self) -> bytes:
         """Return the next bytes from the network."""
-        with trio.fail_after(SILENCE_S_MAX):
+        with time_limit(SILENCE_S_MAX, "no answer"):
             data = bytes(await self._stream.receive_some(RECEIVE_BYTES))
         if not data:
             raise trio.BrokenResourceError("the source has closed the connection")

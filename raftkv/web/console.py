@@ -36,6 +36,7 @@ from raftkv.clients.member import ServingMember
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.member import clock
 from raftkv.member.certificates import context_for_asking
+from raftkv.net.dialling import time_limit
 from raftkv.settings import Settings, is_ip_address, is_on_this_machine, split_address
 from raftkv.wire.visible import visible
 
@@ -285,10 +286,10 @@ class Console:
 
         async def ask(peer_id: int, at: str | None) -> None:
             try:
-                with trio.fail_after(PATIENCE_MS / 1000):
+                with time_limit(PATIENCE_MS / 1000, "no answer"):
                     replies = await self._ask(session, at or "", asked, address)
             except (RaftkvError, trio.TooSlowError) as error:
-                members[peer_id] = {"error": str(error) or "no answer in time"}
+                members[peer_id] = {"error": str(error)}
             else:
                 members[peer_id] = _plain(replies)
 

@@ -1,0 +1,91 @@
+"""Outgoing connections, and time limits that do not count the look-up of a name.
+
+A limit of two seconds finds a dead member quickly. But if the first name server is dead, the system asks the second one
+only after five seconds. Inside such a limit, no connection would ever succeed. So every `time_limit` of a task stands
+still while `open_tcp_stream` looks up a name. The look-up has a limit of its own.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, Final
+
+import trio
+
+from raftkv.settings import join_address
+
+LOOK_UP_S_MAX = 30.0
+"""Enough for glibc to ask three name servers twice (resolv.conf(5))."""
+
+NEXT_ADDRESS_S: Final = 0.25
+"""If a name has several addresses, the next one is tried after this time, beside the earlier ones (RFC 8305)."""
+
+_limits: ContextVar[tuple[trio.CancelScope, ...]] = ContextVar("limits", default=())
+
+
+@contextmanager
+def time_limit(limit_s: float, problem: str) -> Iterator[None]:
+    """Like `trio.fail_after`, but look-ups do not count, and the TooSlowError has a text: "`problem` within 2 s"."""
+    with trio.move_on_after(limit_s) as scope:
+        token = _limits.set((*_limits.get(), scope))
+        try:
+            yield
+        finally:
+            _limits.reset(token)
+    if scope.cancelled_caught:
+        raise trio.TooSlowError(f"{problem} within {limit_s:g} s")
+
+
+async def open_tcp_stream(host: str, port: int) -> trio.SocketStream:
+    """Connect to the first address of `host` that answers. Raises OSError."""
+    opened: list[trio.socket.SocketType] = []
+    connected: list[trio.socket.SocketType] = []
+    errors: list[OSError] = []
+
+    async def attempt(family: int, address: Any, failed: trio.Event) -> None:
+        try:
+            opened.append(sock := trio.socket.socket(family))
+            await sock.connect(address)
+        except OSError as error:
+            errors.append(error)
+            failed.set()
+        else:
+            connected.append(sock)
+            nursery.cancel_scope.cancel()
+
+    found = await _look_up(host, port)
+    try:
+        async with trio.open_nursery() as nursery:
+            for family, *_, address in found:
+                nursery.start_soon(attempt, family, address, failed := trio.Event())
+                with trio.move_on_after(NEXT_ADDRESS_S):
+                    await failed.wait()
+        if not connected:
+            reason = os.strerror(errors[-1].errno or 0)
+            raise OSError(f"cannot connect to {join_address(host, port)}: {reason}") from errors[-1]
+        stream = trio.SocketStream(connected[0])
+        opened.remove(connected[0])
+        return stream
+    finally:
+        for sock in opened:
+            sock.close()
+
+
+async def _look_up(host: str, port: int) -> Sequence[tuple[Any, ...]]:
+    """Raises OSError."""
+    limits, own_limit = _limits.get(), trio.move_on_after(LOOK_UP_S_MAX)
+    for scope in limits:
+        scope.deadline += LOOK_UP_S_MAX
+    try:
+        with own_limit:
+            return await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except socket.gaierror as error:
+        raise OSError(f"cannot look up {host}: {error.strerror}") from error
+    finally:
+        for scope in limits:
+            scope.deadline -= own_limit.relative_deadline  # what the look-up has not used
+    raise OSError(f"cannot look up {host}: the name server did not answer within {LOOK_UP_S_MAX:g} s")
