@@ -382,6 +382,14 @@ class ClusterSettings:
         "id = host:port",
         alias="members",
     )
+    bootstrap_timeout_ms: int = _setting(
+        30_000,
+        "How long a member with an empty log waits for all of cluster.members before the first election. Then a"
+        " majority begins an empty cluster, although a missing member may have data. 0: wait for ever. Set 0 if the"
+        " data must not be lost.",
+        "milliseconds",
+        ge=0,
+    )
     join: str = _setting(
         "",
         "Client addresses (host:port,...) of a running cluster that this new member is to join. Not needed for later"

@@ -36,6 +36,7 @@ def test_members_of_the_compose_file() -> None:
         assert settings.client.address == f"raftkv{number}:{settings.client.port}"
         assert settings.client.requirepass
         assert settings.peer.secret_file
+        assert settings.cluster.bootstrap_timeout_ms == 0
         assert f"127.0.0.1:700{number}:{settings.client.port}" in member
 
 
@@ -66,6 +67,11 @@ def test_the_entry_point_of_the_image(tmp_path: Path) -> None:
 
 
 UNIT = dict(re.findall(r"^(\w+)=(.*)$", (DEPLOY / "raftkv.service").read_text(), re.MULTILINE))
+
+
+def test_a_service_of_systemd_waits_for_all_first_members() -> None:
+    variables = dict([UNIT["Environment"].split("=")])
+    assert config.load(None, variables, {}).cluster.bootstrap_timeout_ms == 0
 
 
 def test_systemd_starts_a_member_again_if_that_can_help() -> None:

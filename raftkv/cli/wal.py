@@ -43,9 +43,9 @@ def _tell_damage(error: StorageCorrupt) -> bool:
 
 def _vote(vote: int) -> str:
     if vote == FORGOTTEN:
-        return "no vote before this member has caught up with a leader, because it has lost its data"
+        return "no vote before this member has caught up with a leader, because it has lost its data or is late"
     if vote == SOMEBODY:
-        return "vote forgotten, because this member had lost its data"
+        return "vote forgotten, because this member had lost its data or was late"
     return f"vote for {vote or 'nobody'}"
 
 

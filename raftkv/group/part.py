@@ -39,6 +39,7 @@ class Group(msgspec.Struct, kw_only=True, eq=False):
     ask_turn: makes sure that a turn follows soon.
     events: the events since the last `Replica.take_events`.
     awake: the parts that are awake, as keys.
+    bootstrap_index: the entry in which this leader sets the version of a new cluster. 0: there is none.
     """
 
     node: Node
@@ -55,12 +56,18 @@ class Group(msgspec.Struct, kw_only=True, eq=False):
     parts: list[Part] = []
     awake: dict[Part, None] = {}
     handlers: dict[type, Callable[[int, Any], None]] = {}
+    bootstrap_index: int = 0
 
     @property
     def may_propose(self) -> bool:
-        """Whether this member leads, knows which entries are committed, and is not about to step down."""
+        """Whether this member leads, knows which entries are committed and which commands the cluster has, and is not
+        about to step down."""
         node = self.node
-        return node.role is Role.LEADER and self.state.applied >= node.term_start and node.transferring is None
+        return (
+            node.role is Role.LEADER
+            and node.term_start <= self.state.applied >= self.bootstrap_index
+            and node.transferring is None
+        )
 
     def send(self, member: int, message: PeerMessage) -> None:
         """Send a message to a member, which may be this one. So the leader's clients take the same way as all."""

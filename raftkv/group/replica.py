@@ -173,6 +173,7 @@ class Replica:
         """The newest term in which this member has led with all earlier entries applied."""
 
         greeter, greeted = Greeter(group), Greeted(group)
+        self._greeted = greeted
         self._queue = WaitingQueue(group, greeter)
         self.eviction = Eviction(group)
         self._proposer = proposer = Proposer(group, self.eviction, self._queue)
@@ -285,8 +286,14 @@ class Replica:
             uncounted_bytes=self.eviction.uncounted_bytes,
             follower_reads=self.follower_reads.answered,
             has_disk_room=self.disk_room.is_enough,
+            has_caught_up=self._has_caught_up,
             backups=self.backups.status,
         )
+
+    @property
+    def _has_caught_up(self) -> bool:
+        has_applied = self._greeted.is_current and self._greeted.is_settled
+        return has_applied and self.snapshots.receiver.reception is None and not self.node.has_forgotten
 
     def take_events(self) -> list[Event]:
         """The events since the last call, in order."""

@@ -51,6 +51,8 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     forwards_waiting: messages with commands that this member has sent to the leader, and that are not answered yet.
     uncounted_bytes: memory that does not count when keys are deleted because memory is full.
     follower_reads: how many linearizable reads this member has answered without being the leader.
+    has_caught_up: whether this member has applied all entries that the leader had when they met, needs no snapshot, and
+        may use its vote if it has one.
     backups: who writes the archive, and how far it is. None: no member has a `backup.directory`.
     """
 
@@ -80,4 +82,5 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     uncounted_bytes: int
     follower_reads: int
     has_disk_room: bool
+    has_caught_up: bool
     backups: BackupPlan | None = None

@@ -52,6 +52,9 @@ class Member:
         self.audit = AuditTrail(settings.audit.file, settings.node.id, log) if settings.audit.file else None
         self.started_ms, self.started_date_ms = clock.now_ms(), clock.wall_ms()
         self.is_stopping = False
+        self.is_joining = False
+        """Whether this member is asking the cluster to add it (`joining.py`)."""
+
         self.awake: set[object] = set()
         """The parts that want a tick every few milliseconds."""
 

@@ -27,7 +27,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, Final
 
 import msgspec
@@ -45,6 +45,7 @@ from raftkv.member.handshake import Handshake, receive, send
 from raftkv.member.links import Link, Links
 from raftkv.member.pulse_thread import PulseThread
 from raftkv.member.streams import ByteStream, begins_with_tls, encrypted, take_socket, wait_for_busy
+from raftkv.net.dialling import open_tcp_stream, time_limit
 from raftkv.raft.membership import Membership
 from raftkv.raft.node import Node
 from raftkv.settings import ID_MAX, Settings, split_address
@@ -85,8 +86,9 @@ OTHER_DATA: Final = (
     " the old data (see 'When a majority has begun anew' in docs/troubleshooting.md)"
 )
 WHICH_DATA: Final = (
-    f"This member has the old data, so it stops. What to do: to go on with the new data, {HOW_TO_REBUILD}. To go on"
-    " with the old data, stop the others, and run raftkv recover for this member"
+    "choose which data to keep. Until then, both stay as they are, and only members with a majority serve clients. To"
+    " keep the new data, rebuild the member with the old data. To keep the old data, stop all members, run raftkv"
+    " recover for the member with the old data, and rebuild the others"
 )
 
 
@@ -171,6 +173,7 @@ class Peers:
             settings.peer.trust_network,
             lambda stream, member_id: check_names(stream.sock.certificate, member_id, settings),
         )
+        self._log = log
         self._strangers = Complaints(log, counts_repeats=True)
         self._complaints = Complaints(log)
         self._unproven: dict[trio.SocketStream, trio.CancelScope] = {}
@@ -288,7 +291,7 @@ class Peers:
     async def _dial(self, peer_id: int, address: str, purpose: Purpose = Purpose.LINK) -> tuple[ByteStream, HelloReply]:
         """Return a connection to a member that has proven its identity and has let this one in. Raises Removed, or any
         exception of the network."""
-        with trio.fail_after(self._settings.handshake_timeout_ms / 1000):
+        with self._handshake_limit():
             stream = await self._connect(peer_id, address)
             try:
                 hello = msgspec.structs.replace(
@@ -302,6 +305,9 @@ class Peers:
                 take_socket(stream).close()
                 raise
         return stream, reply
+
+    def _handshake_limit(self) -> AbstractContextManager[None]:
+        return time_limit(self._settings.handshake_timeout_ms / 1000, "no handshake (peer.handshake_timeout_ms)")
 
     @contextmanager
     def _greeting(self, peer_id: int, purpose: int) -> Iterator[None]:
@@ -324,14 +330,14 @@ class Peers:
         """Return a connection on which both ends have proven themselves."""
         contexts = self._certificates.contexts
         if self._tls != "off" and contexts is not None:
-            plain = await trio.open_tcp_stream(*split_address(address))
+            plain = await open_tcp_stream(*split_address(address))
             try:
                 return await self._proven(await encrypted(plain, contexts.dialling, server_side=False), peer_id)
             except (OSError, ProtocolError, trio.BrokenResourceError) as error:
                 if self._tls == "required":
                     raise
                 self._complaints.say(peer_id, "peer_without_tls", _reason(error), address=address)
-        return await self._proven(await trio.open_tcp_stream(*split_address(address)), peer_id)
+        return await self._proven(await open_tcp_stream(*split_address(address)), peer_id)
 
     async def _proven(self, stream: ByteStream, peer_id: int) -> ByteStream:
         try:
@@ -390,18 +396,21 @@ class Peers:
         return bool(others) and len(members & others) >= min(self._node.quorum, len(others))
 
     def _has_other_data(self, peer_id: int, history: bytes) -> bool:
-        """Whether the log of another member began separately. This happens if a majority loses its data, and starts
-        again while this member is down. The entries of both logs have the same numbers, and perhaps the same terms, so
-        the core could not tell them apart. Raises StateDiffers when a quorum has other data than this member."""
+        """Whether the log of another member began separately. This happens if a majority loses its data, and stops
+        waiting for the member that has it. The entries of both logs have the same numbers, and perhaps the same terms,
+        so the core could not tell them apart.
+
+        Neither side gives way: both may have acknowledged writes, and only an operator knows which ones matter."""
         own = self._history()
         if history and not own:
             self._not_compared[peer_id] = history
+            self._node.know_nobody_is_new()  # before any vote on this link
         if not history or not own or history == own:
             self._with_other_data.discard(peer_id)
             return False
-        self._with_other_data.add(peer_id)
-        if self._are_quorum(self._with_other_data):
-            raise StateDiffers(f"{OTHER_DATA}. {WHICH_DATA}")
+        if peer_id not in self._with_other_data:
+            self._with_other_data.add(peer_id)
+            self._log.error("data_differs", peer=peer_id, reason=OTHER_DATA, to_do=WHICH_DATA)
         return True
 
     # ---- accepting
@@ -410,7 +419,7 @@ class Peers:
         """Do the handshake with a new connection. An exception in here must never harm another connection."""
         caller: int | None = None
         try:
-            with trio.fail_after(self._settings.handshake_timeout_ms / 1000):
+            with self._handshake_limit():
                 with self._among_strangers(plain):
                     stream = await self._encrypted_if_wanted(plain)
                     knock = await self._handshake.as_listener(stream)

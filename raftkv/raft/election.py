@@ -12,6 +12,12 @@ that may vote stand for election (`RaftState.may_campaign`).
 A member raises the term only when it goes from PRE_CANDIDATE to CANDIDATE. So a member that is cut off may ask in vain
 for ever, and still comes back with the term that it left with. It disturbs nobody.
 
+**The first election** (bootstrap) waits for all voters. A majority with empty logs may be a new cluster, or may have
+lost its disks while the member with the data is away. Only a voter with an empty log grants a pre-vote to an empty log.
+So such a candidate needs the pre-votes of all voters, and says in its request that it has them. An empty voter refuses
+an empty candidate that does not say so. After `bootstrap_timeout_ms`, a member is content with a majority. But a member
+that has learned that the cluster has data never helps to begin an empty one (`RaftState.has_forgotten`).
+
 **Pulses** are signs of life from a member whose event loop is busy (docs/decisions/0016-pulses.md). A member that
 computes for two seconds neither sends heartbeats nor answers them. A second thread of that member still sends pulses. A
 pulse says that its sender is alive, and whether the sender leads. Pulses keep a cluster calm:
@@ -114,16 +120,28 @@ def become_candidate(state: RaftState, *, forced: bool = False) -> None:
 
 def _collect_votes(state: RaftState, term: int, *, pre: bool, forced: bool = False) -> None:
     state.reset_election_timer()
+    log = state.log
+    if not log.last_index:
+        state.missing_voters = _not_granting(state)
+    all_are_empty = not (pre or forced or log.last_index or state.missing_voters)
     state.votes_received = {state.id: True}
-    request = VoteRequest(term, state.log.last_index, state.log.last_term, pre, forced, state.nobody_is_new)
+    request = VoteRequest(term, log.last_index, log.last_term, pre, forced, state.nobody_is_new, all_are_empty)
     for peer in state.voter_peers:
         (state.send if pre else state.send_after_sync)(peer, request)
     advance_if_elected(state)
 
 
+def _not_granting(state: RaftState) -> tuple[int, ...]:
+    return tuple(peer for peer in state.voter_peers if not state.votes_received.get(peer))
+
+
 def advance_if_elected(state: RaftState) -> None:
     """Take the next step once a quorum has said yes. Give up this election once a quorum cannot say yes any more."""
-    if are_enough(state.voter_sets, [voter for voter, granted in state.votes_received.items() if granted]):
+    if state.has_forgotten:  # it has learned this since it asked
+        become_follower(state, state.term, None)
+    elif are_enough(state.voter_sets, [voter for voter, granted in state.votes_received.items() if granted]):
+        if state.role is Role.PRE_CANDIDATE and state.awaits_all_voters and _not_granting(state):
+            return
         if state.role is Role.CANDIDATE and not state.term_is_durable:
             # Only a lone voter gets here. If it led at once, sent entries to its learners and crashed, it would lead
             # the same term again with other entries.
@@ -228,8 +246,10 @@ def on_vote_request(state: RaftState, sender: int, request: VoteRequest) -> None
         state.vote in (0, sender)
         # ... it knows no leader in this term (otherwise the election is over) ...
         and state.leader_id is None
-        # ... and the candidate has everything that may be committed.
+        # ... the candidate has everything that may be committed ...
         and state.log.is_up_to_date(request.last_index, request.last_term)
+        # ... and it does not begin an empty cluster without a voter for which this member waits.
+        and (request.last_index > 0 or request.all_are_empty or not state.awaits_all_voters)
     )
     if granted:
         state.set_term_and_vote(state.term, sender)

@@ -61,6 +61,8 @@ class VoteRequest(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=1)
     forced: voters answer although they hear a leader, because an operator or the leader itself wants this election
         (thesis, 4.2.3).
     nobody_is_new: see `RaftState`. Members of version 0.1.0 do not know this field.
+    all_are_empty: every voter has just granted a pre-vote to the candidate's empty log (`election.py`). Members of
+        version 0.3.0 and older ignore this field.
     """
 
     term: Number
@@ -69,6 +71,7 @@ class VoteRequest(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=1)
     pre: bool
     forced: bool = False
     nobody_is_new: bool = False
+    all_are_empty: bool = False
 
 
 class VoteReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=2):

@@ -207,12 +207,12 @@ class Node(RaftState):
 
     def trigger_election(self) -> None:
         """Become a candidate now, whoever leads (ExRaft's trigger_election). A leader gives up its leadership. Nothing
-        happens at a candidate, or at a member that is no voter.
+        happens at a candidate, or at a member that is no voter. The first election still waits for all voters.
 
         With leases, only the leader may make others vote although they hear a leader. Raises LeaseInForce."""
         if self.role is Role.CANDIDATE or not self.may_campaign:
             return
-        if self.settings.lease_drift_percent_max and self.role is not Role.LEADER:
+        if self.awaits_all_voters or (self.settings.lease_drift_percent_max and self.role is not Role.LEADER):
             if self.has_granted_lease:
                 raise LeaseInForce(self.leader_id)
             self.campaign()

@@ -20,5 +20,8 @@ class RaftSettings(msgspec.Struct, frozen=True):
     min_majority: int = DEFAULTS.cluster.min_majority
     log_cache_bytes_max: int = DEFAULTS.storage.log_cache_bytes_max
 
+    bootstrap_timeout_ms: int | None = None
+    """None: the first election waits for nobody, as in the paper. Only tests and the simulator can choose this."""
+
     removal_notice_ms_max: int = 10_000
     """How long a leader tries to tell a removed member that it was removed. Users cannot change this."""

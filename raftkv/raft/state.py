@@ -240,7 +240,12 @@ class RaftState:
         """Whether this member began with an empty log, and has not caught up with a leader since."""
 
         self.nobody_is_new = hard_state.vote == FORGOTTEN
-        """Whether all members have been there before. Then a first member that is blank has lost its data."""
+        """Whether the cluster is known to have data. Then a first member that is blank counts as one that has lost its
+        data. Nobody can tell it from one that starts late."""
+
+        self._started_ms = now_ms
+        self.missing_voters: tuple[int, ...] = ()
+        """The voters that did not grant their vote the last time that this member asked with an empty log."""
 
         self.unelected_leader: int | None = None
         """A leader that this member does not know, although it is the only voter in its own log. Nobody can get a vote
@@ -368,6 +373,14 @@ class RaftState:
         """Whether this voter has lost its data. It has forgotten which entries it has acknowledged, so it must not help
         to elect a leader without them. It votes again when it has caught up with a leader, who has them."""
         return self.is_blank and self.nobody_is_new and self.id in self.voters
+
+    @property
+    def awaits_all_voters(self) -> bool:
+        """Whether this member takes part in the first election only if all voters are empty (`election.py`)."""
+        timeout_ms = self.settings.bootstrap_timeout_ms
+        if self.log.last_index or timeout_ms is None:
+            return False
+        return timeout_ms == 0 or self.now_ms - self._started_ms < timeout_ms
 
     def know_nobody_is_new(self) -> None:
         if not self.nobody_is_new:

@@ -58,6 +58,7 @@ from raftkv.server.supervisor import Supervisor
 from raftkv.settings import Settings, split_address
 from raftkv.storage.directory import DirectoryLock
 from raftkv.storage.files import Files
+from raftkv.web.loading import health_checks
 
 SOURCE = "open_server"
 
@@ -165,7 +166,8 @@ async def run_server(
         log.warning("file_exposed", reason=reason)
     ports = await Listeners.listen(settings)
     try:
-        plan = await _plan(settings, ports, log)
+        with health_checks(ports.http(), "this member is looking for its cluster", log):
+            plan = await _plan(settings, ports, log)
         server = EmbeddedServer(Supervisor(plan, ports, make, make_event_loop), ports)
         error: BaseException | None = None
         try:

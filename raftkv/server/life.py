@@ -35,6 +35,7 @@ from raftkv.machine.interface import StateMachine
 from raftkv.machine.meter import DISK_SYNC, ELECTION, Meter
 from raftkv.member import clock as clock
 from raftkv.member.backups import BackupWriter
+from raftkv.member.bootstrap_log import BootstrapLog
 from raftkv.member.certificates import Certificates
 from raftkv.member.cluster_setup import SetupRequest, UnassignedMember
 from raftkv.member.disk_thread import DiskThread
@@ -232,7 +233,7 @@ class MemberLife:
         self._leaderless_ns: int | None = clock.now_ns()
         """Since when this member knows no leader. None: it knows one."""
 
-        self._said_forgotten = False
+        self._bootstrap_log = BootstrapLog(self.replica.node, plan.settings, plan.identity.began_empty, plan.log)
         self._must_end = trio.Event()
         self.role_changed = trio.Event()
         """Set, and replaced by a new event, when role, term or leader have changed."""
@@ -309,6 +310,7 @@ class MemberLife:
             if self._backups is not None:
                 nursery.start_soon(self._backups.run)
             if self._wants_to_be_added():
+                self.server.is_joining = True
                 nursery.start_soon(self._ask_to_be_added)
             elif plan.settings.cluster.join and self.replica.node.members == {plan.identity.member_id}:
                 nursery.start_soon(self._check_cluster)
@@ -334,6 +336,7 @@ class MemberLife:
         addresses, machine = addresses_in(settings.cluster.join), self.replica.machine.name
         with blamed_on_settings(settings):
             await ask_to_be_added(settings, addresses, plan.identity.cluster_id, machine, plan.log)
+        self.server.is_joining = False
         await trio.to_thread.run_sync(data_directory.end_joining, Files(), settings.node.data_dir)
 
     async def _check_cluster(self) -> None:
@@ -459,15 +462,7 @@ class MemberLife:
         self.server.on_tick()
         if self._peers is not None:
             self._peers.on_tick()
-        if self.replica.node.has_forgotten and not (self._said_forgotten or self._plan.identity.began_empty):
-            self._said_forgotten = True
-            self._plan.log.error(
-                "data_lost",
-                data_dir=self._plan.settings.node.data_dir,
-                reason="this member had data before, and began with none. It does not vote before it has caught up with"
-                " a leader: the others could otherwise elect one that lacks the newest writes",
-                to_do="if there is no leader, start all other members, or see 'When a majority is lost' in the docs",
-            )
+        self._bootstrap_log.on_tick()
         node = self.replica.node
         if (
             node.is_removed
@@ -482,6 +477,7 @@ class MemberLife:
             self._plan.log.info(
                 "role", role=event.role, term=event.term, leader=event.leader_id, commit=self.replica.node.log.commit
             )
+            self._bootstrap_log.on_role()
             if event.leader_id is not None and self._leaderless_ns is not None:
                 self.replica.meter.note(ELECTION, self._leaderless_ns)
                 self._leaderless_ns = None

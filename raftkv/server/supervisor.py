@@ -35,6 +35,7 @@ from raftkv.net.listeners import Listeners
 from raftkv.server.life import MemberLife, MemberPlan, open_stores
 from raftkv.settings import SupervisionSettings
 from raftkv.storage.files import Files
+from raftkv.web.loading import health_checks
 
 NORMAL: Final = "normal"
 
@@ -143,15 +144,16 @@ class Supervisor:
 
     async def _live(self) -> None:
         plan, ports = self._plan, self._ports
-        machine = self._make_machine()
-        store, snapshots = await trio.to_thread.run_sync(open_stores, plan, machine.name)
-        event_loop = self._make_event_loop()
-        try:
-            member = MemberLife(plan, machine, store, snapshots, event_loop)
-        except BaseException:
-            event_loop.close()
-            store.close()
-            raise
+        with health_checks(ports.http(), "this member is loading its data", plan.log):
+            machine = self._make_machine()
+            store, snapshots = await trio.to_thread.run_sync(open_stores, plan, machine.name)
+            event_loop = self._make_event_loop()
+            try:
+                member = MemberLife(plan, machine, store, snapshots, event_loop)
+            except BaseException:
+                event_loop.close()
+                store.close()
+                raise
         self._take_over(member)
         self._change_to(member)
         self.started.set()

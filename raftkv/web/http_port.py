@@ -10,16 +10,19 @@ out, and a healthy member would be restarted. Who may see or do what:
     /livez /readyz /metrics    everybody who may connect. They contain no data of clients
     / and its files            the empty page
     /api/...                   see `console.py`: whoever has logged in, from a page of this very port
+
+While the member loads its data, a thread answers the health checks (`loading.py`).
 """
 
 from __future__ import annotations
 
+import abc
 import contextlib
 import pkgutil
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from http import HTTPStatus
-from typing import Final
+from typing import Any, Final
 
 import h11
 import msgspec
@@ -112,36 +115,27 @@ class Place:
         self.scope = trio.CancelScope()
 
 
-class HttpPort:
-    def __init__(self, server: ServingMember, console: Console) -> None:
-        self._server = server
-        self._console = console
+class HttpServer(abc.ABC):
+    """Accepts connections and receives their requests, within the limits."""
+
+    def __init__(self, log: Any) -> None:
+        self._log = log
         self._places: dict[Place, None] = {}
         """The oldest connection is first."""
 
         self._pace = trio.Lock()
-        self._metrics = b""
-        self._metrics_due_ms = 0
 
-    async def run(self, listeners: list[trio.SocketListener]) -> None:
-        """Serve until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._console.run)
-            for listener in listeners:
-                nursery.start_soon(self._accept, listener, nursery)
-
-    def _newest_metrics(self) -> bytes:
-        now_ms = self._server.now_ms()
-        if now_ms >= self._metrics_due_ms:
-            self._metrics = metrics_of(self._server).encode()
-            self._metrics_due_ms = now_ms + METRICS_MS
-        return self._metrics
+    @abc.abstractmethod
+    async def _answer(self, request: HttpRequest, place: Place, address: str, /) -> Answer: ...
 
     async def _accept(self, listener: trio.SocketListener, nursery: trio.Nursery) -> None:
+        """Serve each connection in `nursery`, until cancelled. A connection that was accepted goes on."""
         with listener.socket:
             while True:
                 try:
-                    await nursery.start(self._serve, await listener.accept())
+                    stream = await listener.accept()
+                    with trio.CancelScope(shield=True):
+                        await nursery.start(self._serve, stream)
                 except OSError as error:
                     if error.errno not in OUT_OF_RESOURCES:
                         raise
@@ -175,7 +169,7 @@ class HttpPort:
             except (OSError, trio.BrokenResourceError, trio.ClosedResourceError, h11.LocalProtocolError):
                 pass  # the other side is gone
             except Exception as error:
-                self._server.log.exception("http_failed", exc_info=error)
+                self._log.exception("http_failed", exc_info=error)
             finally:
                 self._places.pop(place, None)
 
@@ -198,6 +192,31 @@ class HttpPort:
             connection.start_next_cycle()
             async with self._pace:
                 await trio.sleep(PACE_S)
+
+
+class HttpPort(HttpServer):
+    """The answers of a member that serves."""
+
+    def __init__(self, server: ServingMember, console: Console) -> None:
+        super().__init__(server.log)
+        self._server = server
+        self._console = console
+        self._metrics = b""
+        self._metrics_due_ms = 0
+
+    async def run(self, listeners: list[trio.SocketListener]) -> None:
+        """Serve until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._console.run)
+            for listener in listeners:
+                nursery.start_soon(self._accept, listener, nursery)
+
+    def _newest_metrics(self) -> bytes:
+        now_ms = self._server.now_ms()
+        if now_ms >= self._metrics_due_ms:
+            self._metrics = metrics_of(self._server).encode()
+            self._metrics_due_ms = now_ms + METRICS_MS
+        return self._metrics
 
     async def _answer(self, request: HttpRequest, place: Place, address: str) -> Answer:
         path = request.path.partition("?")[0]
@@ -229,7 +248,8 @@ class HttpPort:
 
 
 def problem_of(server: ServingMember) -> str:
-    """Return why clients should not use this member now, for load balancers. Empty: they may."""
+    """Return why clients and the other members cannot count on this member now. Empty: they can, so a rolling update
+    may stop the next member."""
     status = server.replica.status()
     if server.is_stopping:
         return "this member is stopping"
@@ -237,6 +257,14 @@ def problem_of(server: ServingMember) -> str:
         return "this member belongs to no cluster yet"
     if status.leader_id is None:
         return "this member knows no leader"
+    if not status.has_caught_up:
+        return "this member has not caught up with the leader yet"
+    if server.is_joining or status.member_id in status.membership.joining:
+        return "this member is still joining"
+    if status.member_id not in status.membership.members:
+        return "this member does not belong to the cluster"
+    if not status.has_disk_room and status.leader_id != status.member_id:  # the leader takes DEL if all disks are full
+        return "the disk of this member is full"
     if status.commit - status.applied > ENTRIES_BEHIND_MAX:
         return f"this member is {status.commit - status.applied} entries behind"
     return ""

@@ -8,6 +8,7 @@ import msgspec
 
 from raftkv.config import overridden
 from raftkv.group.settings import GroupSettings, group_settings
+from raftkv.raft.settings import RaftSettings
 from raftkv.settings import DEFAULTS, FRAME_SLACK_BYTES, SETTINGS, Setting
 
 FIXED = {"removal_notice_ms_max", "send_chunk_bytes", "apply_commands_max"}
@@ -15,7 +16,8 @@ FIXED = {"removal_notice_ms_max", "send_chunk_bytes", "apply_commands_max"}
 
 
 def test_group_and_member_settings_have_the_same_defaults() -> None:
-    assert group_settings(DEFAULTS) == GroupSettings()
+    raft = RaftSettings(bootstrap_timeout_ms=DEFAULTS.cluster.bootstrap_timeout_ms)
+    assert group_settings(DEFAULTS) == GroupSettings(raft=raft)
 
 
 def test_each_field_follows_a_setting() -> None:

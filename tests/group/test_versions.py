@@ -155,6 +155,9 @@ def test_learners_in_the_first_membership_count() -> None:
         random=Random(1),
         now_ms=0,
     )
-    assert replica.admission.versions.lowest == 1, "an unknown version counts as the oldest"
+    assert replica.admission.versions.lowest(is_new=False) == 1, "an unknown version counts as the oldest"
+    assert replica.admission.versions.lowest(is_new=True) == 2, "but a new cluster does not wait for it"
+    replica.on_link_up(2, 1)
+    assert replica.admission.versions.lowest(is_new=True) == 1
     replica.on_link_up(2, 2)
-    assert replica.admission.versions.lowest == 2
+    assert replica.admission.versions.lowest(is_new=False) == 2

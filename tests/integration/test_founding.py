@@ -189,7 +189,7 @@ def test_a_founder_with_an_old_copy_of_its_data_stops(tmp_path: Path) -> None:
         assert "So the directory is an old copy" in first.log_text()
 
 
-def test_a_member_with_old_data_stops_when_a_majority_has_lost_its_data_and_begun_anew(tmp_path: Path) -> None:
+def test_a_member_with_old_data_stays_apart_when_a_majority_has_begun_anew(tmp_path: Path) -> None:
     """Once, it followed the others with its old data, because the entries of both logs had the same numbers and terms.
     Clients read different data from different members, and nobody was told."""
     with Cluster(tmp_path, 3) as cluster:
@@ -202,12 +202,14 @@ def test_a_member_with_old_data_stops_when_a_majority_has_lost_its_data_and_begu
             member.kill()
         for member in (second, third):
             shutil.rmtree(member.data)
-            member.start()
+            member.start("--cluster-bootstrap-timeout-ms", "1")
         with cluster.wait_leader([second, third]).client() as client:
             assert client("SET", "new", "1") == b"OK"
         first.start()
-        assert first.wait_exit() == 3
-        assert "a majority had lost its data and has begun anew" in first.log_text()
+        wait_until("it has met both", lambda: first.log_text().count(" data_differs ") == 2)
+        with first.client() as client:
+            assert (client("DIRTYGET", "old1"), client("DIRTYGET", "new")) == (b"1", None)
+        assert first.terminate() == 0
         assert "peer_connected" not in first.log_text().split("serving ")[-1]
         first.start("--rebuild", "yes", "--join", f"127.0.0.1:{second.port}")
         wait_until("it votes again", lambda: voters_of(first) == [1, 2, 3])

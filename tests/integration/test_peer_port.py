@@ -118,7 +118,9 @@ def test_silence(cluster: Cluster, undisturbed: None) -> None:
             caller.send(encode_frame(Knock(1, 2, b"n" * 32))[:20])
         for caller in callers:
             caller.wait_closed()
-    assert len(logged(cluster.members[2], "peer_handshake_failed", "TooSlowError")) == 1
+    assert (
+        len(logged(cluster.members[2], "peer_handshake_failed", "no handshake (peer.handshake_timeout_ms) within")) == 1
+    )
 
 
 def test_garbage(cluster: Cluster, undisturbed: None) -> None:

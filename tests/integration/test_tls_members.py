@@ -31,6 +31,8 @@ def test_a_running_cluster_changes_to_tls(authority: Authority, tmp_path: Path) 
         member.env = variables(authority, member, "optional")
     with cluster:
         cluster.wait_linked()
+        cluster.wait_leader()
+        cluster.wait_equal()
         first.kill()
         with cluster.wait_leader(others).client() as client:
             assert client("SET", "a", "1") == b"OK"

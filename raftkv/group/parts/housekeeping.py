@@ -25,7 +25,7 @@ class Housekeeping(Part):
     def on_lead(self) -> None:
         """Forget the last entry: what an earlier leadership has proposed may be lost. The session key goes into the log
         before any command of a client."""
-        self._index = 0
+        self._index = self.group.bootstrap_index = 0
         self.wake()
 
     def on_tick(self, tick: Tick) -> None:
@@ -34,12 +34,15 @@ class Housekeeping(Part):
     def step(self) -> bool:
         group, state = self.group, self.group.state
         if group.may_propose and state.applied >= self._index:
-            lowest, done = group.admission.versions.lowest, self._effects.done()
+            is_new = not state.time.applied_ms  # every entry with commands has a time
+            lowest, done = group.admission.versions.lowest(is_new=is_new), self._effects.done()
             commands = state.system_machine.housekeeping(group.settings.sessions, lowest, state.time.now_ms, done)
             if not state.system_machine.sessions.key:
                 commands = [[SET_SESSION_KEY, group.random.randbytes(SESSION_KEY_BYTES)], *(commands or ())]
             if commands is not None:
                 self._index = self._proposer.propose_system(commands)
+                if is_new and lowest > state.system_machine.version:
+                    group.bootstrap_index = self._index  # clients wait for it, or their commands would be refused
         return False
 
     def on_applied(self, applied: Applied) -> None:
@@ -49,7 +52,8 @@ class Housekeeping(Part):
     def on_restored(self) -> None:
         """Follow raftkv's own state."""
         self.group.admission.follow_system_state()
-        if self.group.state.system_machine.version > 1:  # it rises only when a leader has heard from all members
+        system_machine = self.group.state.system_machine
+        if system_machine.history or system_machine.version > 1:  # logs of version 0.1.0 have no history
             self.group.node.know_nobody_is_new()
 
     def on_settings(self) -> None:

@@ -5,6 +5,9 @@ software, that member would not know the command, and its state would differ for
 force* (`SystemState.version`, changed by a committed entry): the lowest version of all members. The leader refuses
 commands of newer versions. The version in force rises by itself when the leader has heard from every member, and never
 falls: a member that comes back with older software stops (`MachineTooOld`).
+
+A new cluster does not wait for a first member that has not started: its first version is the lowest of the members that
+the leader has heard. The missing member has no data yet, so it loses nothing if it has to be upgraded first.
 """
 
 from __future__ import annotations
@@ -34,10 +37,10 @@ class Versions:
         rows = [each for row in machine.commands.values() for each in (row, *row.subcommands)]
         self._newest = max((row.new_options[0] if row.new_options else row.version for row in rows), default=1)
 
-    @property
-    def lowest(self) -> int:
-        """The version that all members have, as far as is known."""
-        return min([self.known.get(member, 1) for member in self._members()])
+    def lowest(self, *, is_new: bool) -> int:
+        """The version that all members have, as far as is known. `is_new`: the log has no commands yet."""
+        unheard = self._machine.version if is_new else 1
+        return min([self.known.get(member, unheard) for member in self._members()])
 
     @property
     def has_too_new(self) -> bool:

@@ -1,0 +1,57 @@
+"""Health checks while a member starts: /livez says yes, and every other path says why the member does not serve yet.
+
+Restoring a large snapshot keeps trio's thread busy. Without an answer, a liveness probe would end the member
+at each start. So a thread with a trio run of its own serves the HTTP port meanwhile. Connections that it has not
+accepted wait in the kernel's queue for the member's `HttpPort`.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+import trio
+
+from raftkv.web.http_port import GRACE_MS, Answer, HttpRequest, HttpServer, Place
+
+CLOSE: Final = (("Connection", "close"),)
+
+
+@contextmanager
+def health_checks(listeners: list[trio.SocketListener], problem: str, log: Any) -> Iterator[None]:
+    """Answer on `listeners` while the body runs, and then close them. `problem`: why the member is not ready."""
+    if not listeners:
+        yield
+        return
+    is_over = threading.Event()
+    thread = threading.Thread(
+        target=trio.run, args=(_Loading(problem, log).run, listeners, is_over), name="raftkv-http"
+    )
+    thread.start()
+    try:
+        yield
+    finally:
+        is_over.set()
+        thread.join()
+
+
+class _Loading(HttpServer):
+    def __init__(self, problem: str, log: Any) -> None:
+        super().__init__(log)
+        self._problem = problem
+
+    async def run(self, listeners: list[trio.SocketListener], is_over: threading.Event) -> None:
+        async with trio.open_nursery() as connections:
+            async with trio.open_nursery() as accepting:
+                for listener in listeners:
+                    accepting.start_soon(self._accept, listener, connections)
+                await trio.to_thread.run_sync(is_over.wait)
+                accepting.cancel_scope.cancel()
+            connections.cancel_scope.relative_deadline = GRACE_MS / 1000  # for checks that are in flight
+
+    async def _answer(self, request: HttpRequest, _place: Place, _address: str) -> Answer:
+        if request.path.partition("?")[0] == "/livez":
+            return Answer(200, b"ok\n", headers=CLOSE)
+        return Answer(503, f"{self._problem}\n".encode(), headers=CLOSE)
