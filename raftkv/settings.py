@@ -288,7 +288,8 @@ class PeerSettings:
     )
     queue_bytes_max: int = _setting(
         128 * MIB,
-        "How much may wait to be sent to a member that is slow or away. More is dropped, and sent again later.",
+        "How much may wait to be sent to a member that is slow or away. More is dropped, and sent again later."
+        " A value from 64 MiB up to the default of peer.frame_bytes_max is raised to that default.",
         "bytes",
         ge=64 * KIB,
     )

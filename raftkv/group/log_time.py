@@ -194,7 +194,8 @@ class LogTime:
             # The running time never moves ahead of the date here. Otherwise clocks that differ by seconds would add
             # these seconds again and again, if different members led after several restarts.
             dated_ms: float = wall_ahead_ms_min - max(0, self.applied_date_ahead_ms + self.applied_date_lag_ms)
-            if self._told.term >= 0:  # the time of an earlier term is no lower bound, but it limits a wrong date
+            # The time of an earlier term is no lower bound, but it limits a wrong date.
+            if self._told.term >= 0:
                 dated_ms = min(dated_ms, self._told.ahead_ms)
             ahead_ms = max(ahead_ms, dated_ms)
         self._own_term = term

@@ -65,7 +65,8 @@ class Group(msgspec.Struct, kw_only=True, eq=False):
         node = self.node
         return (
             node.role is Role.LEADER
-            and node.term_start <= self.state.applied >= self.bootstrap_index
+            and self.state.applied >= node.term_start
+            and self.state.applied >= self.bootstrap_index
             and node.transferring is None
         )
 

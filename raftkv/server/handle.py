@@ -153,7 +153,8 @@ class EmbeddedServer:
         method returns.
 
         Raises NotLeader, NoLeaderFound, UnstableLeader or UnstableConfig if nothing was done. Raises YourFault if the
-        number or address is wrong, or if the number belonged to a removed member.
+        number or address is wrong, or if the number belonged to a removed member. Raises OutcomeUnknown if the leader
+        is lost or this member stops meanwhile: the change may still be completed.
         """
         await trio.lowlevel.checkpoint()
         is_member = self.members.get(server_id) == address
