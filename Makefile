@@ -56,7 +56,7 @@ test-long: env ## run the tests that take long: mutants, random runs, killed mem
 	@.ci/test long $(PYTEST)
 
 test-pure: env ## run the tests of functions that have a compiled twin, without the twins (raftkv/compiled.py)
-	@RAFTKV_PURE=1 $(PYTEST) tests/wire tests/clients/test_fast_path.py tests/redis_machine/test_strings.py \
+	@RAFTKV_PURE=1 $(PYTEST) tests/wire tests/frontend/test_fast_path.py tests/redis_machine/test_strings.py \
 		tests/redis_machine/test_zsets.py
 
 # A failed test must not hide the report.

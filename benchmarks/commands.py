@@ -31,7 +31,7 @@ BEHIND_MAX: Final = 5.0
 PIPELINE: Final = 200
 CPU_S: Final = 0.03
 TURNS_MIN: Final = 15
-"""Each server carries out each line in at least so many turns, and for so much processor time."""
+"""Each server executes each line in at least so many turns, and for so much processor time."""
 
 PREPARATION: Final = (
     "FLUSHALL",

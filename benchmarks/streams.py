@@ -39,7 +39,7 @@ READ: Final = f"XREADGROUP GROUP group consumer COUNT {COUNT} STREAMS queue >"
 
 
 def measure(peer: Peer, port: int, generator: Generator) -> dict[str, float]:
-    """Return for each load how many commands were carried out in a second; for `READ`, how many entries."""
+    """Return for each load how many commands were executed in a second; for `READ`, how many entries."""
     found = {}
     for load in LOADS:
         result = generator.run(port, Workload(load), clients=CLIENTS, pipeline=1, seconds=SECONDS, keyspace=KEYSPACE)

@@ -26,7 +26,7 @@ from benchmarks.peers.base import Peer
 from benchmarks.peers.raftkv import Raftkv
 from benchmarks.peers.redis import Redis, redis_argv
 from benchmarks.processes import free_ports, wait_until
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 
 CLIENTS: Final = 50
 LOADS: Final = (("set", 1, 10_000), ("get", 1, 10_000), ("set", 16, 50_000), ("get", 16, 50_000))
@@ -34,16 +34,16 @@ LOADS: Final = (("set", 1, 10_000), ("get", 1, 10_000), ("set", 16, 50_000), ("g
 
 
 class RedisWithTls(Redis):
-    def __init__(self, directory: Path, authority: Authority) -> None:
+    def __init__(self, directory: Path, ca: CertificateAuthority) -> None:
         super().__init__(directory)
-        self._authority = authority
+        self._ca = ca
 
     def start(self) -> None:
         self.ports = free_ports(2)
         files = ("--tls-cert-file", "--tls-key-file")
         flags = ["--tls-port", str(self.ports[1]), "--tls-auth-clients", "no"]
-        flags += [word for name in files for word in (name, self._authority.member_file)]
-        flags += ["--tls-ca-cert-file", self._authority.ca_file]
+        flags += [word for name in files for word in (name, self._ca.member_file)]
+        flags += ["--tls-ca-cert-file", self._ca.ca_file]
         self.add_process("redis", [*redis_argv(self.ports[0], self.member_directory("redis"), None), *flags])
         wait_until(lambda: self.try_write(0, 2.0), self.processes, "redis acknowledges a write")
 
@@ -53,18 +53,18 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     rounds = parser.parse_args().rounds
     with tempfile.TemporaryDirectory(prefix="raftkv-tls-") as directory:
-        authority = Authority(Path(directory))
+        ca = CertificateAuthority(Path(directory))
         os.environ |= {
             "RAFTKV_TLS_CLIENTS": "optional",
             "RAFTKV_TLS_AUTH_CLIENTS": "no",
-            "RAFTKV_TLS_CERT_FILE": authority.member_file,
+            "RAFTKV_TLS_CERT_FILE": ca.member_file,
         }
-        raftkv, redis = Raftkv(Path(directory)), RedisWithTls(Path(directory), authority)
+        raftkv, redis = Raftkv(Path(directory)), RedisWithTls(Path(directory), ca)
         try:
             raftkv.start()
             redis.start()
             leader = raftkv.main_port
-            tls = ["--tls", "--cacert", authority.ca_file]
+            tls = ["--tls", "--cacert", ca.ca_file]
             ways: list[tuple[str, Peer, int, list[str]]] = [
                 ("raftkv", raftkv, leader, []),
                 ("raftkv, TLS", raftkv, leader, tls),

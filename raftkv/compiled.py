@@ -1,14 +1,15 @@
-"""Compiled code: twins of the hottest functions, and containers.
+"""Compiled code: native versions of the hottest functions, and containers.
 
 Each file `compiled_NAME.pyx` (Cython) becomes a module of its own. `pip install` builds them (`hatch_build.py`).
 Everything also works without them. RAFTKV_PURE=1 turns them off. The name of a built module ends with a checksum of its
 source. So a checkout never uses a module of another version.
 
-A function with the decorator `has_compiled` stays in its place, and is the one to read and to change. If its twin in
-one of these files is built, the twin is called instead. Nobody else needs to know about twins.
+A function with the decorator `has_compiled` stays in its place, and is the one to read and to change. If its native
+version in one of these files is built, the native version is called instead. Nobody else needs to know about native
+versions.
 
-A twin does the usual cases only. It passes everything else on to the Python function, so no rule is written twice. Both
-give the same results (`tests/test_compiled.py`).
+A native version does the usual cases only. It passes everything else on to the Python function, so no rule is written
+twice. Both give the same results (`tests/test_compiled.py`).
 """
 
 from __future__ import annotations
@@ -47,8 +48,8 @@ def _load() -> tuple[dict[str, Any], str]:
 _modules, STATUS = _load()
 """STATUS says for people whether the compiled code is in use."""
 
-TWINS: Final[dict[str, tuple[Callable[..., Any], Callable[..., Any]]]] = {}
-"""Name -> (Python function, twin), for tests."""
+NATIVE_VERSIONS: Final[dict[str, tuple[Callable[..., Any], Callable[..., Any]]]] = {}
+"""Name -> (Python function, native version), for tests."""
 
 
 def module(name: str) -> Any:
@@ -58,12 +59,12 @@ def module(name: str) -> Any:
 
 
 def has_compiled(function: F) -> F:
-    """Return the compiled twin of `function`, if it is built, and otherwise `function`."""
+    """Return the native version of `function`, if it is built, and otherwise `function`."""
     name = function.__name__
     home = next((each for each in _modules.values() if hasattr(each, name)), None)
     if home is None:
         return function
-    twin = getattr(home, name)
+    native = getattr(home, name)
     home.python[name] = function
-    TWINS[name] = function, twin
-    return twin  # type: ignore[no-any-return]
+    NATIVE_VERSIONS[name] = function, native
+    return native  # type: ignore[no-any-return]

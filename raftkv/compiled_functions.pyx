@@ -1,10 +1,11 @@
 # cython: language_level=3, binding=False, wraparound=False, cdivision=True
-"""The compiled twins of functions with the decorator `has_compiled`. Read `compiled.py` first.
+"""The native versions of functions with the decorator `has_compiled`. Read `compiled.py` first.
 
-Each twin has the name and the arguments of its Python function, whose docstring says what both do. A twin calls the
-Python function (`python[name]`) as soon as it meets anything unusual.
+Each native version has the name and the arguments of its Python function, whose docstring says what both do. A native
+version calls the Python function (`python[name]`) as soon as it meets anything unusual.
 
-Bytes from strangers come in here. So the code looks at a byte only after it has compared the position with the end.
+Bytes from unauthenticated clients come in here. So the code looks at a byte only after it has compared the position
+with the end.
 """
 
 import sys
@@ -31,8 +32,8 @@ python = {}
 # ---- requests (wire/resp_parse.py)
 
 cdef enum:
-    WORDS_MAX = 1023
-    WORD_BYTES_MAX = 4096
+    ARGS_MAX = 1023
+    ARG_BYTES_MAX = 4096
     NAME_BYTES_MAX = 32
 
 cdef bytes _last_name = b""
@@ -66,24 +67,24 @@ cdef list _read_command(const char *data, Py_ssize_t *position, Py_ssize_t end):
     """Read one command, and move `position` behind it. Returns None if it is not complete or not in the usual form."""
     global _last_name
     cdef Py_ssize_t at, number, count = 0, size = 0
-    cdef bytes word
-    at = _after_header(data, position[0], end, c'*', WORDS_MAX, &count)
+    cdef bytes arg
+    at = _after_header(data, position[0], end, c'*', ARGS_MAX, &count)
     if at < 0 or count == 0:
         return None
     argv = []
     for number in range(count):
-        at = _after_header(data, at, end, c'$', WORD_BYTES_MAX, &size)
+        at = _after_header(data, at, end, c'$', ARG_BYTES_MAX, &size)
         if at < 0 or end - at < size + 2 or data[at + size] != c'\r' or data[at + size + 1] != c'\n':
             return None
         if number:
-            word = PyBytes_FromStringAndSize(data + at, size)
+            arg = PyBytes_FromStringAndSize(data + at, size)
         elif size == PyBytes_Size(_last_name) and not memcmp(data + at, PyBytes_AsString(_last_name), size):
-            word = _last_name
+            arg = _last_name
         else:
-            word = PyBytes_FromStringAndSize(data + at, size)
+            arg = PyBytes_FromStringAndSize(data + at, size)
             if size <= NAME_BYTES_MAX:
-                _last_name = word
-        argv.append(word)
+                _last_name = arg
+        argv.append(arg)
         at += size + 2
     position[0] = at
     return argv
@@ -103,7 +104,7 @@ def _parse_window(window, list commands not None):
 
 
 def whole_commands(data):
-    if type(data) is not bytes or PyBytes_Size(data) > WORD_BYTES_MAX:
+    if type(data) is not bytes or PyBytes_Size(data) > ARG_BYTES_MAX:
         return python["whole_commands"](data)
     commands = []
     return commands if _parse_window(data, commands) == PyBytes_Size(data) and commands else None
@@ -354,20 +355,20 @@ def encode_shares(list replies not None, list counts not None, bint resp3):
     return shares
 
 
-# ---- commands (clients/table.py, redis/machine.py, redis/commands/)
+# ---- commands (frontend/table.py, redis/machine.py, redis/handlers/)
 
 
-def lowest_kind(list commands not None, dict rows not None):
+def lowest_kind(list commands not None, dict specs not None):
     cdef Py_ssize_t arity, kind, length, last_length = -1, lowest = 2
     name = None
     for argv in commands:
         if type(argv) is not list:
-            return python["lowest_kind"](commands, rows)
+            return python["lowest_kind"](commands, specs)
         length = len(<list>argv)
         if length == last_length and (<list>argv)[0] is name:
             continue
         last_length, name = length, (<list>argv)[0]
-        found = rows.get(name)
+        found = specs.get(name)
         if found is None:
             return None
         arity, kind = found
@@ -395,13 +396,14 @@ cpdef set_(db, list argv):
     return OK
 
 
-cdef Py_ssize_t _natural(word):
-    """Return the number that a word spells, or -1 if it is not spelled as usual, or has so many digits that it may not fit."""
+cdef Py_ssize_t _natural(arg):
+    """Return the number that an argument spells, or -1 if it is not spelled as usual, or has so many digits that it may
+    not fit."""
     cdef Py_ssize_t value = 0, at, end
-    if type(word) is not bytes:
+    if type(arg) is not bytes:
         return -1
-    cdef const char *text = PyBytes_AsString(word)
-    end = PyBytes_Size(word)
+    cdef const char *text = PyBytes_AsString(arg)
+    end = PyBytes_Size(arg)
     if end == 0 or end > (18 if sizeof(Py_ssize_t) == 8 else 9) or (text[0] == c'0' and end > 1):
         return -1
     for at in range(end):
@@ -447,7 +449,7 @@ cdef dict _writable(db):
 
 
 cdef object _handler(dict handlers, name, Py_ssize_t length):
-    """Return the handler for a command with this name and `length` words, or None if there is none."""
+    """Return the handler for a command with this name and `length` arguments, or None if there is none."""
     cdef Py_ssize_t expected
     found = handlers.get(name)
     if found is None:
@@ -531,17 +533,17 @@ cdef void _load_keys(values, list commands, Py_ssize_t first):
 
 
 def _run(dict handlers not None, keyspace, list commands not None, selected):
-    """Most commands are GET and SET. They are carried out in this loop. What `_readable` and `_writable` have said holds
-    until another function is called. XADDs to the same stream are carried out together."""
+    """Most commands are GET and SET. They are executed in this loop. What `_readable` and `_writable` have said
+    holds until another function is called. XADDs to the same stream are executed together."""
     cdef Py_ssize_t at, loaded = 0, length, last_length = -1, added = 0
     cdef list replies = []
     cdef dict readable = None, writable = None, expires = None
     cdef bint is_known = False
     databases, number, budget = keyspace.databases, 0, keyspace.budget
-    put_off_after = budget.put_off_after
+    defer_after = budget.defer_after
     database, name, handler = databases[0], None, None
     for argv in commands:
-        if added > 1:  # this XADD was carried out together with the one before
+        if added > 1:  # this XADD was executed together with the one before
             added -= 1
             continue
         at = len(replies)
@@ -559,7 +561,7 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
         if handler is None or database is None:
             replies += python["_run"](handlers, keyspace, [argv], {0: number})
             is_known = False
-            if budget.steps > put_off_after:
+            if budget.units > defer_after:
                 break
             continue
         if handler is _get or (handler is _set and length == 3):
@@ -584,12 +586,12 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
             replies.append(handler(database, argv))
         except Exception as error:
             replies.append(keyspace.contain(argv, error))
-        if budget.steps > put_off_after:
+        if budget.units > defer_after:
             break
     return replies
 
 
-# ---- bits (redis/commands/bitmaps.py)
+# ---- bits (redis/handlers/bitmaps.py)
 
 def combined(operation, list blocks not None):
     cdef Py_ssize_t at, size, most = 0
@@ -664,11 +666,11 @@ def decompress(packed, length):
     return python["decompress"](packed, length)
 
 
-# ---- LCS (redis/commands/lcs.py)
+# ---- LCS (redis/handlers/lcs.py)
 
 def common_places(first, second):
     """Only for texts of up to 64 bytes: then a row of the table is one machine word."""
-    cdef unsigned long long rows[65]
+    cdef unsigned long long specs[65]
     cdef unsigned long long common, full
     cdef Py_ssize_t i, j, height, width
     cdef const char *one
@@ -680,27 +682,27 @@ def common_places(first, second):
         return python["common_places"](first, second)
     one, other = PyBytes_AsString(first), PyBytes_AsString(second)
     full = 0xFFFFFFFFFFFFFFFFULL >> (64 - width)
-    rows[0] = full
+    specs[0] = full
     for i in range(height):
         common = 0
         for j in range(width):
             common |= <unsigned long long>(one[i] == other[j]) << j
-        common &= rows[i]
-        rows[i + 1] = (rows[i] + common | rows[i] - common) & full
+        common &= specs[i]
+        specs[i + 1] = (specs[i] + common | specs[i] - common) & full
     places = []
     i, j = height - 1, width - 1
     while i >= 0 and j >= 0:
         if one[i] == other[j]:
             places.append((i, j))
             i, j = i - 1, j - 1
-        elif rows[i + 1] >> j & 1:
+        elif specs[i + 1] >> j & 1:
             j -= 1
         else:
             i -= 1
     return places
 
 
-# ---- streams (redis/commands/streams.py, redis/types/stream.py)
+# ---- streams (redis/handlers/streams.py, redis/types/stream.py)
 
 cdef enum:
     FRESH_MAX = 100  # as in types/stream.py
@@ -738,7 +740,7 @@ def xadd(db, list argv not None):
 
 
 cdef Py_ssize_t _add_entries(db, list commands, Py_ssize_t start, list replies) except -1:
-    """Carry out the XADD at `start`, and those behind it that add to the same stream with the same options. Return how
+    """Execute the XADD at `start`, and those behind it that add to the same stream with the same options. Return how
     many these were: 0 if the Python function has to do it. This is only for the ID ``*``, and for a stream that has
     fresh entries."""
     global _Stream, _options_of_xadd
@@ -794,7 +796,7 @@ cdef Py_ssize_t _spare(stream, trimming) except? -1:
 
 
 cdef bint _begin_alike(list one, other, Py_ssize_t count) except -1:
-    """Whether two commands have the same length and the same first words."""
+    """Whether two commands have the same length and the same first arguments."""
     cdef Py_ssize_t at
     if type(other) is not list or len(<list>other) != len(one):
         return False
@@ -817,10 +819,10 @@ cdef Py_ssize_t _integer_bytes(long long number) noexcept:
     return 6 if -0x80000000LL <= number < 0x80000000LL else 10
 
 
-cdef Py_ssize_t _text_bytes(bytes word) except -1:
+cdef Py_ssize_t _text_bytes(bytes arg) except -1:
     """Return the size of a text in a listpack, or 0 if it is none of the usual ones."""
-    cdef Py_ssize_t at, size = PyBytes_Size(word), number = _natural(word)
-    cdef const char *text = PyBytes_AsString(word)
+    cdef Py_ssize_t at, size = PyBytes_Size(arg), number = _natural(arg)
+    cdef const char *text = PyBytes_AsString(arg)
     if number >= 0:
         return _integer_bytes(number)
     if not 0 < size < TEXT_BYTES_MAX or text[0] == c'-':
@@ -944,7 +946,7 @@ def registers_of(data):
 
 
 def murmur64a(data):
-    cdef unsigned long long hashed, word, multiplier = 0xC6A4A7935BD1E995
+    cdef unsigned long long hashed, arg, multiplier = 0xC6A4A7935BD1E995
     cdef Py_ssize_t at = 0, place, size
     cdef const unsigned char *text
     if type(data) is not bytes:
@@ -952,14 +954,14 @@ def murmur64a(data):
     text, size = <const unsigned char *>PyBytes_AsString(data), PyBytes_Size(data)
     hashed = 0xADC83B19 ^ <unsigned long long>size * multiplier
     while at < size:
-        word = 0
+        arg = 0
         for place in range(min(8, size - at)):
-            word |= <unsigned long long>text[at + place] << 8 * place
+            arg |= <unsigned long long>text[at + place] << 8 * place
         at += 8
         if at <= size:
-            word *= multiplier
-            word = (word ^ word >> 47) * multiplier
-        hashed = (hashed ^ word) * multiplier
+            arg *= multiplier
+            arg = (arg ^ arg >> 47) * multiplier
+        hashed = (hashed ^ arg) * multiplier
     hashed = (hashed ^ hashed >> 47) * multiplier
     return hashed ^ hashed >> 47
 
@@ -983,36 +985,36 @@ cdef Py_ssize_t _element_bytes(bytes element):
 
 def pack(elements):
     cdef Py_ssize_t at, size, count, number, total = LISTPACK_HEADER_BYTES + 1
-    cdef list words = list(elements), others = []
-    cdef bytes word
+    cdef list args = list(elements), others = []
+    cdef bytes arg
     cdef char *out
     entry = python["pack"].__globals__["entry"]
-    for word in words:
-        size = _element_bytes(word)
+    for arg in args:
+        size = _element_bytes(arg)
         if size < 0:
-            encoded = entry(word)
+            encoded = entry(arg)
             others.append(encoded)
             size = PyBytes_Size(encoded)
         total += size
     if total > INTEGER_MAX:
-        return python["pack"](words)
+        return python["pack"](args)
     packed = PyBytes_FromStringAndSize(NULL, total)
     out = PyBytes_AsString(packed)
-    count = min(len(words), COUNT_MAX)
+    count = min(len(args), COUNT_MAX)
     for at in range(4):
         out[at] = <char>(total >> 8 * at)
     out[4], out[5] = <char>count, <char>(count >> 8)
     out += LISTPACK_HEADER_BYTES
     rest = iter(others)
-    for word in words:
-        size = _element_bytes(word)
+    for arg in args:
+        size = _element_bytes(arg)
         if size < 0:
-            word = next(rest)
-            size = PyBytes_Size(word)
-            memcpy(out, PyBytes_AsString(word), size)
-        elif (number := _natural(word)) < 0:
+            arg = next(rest)
+            size = PyBytes_Size(arg)
+            memcpy(out, PyBytes_AsString(arg), size)
+        elif (number := _natural(arg)) < 0:
             out[0], out[size - 1] = <char>(0x80 | size - 2), <char>(size - 1)
-            memcpy(out + 1, PyBytes_AsString(word), size - 2)
+            memcpy(out + 1, PyBytes_AsString(arg), size - 2)
         else:
             out[0], out[1] = <char>number, 1
         out += size
@@ -1148,8 +1150,8 @@ cdef double _meridian_distance(double latitude_1, double latitude_2) noexcept:
 cdef extern from *:
     """
     /* Sine and arc sine with the same bits on every machine. They calculate with fixed-point numbers, in units of
-       2**-126. The Python functions (lua/elementary.py) are fixed-point too, and round once at the end. Before that, the
-       last bits may be wrong, by less than `doubt` units. If this could change the rounded result, it is NaN. */
+       2**-126. The Python functions (lua/elementary.py) are fixed-point too, and round once at the end. Before that,
+       the last bits may be wrong, by less than `doubt` units. If this could change the rounded result, it is NaN. */
 
     #ifndef __SIZEOF_INT128__ /* Machines with 32 bits lack the type, so they leave everything to Python. */
     static double same_sine(double angle) { return NAN; }
@@ -1301,8 +1303,8 @@ def common_name(commands not None, replies not None):
 # ---- tables of scripts (lua/tables.py)
 
 def move_elements(dict fields not None, start, end, way):
-    """Only for a table that was filled from its first element on, so that the dict has the elements in their order. This
-    walks over all elements up to `end`, so most of them must be moved."""
+    """Only for a table that was filled from its first element on, so that the dict has the elements in their order.
+    This walks over all elements up to `end`, so most of them must be moved."""
     cdef Py_ssize_t at = 0, place = 1, first = start, last = end, step = way
     cdef PyObject *key
     cdef PyObject *value
@@ -1330,7 +1332,7 @@ def move_elements(dict fields not None, start, end, way):
     return True
 
 
-# ---- scripts (redis/commands/scripting.py, redis/scripting/library.py)
+# ---- scripts (redis/handlers/scripting.py, redis/scripting/library.py)
 
 cdef enum:
     BYTES_PER_STEP = 64  # as in lua/values.py
@@ -1348,13 +1350,13 @@ def evalsha(db, list argv not None):
     return host.runner.run(db, script, argv[3:end], argv[end:])
 
 
-def carry_out(caller, list argv not None, steps, bint is_seen):
+def execute(caller, list argv not None, steps, bint is_seen):
     """Only for a few short strings."""
     cdef Py_ssize_t length = len(argv), size = 0, taken = 0, expected
-    for word in argv:
-        if type(word) is not bytes:
+    for arg in argv:
+        if type(arg) is not bytes:
             return python["carry_out"](caller, argv, steps, is_seen)
-        size += PyBytes_Size(word)
+        size += PyBytes_Size(arg)
     found = (<dict>caller.allowed).get(argv[0]) if length and size < BYTES_PER_STEP else None
     if found is None:
         return python["carry_out"](caller, argv, steps, is_seen)

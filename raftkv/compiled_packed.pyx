@@ -1,12 +1,12 @@
 # cython: language_level=3, binding=False, wraparound=False, cdivision=True, auto_pickle=False
-"""The packed form of small collections, and the twins of the commands that work on it directly. Read
+"""The packed form of small collections, and the native versions of the commands that work on it directly. Read
 `redis/engine/packed.py` first.
 
 A `Packed` has the pieces of its collection (`Collection.pieces`) as words in one block of memory. One byte before each
 word has its length. A hash and a sorted set have two words for each member: the name, then the value or the score.
 
-A twin carries out its command if the key has a packed value, or gets one, and if the result fits. Otherwise it calls
-the Python function, before it has changed anything.
+A native version executes its command if the key has a packed value, or gets one, and if the result fits. Otherwise it
+calls the Python function, before it has changed anything.
 """
 
 cimport cython
@@ -33,13 +33,13 @@ cdef inline object _in_python(name, db, argv):
 # ---- the packed form
 
 cdef enum:
-    WORDS_MAX = 64  # More would make it too slow to unpack a value, and `costs.counting_small` would not count that.
-    WORD_BYTES_MAX = 255
+    ARGS_MAX = 64  # More would make it too slow to unpack a value, and `costs.counting_small` would not count that.
+    ARG_BYTES_MAX = 255
     BYTES_MAX = 2048
     SCORE_BYTES = 8
     SHORT_RANGE_MAX = 256  # below LISTED_MAX, so that the reply is a plain list
 
-MEMBERS_MAX = WORDS_MAX
+MEMBERS_MAX = ARGS_MAX
 
 cdef enum:  # the kinds
     HASH, SORTED_SET, SET, LIST
@@ -53,7 +53,7 @@ cdef tuple ENCODINGS = ((b"hashtable", b"listpack"), (b"skiplist", b"listpack"),
 cdef class Packed:
     # Methods with `cdef` would add a pointer to each object. So they are functions.
     cdef unsigned char *data
-    cdef unsigned short size, words
+    cdef unsigned short size, args
     cdef unsigned char kind
     cdef readonly unsigned char is_compact
 
@@ -68,16 +68,16 @@ cdef class Packed:
         return TYPE_NAMES[self.kind]
 
     def pieces(self):
-        return _add_words(self, 0, self.words, [] if self.kind == LIST else [ENCODINGS[self.kind][self.is_compact]])
+        return _add_args(self, 0, self.args, [] if self.kind == LIST else [ENCODINGS[self.kind][self.is_compact]])
 
     def members(self):
         cdef Py_ssize_t at = 0
         cdef dict members = {}
         while at < self.size:
             if self.kind == HASH:
-                members[_field_name(self, at)] = _word(self, _behind(self, at))
+                members[_field_name(self, at)] = _arg(self, _behind(self, at))
             else:
-                members[_word(self, at)] = <object>_score_at(self, at) if self.kind == SORTED_SET else None
+                members[_arg(self, at)] = <object>_score_at(self, at) if self.kind == SORTED_SET else None
             at = _next_member(self, at)
         return members
 
@@ -113,7 +113,7 @@ def from_pieces(type_name, list pieces not None):
         packed.data[packed.size] = length
         memcpy(packed.data + packed.size + 1, PyBytes_AsString(piece), length)
         packed.size += 1 + length
-        packed.words += 1
+        packed.args += 1
     return packed
 
 
@@ -124,7 +124,7 @@ def from_members(type_name, members, bint is_compact):
     for name, value in members.items():
         pieces.append(name)
         if kind != SET:
-            pieces.append(value if kind == HASH else _score_word(value))
+            pieces.append(value if kind == HASH else _score_arg(value))
     return from_pieces(type_name, pieces)
 
 
@@ -140,7 +140,7 @@ cdef inline Py_ssize_t _width(Packed packed) noexcept:
 
 
 cdef inline Py_ssize_t _members(Packed packed) noexcept:
-    return packed.words // _width(packed)
+    return packed.args // _width(packed)
 
 
 cdef inline Py_ssize_t _behind(Packed packed, Py_ssize_t at) noexcept:
@@ -152,26 +152,26 @@ cdef inline Py_ssize_t _next_member(Packed packed, Py_ssize_t at) noexcept:
     return _behind(packed, _behind(packed, at) if _width(packed) == 2 else at)
 
 
-cdef inline object _word(Packed packed, Py_ssize_t at):
+cdef inline object _arg(Packed packed, Py_ssize_t at):
     return PyBytes_FromStringAndSize(<char *>packed.data + at + 1, packed.data[at])
 
 
-cdef object _word_number(Packed packed, Py_ssize_t number):
+cdef object _arg_number(Packed packed, Py_ssize_t number):
     """Return the word with this number, which must exist."""
     cdef Py_ssize_t at = 0
     for _ in range(number):
         at = _behind(packed, at)
-    return _word(packed, at)
+    return _arg(packed, at)
 
 
-cdef list _add_words(Packed packed, Py_ssize_t first, Py_ssize_t end, list words):
-    """Append the words from number `first` up to `end`, which is not included. Return `words`."""
+cdef list _add_args(Packed packed, Py_ssize_t first, Py_ssize_t end, list args):
+    """Append the words from number `first` up to `end`, which is not included. Return `args`."""
     cdef Py_ssize_t number, at = 0
     for number in range(end):
         if number >= first:
-            words.append(_word(packed, at))
+            args.append(_arg(packed, at))
         at = _behind(packed, at)
-    return words
+    return args
 
 
 cdef Py_ssize_t _find(Packed packed, name) except -2:
@@ -193,17 +193,17 @@ cdef Py_ssize_t _find(Packed packed, name) except -2:
 
 cdef object _value_of(Packed packed, name):
     cdef Py_ssize_t at = _find(packed, name)
-    return None if at < 0 else _word(packed, _behind(packed, at))
+    return None if at < 0 else _arg(packed, _behind(packed, at))
 
 
-cdef Py_ssize_t _room_for(Packed packed, list words, Py_ssize_t first) except -2:
+cdef Py_ssize_t _room_for(Packed packed, list args, Py_ssize_t first) except -2:
     """Return how many bytes the words from number `first` on need, or -1 if `packed` has no room for them."""
     cdef Py_ssize_t number, length, size = 0
-    if packed.words + len(words) - first > WORDS_MAX:
+    if packed.args + len(args) - first > ARGS_MAX:
         return -1
-    for number in range(first, len(words)):
-        length = PyBytes_Size(words[number])
-        if length > WORD_BYTES_MAX:
+    for number in range(first, len(args)):
+        length = PyBytes_Size(args[number])
+        if length > ARG_BYTES_MAX:
             return -1
         size += 1 + length
     return size if packed.size + size <= BYTES_MAX else -1
@@ -217,18 +217,18 @@ cdef int _resize(Packed packed, Py_ssize_t size) except -1:
     return 0
 
 
-cdef int _splice(Packed packed, Py_ssize_t at, bint removes, word) except -1:
-    """Remove the word at `at` if `removes`, and insert `word` there unless it is None. Ask `_room_for` before."""
+cdef int _splice(Packed packed, Py_ssize_t at, bint removes, arg) except -1:
+    """Remove the word at `at` if `removes`, and insert `arg` there unless it is None. Ask `_room_for` before."""
     cdef Py_ssize_t old = 1 + packed.data[at] if removes else 0
-    cdef Py_ssize_t new = 0 if word is None else 1 + PyBytes_Size(word)
+    cdef Py_ssize_t new = 0 if arg is None else 1 + PyBytes_Size(arg)
     if new > old:
         _resize(packed, packed.size + new - old)
     memmove(packed.data + at + new, packed.data + at + old, packed.size - at - old)
     if new:
         packed.data[at] = new - 1
-        memcpy(packed.data + at + 1, PyBytes_AsString(word), new - 1)
+        memcpy(packed.data + at + 1, PyBytes_AsString(arg), new - 1)
     packed.size += new - old
-    packed.words += (new > 0) - (old > 0)
+    packed.args += (new > 0) - (old > 0)
     if new < old:
         _resize(packed, packed.size)
     return 0
@@ -244,12 +244,12 @@ cdef bint _put(Packed packed, name, value) except -1:
     return at < 0
 
 
-cdef bint _integer(word, int64_t *number) except -1:
+cdef bint _integer(arg, int64_t *number) except -1:
     """Like `parse_integer`. Set `number`, and return whether the word is an integer."""
     cdef char *text
     cdef Py_ssize_t at, length
     cdef uint64_t value = 0
-    PyBytes_AsStringAndSize(word, &text, &length)
+    PyBytes_AsStringAndSize(arg, &text, &length)
     cdef bint is_negative = length > 0 and text[0] == c'-'
     if not 0 < length - is_negative <= 19 or (text[is_negative] == c'0' and length > 1):
         return False
@@ -306,7 +306,7 @@ cdef Packed _fetch(db, key, int kind, bint creates):
 
 cdef int _changed(db, key, Packed packed, bint is_new) except -1:
     """Call this after a value from `_fetch` was changed. `is_new`: whether it was empty before."""
-    if packed.words == 0:
+    if packed.args == 0:
         db.remove(key)
     elif is_new:
         db.put(key, packed)
@@ -341,7 +341,7 @@ cdef object _discard(db, list argv, int kind, name):
     return removed
 
 
-# ---- hashes (redis/commands/hashes.py)
+# ---- hashes (redis/handlers/hashes.py)
 
 def hget(db, list argv not None):
     """Also for a hash that is not packed."""
@@ -382,11 +382,11 @@ cdef object _column(db, list argv, bint of_values, name):
     cdef Packed packed = _peek(db, argv[1], HASH)
     if packed is None:
         return _in_python(name, db, argv)
-    cdef list words = []
+    cdef list args = []
     while at < packed.size:
-        words.append(_word(packed, _behind(packed, at) if of_values else at))
+        args.append(_arg(packed, _behind(packed, at) if of_values else at))
         at = _next_member(packed, at)
-    return words
+    return args
 
 
 def hrandfield(db, list argv not None):
@@ -394,7 +394,7 @@ def hrandfield(db, list argv not None):
     cdef Packed packed = _peek(db, argv[1], HASH) if len(argv) == 2 else None
     if packed is None:
         return _in_python("hrandfield", db, argv)
-    return _word_number(packed, 2 * db.keyspace.read_random().randrange(_members(packed)))
+    return _arg_number(packed, 2 * db.keyspace.read_random().randrange(_members(packed)))
 
 
 def hscan(db, list argv not None):
@@ -408,11 +408,11 @@ def hscan(db, list argv not None):
         return _in_python("hscan", db, argv)
     if _members(packed) > count and not db.keyspace.is_first_version:  # as in `scan._wanted`
         db.keyspace.budget.add(_members(packed) - count)
-    return [b"0", _add_words(packed, 0, packed.words, [])]
+    return [b"0", _add_args(packed, 0, packed.args, [])]
 
 
 def _remaining(db, list argv not None, unit):
-    """HTTL and its variants (redis/commands/hash_expiry.py). No field of a packed hash has a deadline."""
+    """HTTL and its variants (redis/handlers/hash_expiry.py). No field of a packed hash has a deadline."""
     cdef int64_t count
     cdef Packed packed = _peek(db, argv[1], HASH)
     if packed is None or argv[2].upper() != b"FIELDS" or not _integer(argv[3], &count) or count != len(argv) - 4:
@@ -425,14 +425,14 @@ cdef list _field_names = [b""] * 256
 
 
 cdef object _field_name(Packed packed, Py_ssize_t at):
-    """Like `_word`."""
+    """Like `_arg`."""
     cdef unsigned char place = 0, length = packed.data[at]
     cdef Py_ssize_t number
     for number in range(at, at + 1 + length):
         place = 31 * place + packed.data[number]
     name = _field_names[place]
     if PyBytes_Size(name) != length or memcmp(PyBytes_AsString(name), packed.data + at + 1, length):
-        name = _field_names[place] = _word(packed, at)
+        name = _field_names[place] = _arg(packed, at)
     return name
 
 
@@ -462,19 +462,19 @@ cdef Packed _fetch_hash(db, list argv):
 
 
 cdef Py_ssize_t _set_fields(db, Packed packed, list argv) except -2:
-    """Carry out HSET, and return the number of new fields. Return -1 if this is no usual case."""
+    """Execute HSET, and return the number of new fields. Return -1 if this is no usual case."""
     cdef Py_ssize_t number, longest, created = 0
     if packed is None or _room_for(packed, argv, 2) < 0:
         return -1
     if packed.is_compact:  # The encoding must stay.
         thresholds = db.keyspace.thresholds
-        if (packed.words + len(argv) - 2) // 2 > <int64_t>thresholds.hash_max_listpack_entries:
+        if (packed.args + len(argv) - 2) // 2 > <int64_t>thresholds.hash_max_listpack_entries:
             return -1
-        longest = min(<int64_t>thresholds.hash_max_listpack_value, WORD_BYTES_MAX)
+        longest = min(<int64_t>thresholds.hash_max_listpack_value, ARG_BYTES_MAX)
         for number in range(2, len(argv)):
             if PyBytes_Size(argv[number]) > longest:
                 return -1
-    cdef bint is_new = packed.words == 0
+    cdef bint is_new = packed.args == 0
     for number in range(2, len(argv), 2):
         created += _put(packed, argv[number], argv[number + 1])
     _changed(db, argv[1], packed, is_new)
@@ -495,7 +495,7 @@ def hincrby(db, list argv not None):
     return _in_python("hincrby", db, argv)
 
 
-# ---- sets (redis/commands/sets.py)
+# ---- sets (redis/handlers/sets.py)
 
 def sadd(db, list argv not None):
     cdef Py_ssize_t number, added = 0
@@ -503,14 +503,14 @@ def sadd(db, list argv not None):
     cdef Packed packed = _fetch(db, argv[1], SET, True)
     if packed is None or _room_for(packed, argv, 2) < 0:
         return _in_python("sadd", db, argv)
-    cdef bint is_new = packed.words == 0
+    cdef bint is_new = packed.args == 0
     for number in range(2, len(argv)):
         if _put(packed, argv[number], None):
             added += 1
             if packed.is_compact:  # as in `Set.add`
                 packed.is_compact = (
                     _integer(argv[number], &unused)
-                    and packed.words <= <int64_t>db.keyspace.thresholds.set_max_intset_entries
+                    and packed.args <= <int64_t>db.keyspace.thresholds.set_max_intset_entries
                 )
     if added:
         _changed(db, argv[1], packed, is_new)
@@ -529,7 +529,7 @@ def smembers(db, list argv not None):
     cdef Packed packed = _peek(db, argv[1], SET)
     if packed is None:
         return _in_python("smembers", db, argv)
-    members = _add_words(packed, 0, packed.words, [])
+    members = _add_args(packed, 0, packed.args, [])
     return SetReply(sorted(members, key=int) if packed.is_compact else members)
 
 
@@ -537,7 +537,7 @@ def scard(db, list argv not None):
     return _length(db, argv, SET, "scard")
 
 
-# ---- sorted sets (redis/commands/zsets.py)
+# ---- sorted sets (redis/handlers/zsets.py)
 
 cdef double _score_at(Packed packed, Py_ssize_t at) except? -1:
     """Return the score of the member at `at`. Its highest byte comes first."""
@@ -553,14 +553,14 @@ cdef double _score_at(Packed packed, Py_ssize_t at) except? -1:
     return score
 
 
-cdef object _score_word(double score):
+cdef object _score_arg(double score):
     cdef uint64_t bits
-    cdef unsigned char word[SCORE_BYTES]
+    cdef unsigned char arg[SCORE_BYTES]
     cdef Py_ssize_t number
     memcpy(&bits, &score, SCORE_BYTES)
     for number in range(SCORE_BYTES):
-        word[SCORE_BYTES - 1 - number] = bits >> 8 * number & 0xFF
-    return PyBytes_FromStringAndSize(<char *>word, SCORE_BYTES)
+        arg[SCORE_BYTES - 1 - number] = bits >> 8 * number & 0xFF
+    return PyBytes_FromStringAndSize(<char *>arg, SCORE_BYTES)
 
 
 cdef int _set_score(db, key, Packed packed, name, double score) except -2:
@@ -568,19 +568,19 @@ cdef int _set_score(db, key, Packed packed, name, double score) except -2:
     if packed is None or not packed.is_compact:
         return -1
     cdef Py_ssize_t at = _find(packed, name)
-    cdef bint is_new = packed.words == 0
+    cdef bint is_new = packed.args == 0
     if at >= 0 and _score_at(packed, at) == score:
         return 0
-    word = _score_word(score + 0.0)  # -0 becomes 0
+    arg = _score_arg(score + 0.0)  # -0 becomes 0
     if at < 0:
         thresholds = db.keyspace.thresholds
         if (
-            _room_for(packed, [name, word], 0) < 0
+            _room_for(packed, [name, arg], 0) < 0
             or _members(packed) >= <int64_t>thresholds.zset_max_listpack_entries
             or PyBytes_Size(name) > <int64_t>thresholds.zset_max_listpack_value
         ):
             return -1
-    _put(packed, name, word)
+    _put(packed, name, arg)
     _changed(db, key, packed, is_new)
     return at < 0
 
@@ -615,7 +615,7 @@ def zrevrange(db, list argv not None):
 
 
 cdef object _range_of_ranks(db, list argv, reverse):
-    """Carry out ZRANGE or ZREVRANGE for a short range of ranks, also if the set is not packed. `reverse` is None if an
+    """Execute ZRANGE or ZREVRANGE for a short range of ranks, also if the set is not packed. `reverse` is None if an
     option may set it. Return None if this is no usual case."""
     cdef int64_t first, end
     cdef Py_ssize_t number, length
@@ -653,7 +653,7 @@ cdef list _in_order(Packed packed):
     cdef Py_ssize_t at = 0
     cdef list pairs = []
     while at < packed.size:
-        pairs.append((_score_at(packed, at), _word(packed, at)))
+        pairs.append((_score_at(packed, at), _arg(packed, at)))
         at = _next_member(packed, at)
     pairs.sort()
     return pairs
@@ -698,7 +698,7 @@ def zcard(db, list argv not None):
     return _length(db, argv, SORTED_SET, "zcard")
 
 
-# ---- lists (redis/commands/lists.py)
+# ---- lists (redis/handlers/lists.py)
 
 def lpush(db, list argv not None):
     return _push(db, argv, True, "lpush")
@@ -713,11 +713,11 @@ cdef object _push(db, list argv, bint left, name):
     cdef Packed packed = _fetch(db, argv[1], LIST, True)
     if packed is None or _room_for(packed, argv, 2) < 0:
         return _in_python(name, db, argv)
-    cdef bint is_new = packed.words == 0
+    cdef bint is_new = packed.args == 0
     for number in range(2, len(argv)):
         _splice(packed, 0 if left else packed.size, False, argv[number])
     _changed(db, argv[1], packed, is_new)
-    return packed.words
+    return packed.args
 
 
 def lpop(db, list argv not None):
@@ -735,7 +735,7 @@ cdef object _pop(db, list argv, bint left, name):
         return _in_python(name, db, argv)
     while not left and _behind(packed, at) < packed.size:
         at = _behind(packed, at)
-    element = _word(packed, at)
+    element = _arg(packed, at)
     _splice(packed, at, True, None)
     _changed(db, argv[1], packed, False)
     return element
@@ -744,17 +744,17 @@ cdef object _pop(db, list argv, bint left, name):
 def lrange(db, list argv not None):
     cdef int64_t first, end
     cdef Packed packed = _peek(db, argv[1], LIST)
-    if packed is None or not _index_range(argv, packed.words, &first, &end):
+    if packed is None or not _index_range(argv, packed.args, &first, &end):
         return _in_python("lrange", db, argv)
-    return _add_words(packed, first, end, [])
+    return _add_args(packed, first, end, [])
 
 
 def lindex(db, list argv not None):
     cdef int64_t index
     cdef Packed packed = _peek(db, argv[1], LIST)
-    if packed is None or not _integer(argv[2], &index) or not -<int64_t>packed.words <= index < packed.words:
+    if packed is None or not _integer(argv[2], &index) or not -<int64_t>packed.args <= index < packed.args:
         return _in_python("lindex", db, argv)
-    return _word_number(packed, index + packed.words if index < 0 else index)
+    return _arg_number(packed, index + packed.args if index < 0 else index)
 
 
 def llen(db, list argv not None):

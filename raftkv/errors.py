@@ -1,7 +1,7 @@
 """All errors that raftkv raises, in four families. The family says what is certain, and what to do next.
 
-``NotDone``         the request was not carried out, and never will be. Try again, perhaps at another member.
-``OutcomeUnknown``  the request may have been carried out, or not. Read the data before you decide.
+``NotDone``         the request was not executed, and never will be. Try again, perhaps at another member.
+``OutcomeUnknown``  the request may have been executed, or not. Read the data before you decide.
 ``YourFault``       the command, the input or a setting is wrong. The same request will fail again.
 ``Fatal``           this process must stop: its disk failed, or raftkv itself has an error.
 
@@ -18,7 +18,7 @@ class RaftkvError(Exception):
 
 
 class NotDone(RaftkvError):
-    """The request was not carried out, and never will be. It is safe to try again."""
+    """The request was not executed, and never will be. It is safe to try again."""
 
 
 class NotLeader(NotDone):
@@ -68,7 +68,7 @@ class Overloaded(NotDone):
 
 
 class OutcomeUnknown(RaftkvError):
-    """The request may have been carried out, or may still be. Read the data before you decide."""
+    """The request may have been executed, or may still be. Read the data before you decide."""
 
 
 class YourFault(RaftkvError):
@@ -198,7 +198,7 @@ class MemberFailed(Fatal):
 
 ONE_MEMBER_ALONE: Final = (Fatal, MemoryError, RecursionError)
 """Exceptions that one member can have while the others do not. If a member answered a write with such an exception, the
-other members would have carried out the write, and this one would not. So the member restarts, and applies the entry
+other members would have executed the write, and this one would not. So the member restarts, and applies the entry
 again."""
 
 if not TYPE_CHECKING:  # a type checker would accept any name

@@ -732,7 +732,7 @@ class HttpSettings:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class MachineSettings:
-    """The state machine, which carries out the commands. All members need the same values."""
+    """The state machine, which executes the commands. All members need the same values."""
 
     class_: str = _setting(
         "redis",

@@ -33,7 +33,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 @pytest.hookimpl(trylast=True)
 def pytest_collection_finish() -> None:
     """Without this, Python looks for garbage among thousands of tests again and again. With the usual threshold, that
-    takes a sixth of the processor time of tests/clients."""
+    takes a sixth of the processor time of tests/frontend."""
     gc.freeze()
 
 

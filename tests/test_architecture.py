@@ -20,7 +20,7 @@ ROOT = Path(__file__).parent.parent
 PRODUCT = sorted((ROOT / "raftkv").rglob("*.py"))
 EVERYTHING = sorted(path for top in ("raftkv", "tests", "benchmarks") for path in (ROOT / top).rglob("*.py"))
 
-FLOORS = {
+LAYERS = {
     "errors": 0,
     "old_names": 0,
     "machines": 0,
@@ -32,28 +32,34 @@ FLOORS = {
     "raft": 1,
     "net": 1,
     "machine": 2,
-    "users": 2,
+    "acl": 2,
     "wire": 2,
     "redis": 3,
     "storage": 3,
     "group": 4,
-    "cluster": 4,
+    "datadir": 4,
     "client": 4,
-    "member": 5,
+    "runtime": 5,
     "migration": 5,
     "replay": 5,
     "testing": 5,
-    "clients": 6,
+    "frontend": 6,
     "web": 7,
     "server": 8,
     "cli": 9,
 }
-DOOR = {"raftkv.group", "raftkv.group.replica", "raftkv.group.request", "raftkv.group.status", "raftkv.group.events"}
-DOOR_NAMES = {
+INTERFACE = {
+    "raftkv.group",
+    "raftkv.group.replica",
+    "raftkv.group.request",
+    "raftkv.group.status",
+    "raftkv.group.events",
+}
+INTERFACE_NAMES = {
     "applied", "commands", "leader_id", "leads", "machine", "memory_is_full", "meter", "read_dirty", "snapshots",
     "status", "steps_of", "submit", "trigger_election", "waiting"
 }  # fmt: skip
-"""What clients/ may use of a `Replica`."""
+"""What frontend/ may use of a `Replica`."""
 
 FILE_MODULES = {"fcntl", "io", "mmap", "shutil", "tempfile"}
 FILE_CALLS = {
@@ -105,30 +111,31 @@ def part_of(path: str) -> str:
     return "" if inside.startswith("__") else inside
 
 
-def floors(path: str, tree: ast.Module) -> Iterator[Finding]:
-    """A folder imports only from lower floors (ARCHITECTURE, "The floors"). Folders on one floor do not know each
+def layers(path: str, tree: ast.Module) -> Iterator[Finding]:
+    """A folder imports only from lower layers (ARCHITECTURE, "The floors"). Folders on one layer do not know each
     other: raft/ orders bytes without knowing what they mean, and commands/ gives them a meaning without knowing who
-    orders them. Something that two of them need belongs on a floor below both, or above, where they are put
+    orders them. Something that two of them need belongs on a layer below both, or above, where they are put
     together."""
     part = part_of(path)
     for line, name in imports(tree):
         other = name.partition(".")[2].partition(".")[0]
         if not name.startswith("raftkv.") or part in ("", other):
             continue
-        if other not in FLOORS or part not in FLOORS:
+        if other not in LAYERS or part not in LAYERS:
             yield line, f"{part} imports {other}, and one of them has no floor: add it to FLOORS"
-        elif FLOORS[other] >= FLOORS[part] > 0:
-            yield line, f"{part}/ (floor {FLOORS[part]}) imports {name} (floor {FLOORS[other]})"
+        elif LAYERS[other] >= LAYERS[part] > 0:
+            yield line, f"{part}/ (floor {LAYERS[part]}) imports {name} (floor {LAYERS[other]})"
 
 
-def one_door(path: str, tree: ast.Module) -> Iterator[Finding]:
-    """clients/ uses a Raft group only through its door: the modules in DOOR, and the names of `Replica` in DOOR_NAMES.
-    The inside of a group can then change without a change to any command, and a process can serve several groups."""
-    if part_of(path) != "clients":
+def one_interface(path: str, tree: ast.Module) -> Iterator[Finding]:
+    """frontend/ uses a Raft group only through its interface: the modules in DOOR, and the names of `Replica` in
+    DOOR_NAMES. The inside of a group can then change without a change to any command, and a process can serve several
+    groups."""
+    if part_of(path) != "frontend":
         return
     for line, name in imports(tree):
         module = name.rpartition(".")[0]
-        if module.startswith("raftkv.group") and module not in DOOR:
+        if module.startswith("raftkv.group") and module not in INTERFACE:
             yield line, name
         if module.startswith("raftkv.raft") and name != "raftkv.raft.membership.Membership":
             yield line, name
@@ -136,23 +143,23 @@ def one_door(path: str, tree: ast.Module) -> Iterator[Finding]:
         if (
             isinstance(node, ast.Attribute)
             and ast.unparse(node.value).endswith("replica")
-            and node.attr not in DOOR_NAMES
+            and node.attr not in INTERFACE_NAMES
         ):
             yield node.lineno, ast.unparse(node)
 
 
 def trio_above(path: str, tree: ast.Module) -> Iterator[Finding]:
-    """trio is used only where sockets, tasks and people are: net/, member/, clients/, web/, server/, client/,
+    """trio is used only where sockets, tasks and people are: net/, runtime/, frontend/, web/, server/, client/,
     migration/ and cli/. Everything below is plain functions, so that a simulator can call them from one thread, in an
     order that one seed decides. An await there would make that impossible."""
-    if part_of(path) not in ("net", "member", "clients", "web", "server", "cli", "client", "migration"):
+    if part_of(path) not in ("net", "runtime", "frontend", "web", "server", "cli", "client", "migration"):
         yield from ((line, name) for line, name in imports(tree) if name.split(".")[0] == "trio")
 
 
 def sans_io(path: str, tree: ast.Module) -> Iterator[Finding]:
     """The core does no I/O, and knows no threads or processes: it takes inputs and returns work. The same inputs give
-    the same outputs. Let member/ do the work that it returns."""
-    if part_of(path) in ("raft", "commands", "users", "lua", "machine", "redis", "group"):
+    the same outputs. Let runtime/ do the work that it returns."""
+    if part_of(path) in ("raft", "commands", "acl", "lua", "machine", "redis", "group"):
         yield from ((line, name) for line, name in imports(tree) if name.split(".")[0] in IO_MODULES)
 
 
@@ -172,11 +179,11 @@ def files_in_one_place(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 
 def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
-    """Only member/clock.py reads the clock and makes random numbers (command line, client, migration and test tools
+    """Only runtime/clock.py reads the clock and makes random numbers (command line, client, migration and test tools
     excepted). All others are given `now_ms`, a seed or a random.Random. Only then can a run be repeated, and do all
     members compute the same. (machine/interface.py makes a generator from an entry's seed, redis/engine/database.py one
     for reads.)"""
-    if part_of(path) in ("cli", "client", "migration", "testing") or path == "raftkv/member/clock.py":
+    if part_of(path) in ("cli", "client", "migration", "testing") or path == "raftkv/runtime/clock.py":
         return
     for line, name in imports(tree):
         # Whoever is given a generator may name its type. Making one is a call, which is checked below.
@@ -193,7 +200,7 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
 def no_salted_hashes(path: str, tree: ast.Module) -> Iterator[Finding]:
     """hash() of text and bytes differs from process to process, so members would differ. Use zlib.crc32 or hashlib.
     The one exception is `_SameName`, which only looks up a key and is never stored."""
-    if part_of(path) in ("raft", "commands", "users", "lua", "machine", "redis"):
+    if part_of(path) in ("raft", "commands", "acl", "lua", "machine", "redis"):
         excepted = [node for node in tree.body if isinstance(node, ast.ClassDef) and node.name == "_SameName"]
         allowed = {line for node in excepted for line, _ in calls(node)}
         yield from ((line, "hash()") for line, name in calls(tree) if name == "hash" and line not in allowed)
@@ -246,8 +253,8 @@ def told(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 
 PRODUCT_RULES: list[Rule] = [
-    floors,
-    one_door,
+    layers,
+    one_interface,
     trio_above,
     sans_io,
     files_in_one_place,
@@ -259,14 +266,14 @@ PRODUCT_RULES: list[Rule] = [
     told,
 ]
 BREAKING = [
-    (floors, "raftkv/raft/x.py", "from raftkv.machine import interface"),
-    (floors, "raftkv/raft/x.py", "from raftkv import machine"),
-    (floors, "raftkv/commands/x.py", "import raftkv.raft.messages"),
-    (floors, "raftkv/wire/x.py", "from raftkv.group.replica import Replica"),
-    (floors, "raftkv/config.py", "import raftkv.storage.files\nfrom raftkv.elsewhere import x"),
-    (one_door, "raftkv/clients/x.py", "from raftkv.group.proposer import Proposer"),
-    (one_door, "raftkv/clients/x.py", "from raftkv.raft.node import Node"),
-    (one_door, "raftkv/clients/commands/x.py", "def f(server):\n    return server.replica.node.term"),
+    (layers, "raftkv/raft/x.py", "from raftkv.machine import interface"),
+    (layers, "raftkv/raft/x.py", "from raftkv import machine"),
+    (layers, "raftkv/commands/x.py", "import raftkv.raft.messages"),
+    (layers, "raftkv/wire/x.py", "from raftkv.group.replica import Replica"),
+    (layers, "raftkv/config.py", "import raftkv.storage.files\nfrom raftkv.elsewhere import x"),
+    (one_interface, "raftkv/frontend/x.py", "from raftkv.group.proposer import Proposer"),
+    (one_interface, "raftkv/frontend/x.py", "from raftkv.raft.node import Node"),
+    (one_interface, "raftkv/frontend/handlers/x.py", "def f(server):\n    return server.replica.node.term"),
     (trio_above, "raftkv/group/x.py", "def f():\n    import trio.lowlevel"),
     (sans_io, "raftkv/raft/x.py", "import threading"),
     (sans_io, "raftkv/redis/x.py", "from os import environ"),
@@ -278,12 +285,12 @@ BREAKING = [
     (clock_and_chance, "raftkv/group/x.py", "from random import random"),
     (clock_and_chance, "raftkv/group/x.py", "import random\nrandom.random()"),
     (clock_and_chance, "raftkv/group/x.py", "from random import Random\nRandom(1)"),
-    (clock_and_chance, "raftkv/member/peers.py", "import trio\ntrio.current_time()"),
+    (clock_and_chance, "raftkv/runtime/peers/connector.py", "import trio\ntrio.current_time()"),
     (no_salted_hashes, "raftkv/machine/x.py", "hash(b'key')"),
     (no_salted_hashes, "raftkv/machine/x.py", "class Key:\n  def __hash__(self): return hash(b'key')"),
     (no_possessive_groups, "raftkv/lua/x.py", "re.compile(rb'(?:a|b)*+c')"),
     (no_rare_names, "raftkv/net/x.py", "import socket\nsocket.TCP_USER_TIMEOUT"),
-    (no_rare_names, "raftkv/member/x.py", "from time import CLOCK_BOOTTIME"),
+    (no_rare_names, "raftkv/runtime/x.py", "from time import CLOCK_BOOTTIME"),
     (no_test_tools, "raftkv/server/x.py", "from raftkv.testing import network"),
     (no_test_tools, "raftkv/cli/x.py", "import redis"),
     (told, "raftkv/x.py", "x = 1"),
@@ -370,8 +377,8 @@ def check(rule: Rule, files: list[Path]) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["group/replica.py:Replica", "clients/member.py:ServingMember", "clients/member.py:ClientState",
-             "clients/connection.py:ClientConnection", "machine/interface.py:StateMachine"]
+    "name", ["group/replica.py:Replica", "frontend/frontend.py:ServingMember", "frontend/frontend.py:ClientState",
+             "frontend/connection.py:ClientConnection", "machine/interface.py:StateMachine"]
 )  # fmt: skip
 def test_the_central_classes_stay_small(name: str) -> None:
     """A new capability is a part (CONTRIBUTING.md), and adds no methods to these classes."""

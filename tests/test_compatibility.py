@@ -23,7 +23,7 @@ def test_the_list_has_every_command_of_redis() -> None:
         docs = connection.call(b"COMMAND", b"DOCS")
     found = {
         f"{told[b'group'].decode()} {name.decode()} {told[b'since'].decode()}"
-        for top, row in docs.items()
-        for name, told in ((top, row), *row.get(b"subcommands", {}).items())
+        for top, spec in docs.items()
+        for name, told in ((top, spec), *spec.get(b"subcommands", {}).items())
     }
     assert sorted(found) == LIST.read_text("utf-8").splitlines()

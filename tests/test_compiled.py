@@ -19,7 +19,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-import raftkv.clients.fast_path  # noqa: F401 - has a compiled function
+import raftkv.frontend.fast_path  # noqa: F401 - has a compiled function
 import raftkv.redis.machine as machine_module
 from raftkv import compiled
 from raftkv.commands.replies import OK, Error, Excerpt, NullArray, Pairs, SetReply, Simple
@@ -37,19 +37,19 @@ from tests.redis_machine.casework import START_MS, context
 
 DECISION = Path(__file__).parents[1] / "docs" / "decisions" / "0031-compiled-functions.md"
 NAMES = set(re.findall(r"`(\w+)`", "".join(re.findall(r"(?m)^\| (.*?) \|", DECISION.read_text()))))
-"""The first column of the table that says who needs each twin. A new twin needs a line there."""
+"""The first column of the table that says who needs each native version. A new native version needs a line there."""
 
 
 def test_the_compiled_functions_are_in_use() -> None:
     """If this fails, install raftkv again (`pip install -e .`), with a C compiler."""
-    assert (compiled.STATUS, set(compiled.TWINS)) == ("yes", NAMES)
+    assert (compiled.STATUS, set(compiled.NATIVE_VERSIONS)) == ("yes", NAMES)
 
 
 def test_the_machine_calls_get_and_set_directly() -> None:
     """`_run` knows them by their identity. A function around them would make each GET or SET twice as slow."""
     for table in (machine_module._WRITE_HANDLERS, machine_module._SILENT_HANDLERS):
-        assert table[b"SET"][0] is compiled.TWINS["set_"][1]
-    assert machine_module._READ_HANDLERS[b"GET"][0] is compiled.TWINS["get"][1]
+        assert table[b"SET"][0] is compiled.NATIVE_VERSIONS["set_"][1]
+    assert machine_module._READ_HANDLERS[b"GET"][0] is compiled.NATIVE_VERSIONS["get"][1]
 
 
 def outcome(function: Callable[..., Any], *arguments: Any) -> Any:
@@ -63,8 +63,8 @@ def outcome(function: Callable[..., Any], *arguments: Any) -> Any:
 
 
 def check(name: str, *arguments: Any) -> None:
-    python, twin = compiled.TWINS[name]
-    assert outcome(twin, *arguments) == outcome(python, *arguments)
+    python, native = compiled.NATIVE_VERSIONS[name]
+    assert outcome(native, *arguments) == outcome(python, *arguments)
 
 
 # Requests
@@ -166,7 +166,7 @@ class WithTls:
 
 @pytest.mark.parametrize("way", [0, 1])
 def test_sockets(way: int) -> None:
-    receive, send = (compiled.TWINS[name][way] for name in ("receive_each", "send_each"))
+    receive, send = (compiled.NATIVE_VERSIONS[name][way] for name in ("receive_each", "send_each"))
     ours, theirs = socket.socketpair()
     silent, _silent = socket.socketpair()
     full, _reader = socket.socketpair()
@@ -192,12 +192,12 @@ def test_sockets(way: int) -> None:
 
 # Commands
 
-ROWS = {b"GET": (2, 1), b"SET": (-3, 0), b"DEL": (-2, 0), b"KEYS": (2, -9)}
+SPECS = {b"GET": (2, 1), b"SET": (-3, 0), b"DEL": (-2, 0), b"KEYS": (2, -9)}
 
 
 @given(st.lists(st.lists(st.sampled_from([b"GET", b"GET", b"SET", b"DEL", b"KEYS", b"PING"]), min_size=1, max_size=4)))
 def test_the_kind_of_a_pipeline(commands: list[list[bytes]]) -> None:
-    check("lowest_kind", commands, ROWS)
+    check("lowest_kind", commands, SPECS)
 
 
 @given(
@@ -226,19 +226,19 @@ def boom(*_: Any) -> None:
 
 
 def a_machine(which: int) -> Callable[..., Any]:
-    """A machine that uses only Python functions (0) or compiled functions (1). Returns a function that carries out
+    """A machine that uses only Python functions (0) or compiled functions (1). Returns a function that executes
     commands, and returns the replies and the state."""
-    machine, run = RedisMachine(), compiled.TWINS["_run"][which]
-    ours = {twins[1]: twins[which] for twins in compiled.TWINS.values()}
+    machine, run = RedisMachine(), compiled.NATIVE_VERSIONS["_run"][which]
+    ours = {native_versions[1]: native_versions[which] for native_versions in compiled.NATIVE_VERSIONS.values()}
     caller = machine.keyspace.host.runner.caller
-    caller.carry_out = MethodType(compiled.TWINS["carry_out"][which], caller)
+    caller.execute = MethodType(compiled.NATIVE_VERSIONS["carry_out"][which], caller)
     tables = [
         {name: (ours.get(handler, handler), arity) for name, (handler, arity) in table.items()}
-        | {b"BOOM": (boom, 1), b"EVALSHA": (compiled.TWINS["evalsha"][which], -3)}
+        | {b"BOOM": (boom, 1), b"EVALSHA": (compiled.NATIVE_VERSIONS["evalsha"][which], -3)}
         for table in (machine_module._READ_HANDLERS, machine_module._WRITE_HANDLERS)
     ]
 
-    def carry_out(index: int, writes: bool, commands: list[list[bytes]], databases: dict[int, int]) -> Any:
+    def execute(index: int, writes: bool, commands: list[list[bytes]], databases: dict[int, int]) -> Any:
         entry = context(index, START_MS + 600 * index)
         machine.handle_write(entry, [])
         if not writes:
@@ -250,20 +250,20 @@ def a_machine(which: int) -> Callable[..., Any]:
         if isinstance(replies, list):
             replies = [reply[:] if isinstance(reply, Excerpt) else reply for reply in replies]
         exceptions = [(name, str(error)) for name, error in entry.exceptions]
-        return replies, machine.state_hash(), machine.keyspace.budget.steps, exceptions
+        return replies, machine.state_hash(), machine.keyspace.budget.units, exceptions
 
-    return carry_out
+    return execute
 
 
 def test_a_large_keyspace_is_the_same() -> None:
-    """There, the twin loads the keys of many commands before it looks them up."""
+    """There, the native version loads the keys of many commands before it looks them up."""
     keys = [b"%d" % number for number in range(100_000)]
     fill = [[b"SET", key, key] for key in keys] + [[b"DEL", *keys[::3]]]
     mixed = [[name, key, b"new"][: 2 + (name == b"SET")] for key in keys[:900] for name in (b"GET", b"SET", b"DEL")]
     read = [[b"GET", key] for key in [*keys[::-7], b"missing"]] + [[b"PING"], [b"GET"]]
-    python, twin = a_machine(0), a_machine(1)
+    python, native = a_machine(0), a_machine(1)
     for index, commands in enumerate((fill, mixed, read), 1):
-        assert twin(index, True, commands, {5: 1, 6: -1}) == python(index, True, commands, {5: 1, 6: -1})
+        assert native(index, True, commands, {5: 1, 6: -1}) == python(index, True, commands, {5: 1, 6: -1})
 
 
 DATABASES = st.dictionaries(st.integers(0, 8), st.integers(-1, 16), max_size=3)
@@ -276,9 +276,9 @@ def test_commands(entries: list[tuple[bool, list[list[bytes]], dict[int, int]]])
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(database_module, "SWEEP_KEYS_MAX", 0)  # so that some keys are overdue
         patch.setattr(rope, "ROPE_BYTES_MIN", 8)
-        python, twin = a_machine(0), a_machine(1)
+        python, native = a_machine(0), a_machine(1)
         for index, entry in enumerate(entries, 1):
-            assert twin(index, *entry) == python(index, *entry)
+            assert native(index, *entry) == python(index, *entry)
 
 
 STREAM_LINES = """XADD s * f v; XADD s * f v; XADD s * f v; XADD s * f 1 g 2; XADD s * f; XADD s *; XADD s 5-5 f v;
@@ -301,9 +301,9 @@ STREAM_COMMANDS = [line.encode().split() for line in STREAM_LINES.split(";")]
 )
 @example([([line], 120, {}) for line in STREAM_COMMANDS[:1] + STREAM_COMMANDS if line[0] == b"XADD"])
 def test_commands_on_streams(entries: list[tuple[list[list[bytes]], int, dict[int, int]]]) -> None:
-    python, twin = a_machine(0), a_machine(1)
+    python, native = a_machine(0), a_machine(1)
     for index, (commands, times, databases) in enumerate(entries, 1):
-        assert twin(index, True, commands * times, databases) == python(index, True, commands * times, databases)
+        assert native(index, True, commands * times, databases) == python(index, True, commands * times, databases)
 
 
 # Data types
@@ -447,7 +447,7 @@ def test_places(shape: geohash.Shape, pairs: list[tuple[float, bytes]]) -> None:
 
 
 def test_commands_of_scripts() -> None:
-    python, twin = a_machine(0), a_machine(1)
+    python, native = a_machine(0), a_machine(1)
     for index, call in enumerate(2 * SCRIPTS.split(), 1):
         for text in (b"return %b", b"local reply = %b return {reply, redis.call('GET', KEYS[1])}"):
             script = text % call.encode()
@@ -456,7 +456,7 @@ def test_commands_of_scripts() -> None:
                 commands += [
                     [b"EVALSHA", sha, count, b"a", b"value"] for count in (b"1", b"0", b"2", b"3", b"-1", b"01")
                 ]
-            assert twin(index, True, commands, {}) == python(index, True, commands, {}), call
+            assert native(index, True, commands, {}) == python(index, True, commands, {}), call
 
 
 def test_a_cluster_does_the_same_without_compiled_functions() -> None:

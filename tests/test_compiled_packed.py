@@ -102,7 +102,7 @@ def steps_of(client: MachineClient, version: int, *argv: bytes) -> int:
     entry.version = version
     [reply] = client.machine.handle_write(entry, [list(argv)])
     assert not isinstance(reply, Error)
-    return client.machine.keyspace.budget.steps
+    return client.machine.keyspace.budget.units
 
 
 def test_a_script_pays_for_small_collections_only_if_it_goes_through_many() -> None:

@@ -135,7 +135,8 @@ def arguments_of(text: str) -> dict[str, tuple[int | None, str]]:
     places = [*found.posonlyargs, *found.args]
     defaults = [*[None] * (len(places) - len(found.defaults)), *found.defaults, *found.kw_defaults]
     names = [(each.arg, place) for place, each in enumerate(places)] + [(each.arg, None) for each in found.kwonlyargs]
-    more = {stars.arg: (None, "any") for stars in (found.vararg, found.kwarg) if stars is not None}
+    stars = {"*": found.vararg, "**": found.kwarg}  # callers cannot use their names
+    more = {name: (None, "any") for name, each in stars.items() if each is not None}
     return more | {
         name: (place, ast.unparse(default) if default else "")
         for (name, place), default in zip(names, defaults, strict=True)
@@ -150,7 +151,7 @@ def arguments_of(text: str) -> dict[str, tuple[int | None, str]]:
         ("(a, b)", "(b, a)", ["a has another place", "b has another place"]),
         ("(a, b=1)", "(a, *, b=1)", ["b has another place"]),
         ("(a)", "(a, b, *, c)", ["needs b", "needs c"]),
-        ("(a, *, b=1, c=1, **more)", "(a, *, b=2, c)", ["b had the default 1", "c had the default 1", "without more"]),
+        ("(a, *, b=1, c=1, **more)", "(a, *, b=2, c)", ["b had the default 1", "c had the default 1", "without **"]),
         ("(a)", "(b)", ["without a"]),
     ],
 )

@@ -15,8 +15,8 @@ from raftkv import config
 from raftkv.cli.backup import progress_bar
 from raftkv.cli.moments import is_moment, moment_of, shown_date
 from raftkv.cli.tables import print_line, warn
-from raftkv.cluster.backup import TAKE_ANOTHER
 from raftkv.commands.glob import PATTERN_BYTES_MAX
+from raftkv.datadir.backup import TAKE_ANOTHER
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE
 from raftkv.machine.interface import StateMachine
@@ -29,8 +29,8 @@ from raftkv.storage.archive import Archive, ArchivedFile, archives_in
 from raftkv.storage.files import Files
 from raftkv.storage.snapshot_format import SnapshotFile
 
-WORD_BYTES_MAX: Final = 40
-WORDS_MAX: Final = 6
+ARG_BYTES_MAX: Final = 40
+ARGS_MAX: Final = 6
 
 
 def machine_maker(machine_class: str, settings_file: Path | None) -> MachineFor:
@@ -94,15 +94,15 @@ def place(index: int, date_ms: int) -> str:
     return f"{shown_date(date_ms)} (entry {index})"
 
 
-def words_of(text: str) -> list[bytes]:
-    """Split what a user has written into words, as a shell does. Raises BadParameter."""
+def args_of(text: str) -> list[bytes]:
+    """Split what a user has written into arguments, as a shell does. Raises BadParameter."""
     try:
-        words = [pattern_of(word) for word in shlex.split(text)]
+        args = [pattern_of(arg) for arg in shlex.split(text)]
     except ValueError as error:
         raise typer.BadParameter(f"{text!r}: {error}") from None
-    if not words:
+    if not args:
         raise typer.BadParameter("name a command, such as FLUSHALL")
-    return words
+    return args
 
 
 def pattern_of(text: str) -> bytes:
@@ -112,19 +112,19 @@ def pattern_of(text: str) -> bytes:
     return pattern
 
 
-def shown_words(words: Sequence[bytes]) -> str:
+def shown_args(args: Sequence[bytes]) -> str:
     """A command, or some keys, on one short line."""
     texts = [
-        word[:WORD_BYTES_MAX].decode(errors="backslashreplace") + "..." * (len(word) > WORD_BYTES_MAX)
-        for word in words[:WORDS_MAX]
+        arg[:ARG_BYTES_MAX].decode(errors="backslashreplace") + "..." * (len(arg) > ARG_BYTES_MAX)
+        for arg in args[:ARGS_MAX]
     ]
-    more = f" and {len(words) - WORDS_MAX:,} more" if len(words) > WORDS_MAX else ""
+    more = f" and {len(args) - ARGS_MAX:,} more" if len(args) > ARGS_MAX else ""
     return " ".join(text if text.split() == [text] else repr(text) for text in texts) + more
 
 
 def shown_command(sent: Sent) -> str:
     names_database = sent.database and sent.argv[0].lower() != b"flushall"
-    return shown_words(sent.argv) + (f" (in database {sent.database})" if names_database else "")
+    return shown_args(sent.argv) + (f" (in database {sent.database})" if names_database else "")
 
 
 def state_at(source: Path, until: str, before: str, machine_for: MachineFor) -> Replay:
@@ -178,7 +178,7 @@ def files_to(archive: Archive, after: int, moment: Moment) -> int:
 
 
 def _search(archive: Archive, command: str, until: Moment, machine_for: MachineFor) -> Sent:
-    words, machine = words_of(command), None
+    args, machine = args_of(command), None
     for backup in reversed(archive.backups):
         try:
             machine = machine_for(backup.path)
@@ -188,7 +188,7 @@ def _search(archive: Archive, command: str, until: Moment, machine_for: MachineF
                 raise
     assert machine is not None
     with progress_bar("searching", len(archive.logs), in_bytes=False) as advance:
-        for sent in last_command(archive, words, until, machine, warn):
+        for sent in last_command(archive, args, until, machine, warn):
             if sent is not None:
                 return sent
             advance(1)

@@ -32,7 +32,7 @@ from raftkv.cli.status import fetch
 from raftkv.cli.tables import print_facts, spinner
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
-from raftkv.cluster.backup import Backup, OnBytes, examine
+from raftkv.datadir.backup import Backup, OnBytes, examine
 from raftkv.errors import CommandError, NotDone, StorageCorrupt, YourFault
 from raftkv.raft.membership import decode_membership
 from raftkv.storage.files import Files

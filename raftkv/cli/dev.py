@@ -18,7 +18,7 @@ from rich.console import Console
 from rich.markup import escape
 
 from raftkv.cli.local_cluster import LocalCluster, LocalMember, count_of
-from raftkv.cluster import origin
+from raftkv.datadir import origin
 from raftkv.errors import YourFault
 from raftkv.net.linux import require_linux
 from raftkv.storage.directory import load_identity

@@ -12,8 +12,8 @@ from raftkv.cli.archive import (
     find_archive,
     pattern_of,
     reached,
+    shown_args,
     shown_command,
-    shown_words,
 )
 from raftkv.cli.backup import progress_bar
 from raftkv.cli.moments import moment_of, shown_date
@@ -21,8 +21,8 @@ from raftkv.cli.tables import print_above_bar, print_line, warn
 from raftkv.commands.glob import glob_matcher
 from raftkv.errors import StorageCorrupt
 from raftkv.redis.machine import RedisMachine
-from raftkv.replay.history import Change, changes_of_keys, removals
-from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, Step, steps_to
+from raftkv.replay.history import PastChange, changes_of_keys, removals
+from raftkv.replay.replay import NEVER, ArchivedEntry, Gap, MachineFor, Moment, Replay, steps_to
 from raftkv.storage.archive import Archive
 
 
@@ -58,12 +58,12 @@ def show_history(directory: Path, keys: str, since: str, until: str, machine_for
     return not damage
 
 
-def _line(change: Change) -> str:
-    parts = shown_words(change.keys), change.what, shown_command(change.cause) if change.cause else ""
+def _line(change: PastChange) -> str:
+    parts = shown_args(change.keys), change.what, shown_command(change.cause) if change.cause else ""
     return f"{shown_date(change.date_ms)}  entry {change.index}  {': '.join(filter(None, parts))}"
 
 
-def _steps(archive: Archive, replay: Replay, last: Moment, damage: list[StorageCorrupt]) -> Iterator[Step]:
+def _steps(archive: Archive, replay: Replay, last: Moment, damage: list[StorageCorrupt]) -> Iterator[ArchivedEntry]:
     """Yield the entries behind `replay`, up to `last` or to a gap."""
     after = replay.state.applied
     try:
@@ -74,7 +74,9 @@ def _steps(archive: Archive, replay: Replay, last: Moment, damage: list[StorageC
         warn(f"{gap}. Changes between {reached(replay)} and the next backup are not listed")
 
 
-def _changes(replay: Replay, steps: Iterator[Step], fits: Callable[[bytes], bool] | None) -> Iterator[Change]:
+def _changes(
+    replay: Replay, steps: Iterator[ArchivedEntry], fits: Callable[[bytes], bool] | None
+) -> Iterator[PastChange]:
     if fits is None and isinstance(replay.machine, RedisMachine):
         return removals(replay, steps, replay.machine)
     return changes_of_keys(replay, steps, fits or (lambda _key: True))

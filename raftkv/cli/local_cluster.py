@@ -217,7 +217,7 @@ class LocalCluster:
 def summary_of(members: Sequence[LocalMember], answers: Sequence[Status | RaftkvError]) -> tuple[str, str, bool]:
     """Say who leads, say more about the members, and tell whether all is well.
 
-    A member answers nothing while it carries out a long command. It still leads then, and the others know it.
+    A member answers nothing while it executes a long command. It still leads then, and the others know it.
     """
     heard = [answer for answer in answers if isinstance(answer, Mapping)]
     absent = [member.name for member, answer in zip(members, answers, strict=False) if answer not in heard]

@@ -16,22 +16,22 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from raftkv.clients.command_table import LOCAL_COMMANDS
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.documentation import usage
 from raftkv.errors import YourFault
+from raftkv.frontend.command_table import LOCAL_COMMANDS
 from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.server.machine_loading import load_class
 
 KINDS = {Kind.WRITE: "write", Kind.READ: "read", Kind.DIRTY: "dirty read", Kind.LOCAL: ""}
 
 
-def show_commands(words: list[str], machine: str) -> None:
-    """Print the usage of a command such as GET or CLIENT LIST. For CLIENT, or without words, print a list. Raises
+def show_commands(args: list[str], machine: str) -> None:
+    """Print the usage of a command such as GET or CLIENT LIST. For CLIENT, or without arguments, print a list. Raises
     YourFault for an unknown command."""
     rows = _rows(machine)
     console = Console(highlight=False, soft_wrap=not sys.stdout.isatty())
-    name = " ".join(words).lower()
+    name = " ".join(args).lower()
     if name in rows:
         _show(console, rows[name])
         return

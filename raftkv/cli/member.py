@@ -12,7 +12,7 @@ from typing import Any
 import typer
 from rich.text import Text
 
-from raftkv.cli.member_asking import REACH_S, carry_out
+from raftkv.cli.member_asking import REACH_S, execute
 from raftkv.cli.options import full_address
 from raftkv.cli.status import Status, fetch, print_json
 from raftkv.cli.tables import print_line, print_table, spinner
@@ -83,7 +83,7 @@ def transfer(member_id: int | None, at: str, password: str) -> None:
 
 def _change(command: Sequence[str], member_id: int | None, at: str, password: str) -> Any:
     with spinner("waiting until the cluster has done it") as show:
-        return carry_out(command, full_address(at), password, lambda status: show(progress(status, member_id)))
+        return execute(command, full_address(at), password, lambda status: show(progress(status, member_id)))
 
 
 def progress(status: Status, member_id: int | None) -> str:

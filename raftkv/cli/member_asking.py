@@ -30,7 +30,7 @@ REACH_S = 2.0
 Tell = Callable[[Status], None]
 
 
-def carry_out(command: Sequence[str], at: str, password: str, tell: Tell) -> Any:
+def execute(command: Sequence[str], at: str, password: str, tell: Tell) -> Any:
     """Return the reply once the command is done.
 
     at: the member to ask first.

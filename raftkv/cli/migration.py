@@ -20,7 +20,7 @@ from raftkv.cli.tables import escape, print_line
 from raftkv.client.connection import background_tasks
 from raftkv.errors import NotDone, YourFault
 from raftkv.migration.append_only import AppendOnlyFiles, check, files_at
-from raftkv.migration.applying import Applier, key_counts_in, position_to_apply
+from raftkv.migration.applying import ImportWriter, key_counts_in, position_to_apply
 from raftkv.migration.carrier import Carrier, Position
 from raftkv.migration.exporting import Server, export
 from raftkv.migration.following import Follower
@@ -48,7 +48,7 @@ def import_file(path: Path, at: str, password: str, replace: bool) -> bool:
         if files.copy is not None and not files.commands:
             report = trio.run(_load, files.copy, address, password, replace)
         else:
-            report, newer = trio.run(_carry_out, files, str(path.absolute()), address, password, replace)
+            report, newer = trio.run(_execute, files, str(path.absolute()), address, password, replace)
     except NotDone as error:
         raise NotDone(f"{error}. The import is incomplete. {go_on}") from error
     except KeyboardInterrupt:
@@ -84,16 +84,16 @@ async def _load(file: RdbFile, address: str, password: str, replace: bool) -> Re
         return report
 
 
-async def _carry_out(
+async def _execute(
     files: AppendOnlyFiles, source: str, address: str, password: str, replace: bool
 ) -> tuple[Report, str]:
     """Also return what to tell about the commands. An import that was interrupted begins anew."""
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery)
         await position_to_apply(carrier, source, replace=replace)
-        applier = Applier(carrier, Position(source=source))
+        applier = ImportWriter(carrier, Position(source=source))
         with progress_bar("importing", files.size_bytes) as on_bytes:
-            await files.carry_out(applier, source, on_bytes)
+            await files.execute(applier, source, on_bytes)
         await applier.finish()
         keys = sum((await key_counts_in(carrier)).values())
     told = f"{applier.commands} newer commands were carried out. The cluster has {keys} keys"

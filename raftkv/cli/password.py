@@ -1,7 +1,7 @@
 """``raftkv password``: set a new password for clients, without the old one.
 
 Whoever may write to a member's data directory is trusted. The command puts a hash of the new password there. The member
-finds this file within a second, and puts the hash into the log, for all members (`member/shared_settings.py`).
+finds this file within a second, and puts the hash into the log, for all members (`runtime/shared_settings.py`).
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from pathlib import Path
 
 import typer
 
-from raftkv.cluster.data_directory import has_data
+from raftkv.datadir.data_directory import has_data
 from raftkv.errors import YourFault
-from raftkv.member.passwords import hashed
-from raftkv.member.shared_settings import NEW_PASSWORD_FILE, NO_PASSWORD
+from raftkv.runtime.passwords import hashed
+from raftkv.runtime.shared_settings import NEW_PASSWORD_FILE, NO_PASSWORD
 from raftkv.storage.files import Files
 
 WAIT_S = 15.0

@@ -1,7 +1,7 @@
 """``raftkv recover``: two repairs of a cluster that cannot start. Each changes the data directory of a stopped member.
 
---members         the majority of the members is lost: a survivor becomes the cluster (`cluster/recovery.py`)
---without-entry   members crash at an entry of the log: skip this entry (`cluster/skip_entry.py`)
+--members         the majority of the members is lost: a survivor becomes the cluster (`datadir/recovery.py`)
+--without-entry   members crash at an entry of the log: skip this entry (`datadir/skip_entry.py`)
 
 Both can lose acknowledged writes. So the command first says what it is going to do, and asks. Afterwards a file in the
 data directory says what was done.
@@ -18,9 +18,9 @@ from pathlib import Path
 import typer
 
 from raftkv.cli.restore import members_table
-from raftkv.cluster.recovery import FirstMembers, Recovery, RecoveryPlan
-from raftkv.cluster.skip_entry import SkipOperation
-from raftkv.cluster.skipped_entries import FILE
+from raftkv.datadir.recovery import FirstMembers, Recovery, RecoveryPlan
+from raftkv.datadir.skip_entry import SkipOperation
+from raftkv.datadir.skipped_entries import FILE
 from raftkv.errors import NotDone, YourFault
 from raftkv.raft.membership import Membership
 from raftkv.storage.files import Files
@@ -37,7 +37,7 @@ def recover_majority(directory: Path, members: str, founders: str, cluster_name:
         plan = recovery.plan
         typer.echo(_warning(plan, directory))
         _ask(yes)
-        recovery.carry_out()
+        recovery.execute()
         now = datetime.now(UTC)
         report = _report(plan, now)
         typer.echo(report)
@@ -55,7 +55,7 @@ def skip_entry(directory: Path, index: int, yes: bool) -> None:
         typer.echo(_what_is_skipped(skipping))
         _ask(yes)
         try:
-            skipping.carry_out(f"raftkv recover, {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC")
+            skipping.execute(f"raftkv recover, {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC")
         except OSError as error:
             raise NotDone(f"{directory / FILE} could not be written ({error.strerror}). Nothing was changed") from error
         Files().give_to_owner(str(directory))

@@ -1,4 +1,4 @@
-"""``raftkv restore``: make the data directory of a member of a new cluster (`cluster/backup.py`)."""
+"""``raftkv restore``: make the data directory of a member of a new cluster (`datadir/backup.py`)."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from raftkv.cli.archive import settings_for
 from raftkv.cli.backup import examined, progress_bar
 from raftkv.cli.moments import shown_date
 from raftkv.cli.tables import spinner
-from raftkv.cluster.backup import check_empty, new_cluster_id, restore_backup, restore_state
-from raftkv.cluster.origin import ClusterOrigin, cluster_id
+from raftkv.datadir.backup import check_empty, new_cluster_id, restore_backup, restore_state
+from raftkv.datadir.origin import ClusterOrigin, cluster_id
 from raftkv.errors import StorageCorrupt
 from raftkv.replay.replay import Replay
 from raftkv.settings import NAME_PATTERN, Settings, split_address

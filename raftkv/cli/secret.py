@@ -1,4 +1,4 @@
-"""``raftkv secret``: make the secret that all members of a cluster share. `cluster/secret.py` says what it is for."""
+"""``raftkv secret``: make the secret that all members of a cluster share. `datadir/secret.py` says what it is for."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from pathlib import Path
 
 import typer
 
-from raftkv.cluster.secret import make
+from raftkv.datadir.secret import make
 from raftkv.errors import YourFault
-from raftkv.member.clock import new_secret
+from raftkv.runtime.clock import new_secret
 from raftkv.storage.files import Files
 
 

@@ -6,12 +6,12 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from raftkv.clients.access import is_open
-from raftkv.clients.command_table import LOCAL_COMMANDS
-from raftkv.cluster import secret
 from raftkv.config import HIDDEN, load
-from raftkv.member import users_file
-from raftkv.member.certificates import make_contexts
+from raftkv.datadir import secret
+from raftkv.frontend.access import is_open
+from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.runtime import users_file
+from raftkv.runtime.certificates import make_contexts
 from raftkv.server.file_modes import exposed_files, exposed_settings_file
 from raftkv.server.machine_loading import make_machine
 from raftkv.settings import SETTINGS

@@ -14,7 +14,7 @@ from typing import Final
 
 import trio
 
-from raftkv.cli.archive import reached, shown_words
+from raftkv.cli.archive import reached, shown_args
 from raftkv.cli.migration import import_file
 from raftkv.cli.tables import print_line, print_table
 from raftkv.client.connection import background_tasks
@@ -92,7 +92,7 @@ async def _show_plan(keyspace: Keyspace, address: str, password: str, replace: b
                     outcome = _outcome(db, key, exists=bool(exists), replace=replace)
                     outcomes[outcome] += 1
                     if outcomes[outcome] <= LISTED_KEYS_MAX:
-                        rows.append([str(db.number), shown_words([key]), type_name(db.values[key]), outcome])
+                        rows.append([str(db.number), shown_args([key]), type_name(db.values[key]), outcome])
     print_table(["database", "key", "type", "outcome"], rows)
     for outcome, count in outcomes.most_common():
         print_line(f"{count:,} {outcome}")

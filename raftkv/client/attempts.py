@@ -9,7 +9,7 @@ from typing import Any
 from raftkv.client.protocol import Command, Lost
 from raftkv.client.session import OnceSession
 from raftkv.errors import CommandError, NoLeaderFound, NotDone, OutcomeUnknown, RaftkvError
-from raftkv.wire.words import encode_words
+from raftkv.wire.arguments import encode_arguments
 
 CONNECTION_COMMANDS = frozenset(
     b"auth discard exec hello multi psubscribe punsubscribe quit readonly readwrite reset select subscribe unsubscribe"
@@ -34,12 +34,13 @@ class PendingCommand:
                                to any other command     settled as OutcomeUnknown
     """
 
-    def __init__(self, words: Command) -> None:
-        """Raises ValueError if there are no words, and TypeError for a word that is no text, bytes or number."""
-        if not words:
+    def __init__(self, args: Command) -> None:
+        """Raises ValueError if there are no arguments, and TypeError for an argument that is no text, bytes or
+        number."""
+        if not args:
             raise ValueError("a command needs a name")
-        self.words = encode_words(words)
-        self.name = self.words[0].lower()
+        self.args = encode_arguments(args)
+        self.name = self.args[0].lower()
         self.only_reads = self.writes = False
         self.is_settled = False
         self.outcome: Any = None
@@ -47,23 +48,23 @@ class PendingCommand:
 
         self._numbered: tuple[OnceSession, int] | None = None
         self._in_doubt = False
-        """Whether an earlier attempt may have carried out this write."""
+        """Whether an earlier attempt may have executed this write."""
 
         self._failure: RaftkvError = NoLeaderFound("no member could be reached")
 
     @property
     def request(self) -> Command:
         if self._numbered is None:
-            return self.words
+            return self.args
         session, number = self._numbered
-        return ("RAFT.ONCE", session.id, number, *self.words)
+        return ("RAFT.ONCE", session.id, number, *self.args)
 
     def set_flags(self, flags: Container[bytes]) -> None:
         """Take the command's flags from the members' command table. A command with neither flag is not repeated, and
         not numbered. Raises ValueError for a command that would disturb other tasks."""
         self.only_reads, self.writes = b"readonly" in flags, b"write" in flags
         changes_connection = self.name in CONNECTION_COMMANDS or (
-            self.name == b"client" and self.words[1:2] and self.words[1].lower() == b"reply"
+            self.name == b"client" and self.args[1:2] and self.args[1].lower() == b"reply"
         )
         if changes_connection and not self.only_reads and not self.writes:  # a machine may have a command of this name
             name = self.name.decode().upper()
@@ -76,7 +77,7 @@ class PendingCommand:
 
     def _may_wait(self) -> bool:
         """Whether a command with the flag "blocking" may wait. XREAD and XREADGROUP only do with the option BLOCK."""
-        return not self.name.startswith(b"x") or any(word.upper() == b"BLOCK" for word in self.words)
+        return not self.name.startswith(b"x") or any(arg.upper() == b"BLOCK" for arg in self.args)
 
     # ---- its number in an exactly-once session
 
@@ -115,7 +116,7 @@ class PendingCommand:
             self._settle(reply)
 
     def on_no_answer(self, error: OutcomeUnknown) -> None:
-        """The command was sent, and nobody knows whether it was carried out."""
+        """The command was sent, and nobody knows whether it was executed."""
         if self.only_reads:
             self._failure = NotDone(f"no answer: {error}")
             return
@@ -142,7 +143,7 @@ class PendingCommand:
         assert self._numbered is not None
         self._numbered[0].has_ended = True
         if self._in_doubt:
-            # The session may have carried it out while it was open. A new session would carry it out once more.
+            # The session may have executed it while it was open. A new session would execute it once more.
             self._settle(OutcomeUnknown(f"{error}; the command was in doubt before, read before trying again"))
         else:
             self._failure = NotDone(str(error))

@@ -47,22 +47,22 @@ class BlockingConnection:
             self.close()
             raise
 
-    def call(self, *words: str) -> Any:
-        """Carry out one command. Returns its reply.
+    def call(self, *args: str) -> Any:
+        """Execute one command. Returns its reply.
 
         Raises an error reply as an exception (`protocol.reply_error`), and NotSent or Lost if the member does not
         answer.
         """
-        return self._call(words, self._timeout_s, lambda: self._protocol.close(TIMED_OUT))
+        return self._call(args, self._timeout_s, lambda: self._protocol.close(TIMED_OUT))
 
-    def call_patiently(self, *words: str, look: Callable[[], object]) -> Any:
+    def call_patiently(self, *args: str, look: Callable[[], object]) -> Any:
         """The same for a command that may take any time. While no reply comes, `look` is called every `LOOK_S`. It ends
         the call by raising an exception: otherwise nobody would notice a member that is gone without having closed the
         connection."""
-        return self._call(words, LOOK_S, look)
+        return self._call(args, LOOK_S, look)
 
-    def _call(self, words: tuple[str, ...], silence_s: float, on_silence: Callable[[], object]) -> Any:
-        pipeline = self._protocol.send([words])
+    def _call(self, args: tuple[str, ...], silence_s: float, on_silence: Callable[[], object]) -> Any:
+        pipeline = self._protocol.send([args])
         try:
             self._socket.settimeout(self._timeout_s)
             self._socket.sendall(self._protocol.take_output())

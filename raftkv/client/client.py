@@ -21,7 +21,7 @@ from raftkv.client.session import NUMBERS_MAX, OnceSession
 from raftkv.client.tls import make_context
 from raftkv.errors import CommandError, NoLeaderFound, NotDone, RaftkvError
 from raftkv.net.dialling import time_limit
-from raftkv.wire.words import Word
+from raftkv.wire.arguments import Argument
 
 CONNECT_S_MAX = 2.0
 """For connecting and logging in, without the look-up of the name. Then the next member is tried."""
@@ -63,8 +63,8 @@ class Client:
 
     `CommandError`
         The command is wrong, or does not fit the data (WRONGTYPE). The same command will fail again. `code` is the
-        first word of the error. Nothing was done, unless the text says so, or a script has written before it failed.
-    `NotDone`
+        first argument of the error. Nothing was done, unless the text says so, or a script has written before it
+    failed. `NotDone`
         Certainly not done, now or later: there is no leader (`NoLeaderFound`), the cluster is overloaded
         (`Overloaded`), or the command never left this process. The client has already tried for `retry_for_ms`. You
         may try again.
@@ -74,7 +74,7 @@ class Client:
         no member answered for `retry_for_ms`.
 
     **What is repeated.** Commands that were certainly not done, and reads that got no answer. A write that was sent and
-    got no answer is repeated only with `exactly_once`. Then it carries a number: the members carry it out once, and a
+    got no answer is repeated only with `exactly_once`. Then it carries a number: the members execute it once, and a
     repeat gets the first reply.
 
     **Stale reads.** `GET` is never stale. For a fast answer that may be old, ask for it: ``call("DIRTYGET", key)``, or
@@ -111,33 +111,33 @@ class Client:
         """The client address of the leader, as last heard. Empty if it is unknown."""
         return self._leader
 
-    async def call(self, *words: Word) -> Any:
-        """Carry out one command, and return its reply: ``await client.call("SET", "greeting", "hello")``.
+    async def call(self, *args: Argument) -> Any:
+        """Execute one command, and return its reply: ``await client.call("SET", "greeting", "hello")``.
 
-        Words are `str`, `bytes`, `int` or `float`. For a time limit use trio's: ``with trio.fail_after(1): ...``. A
-        write that was cancelled may still be carried out.
+        Arguments are `str`, `bytes`, `int` or `float`. For a time limit use trio's: ``with trio.fail_after(1): ...``. A
+        write that was cancelled may still be executed.
 
-        Raises CommandError, NotDone, OutcomeUnknown (see `Client`), and TypeError or ValueError for wrong words.
+        Raises CommandError, NotDone, OutcomeUnknown (see `Client`), and TypeError or ValueError for wrong arguments.
         """
-        [outcome] = await self.call_many([words])
+        [outcome] = await self.call_many([args])
         if isinstance(outcome, RaftkvError):
             raise outcome
         return outcome
 
     async def call_many(self, commands: Sequence[Command]) -> list[Any]:
-        """Carry out many commands in one go: ``await client.call_many([("INCR", "a"), ("INCR", "b")])``.
+        """Execute many commands in one go: ``await client.call_many([("INCR", "a"), ("INCR", "b")])``.
 
         Returns one outcome for each command: its reply, or the exception that `call` would raise. The commands are sent
-        in this order. A command that has to be repeated is carried out after later ones. This is no transaction:
+        in this order. A command that has to be repeated is executed after later ones. This is no transaction:
         commands of other clients may come in between.
         """
-        pending = [PendingCommand(words) for words in commands]
+        pending = [PendingCommand(args) for args in commands]
         count = NUMBERS_MAX if self._options.exactly_once else max(len(pending), 1)
         for start in range(0, len(pending), count):
-            await self._carry_out(pending[start : start + count])
+            await self._execute(pending[start : start + count])
         return [command.outcome for command in pending]
 
-    async def _carry_out(self, commands: list[PendingCommand]) -> None:
+    async def _execute(self, commands: list[PendingCommand]) -> None:
         """Repeat attempts until all outcomes are settled."""
         pause_ms = PAUSE_MS_MIN
         try:
@@ -261,7 +261,7 @@ class Client:
         if lost is not None:
             raise NotSent(connection.address, lost.reason)
         if not self._flags:
-            self._flags = {row[0]: frozenset(row[2]) for row in replies[-1]}
+            self._flags = {spec[0]: frozenset(spec[2]) for spec in replies[-1]}
 
     def _forget_leader(self) -> None:
         self._leader, self._next_look_s = "", 0.0
@@ -287,7 +287,7 @@ class Client:
         self._next_look_s = now_s + max(pause_s, 10 * (now_s - began_s))
 
     async def _go_to(self, leader: str, connection: Connection) -> None:
-        """Use only connections to `leader` from now on. Calls under way on the other ones still get their replies."""
+        """Use only connections to `leader` from now on. Calls in flight on the other ones still get their replies."""
         if connection.address != leader:
             try:
                 there = await self._open(leader)
@@ -341,19 +341,19 @@ async def connect(
     addresses: client addresses (host:port) of some members. The client finds the other members through them. Name at
         least two, in case one is down.
     password, user: how to log in. Without a user, the password is the members' `client.requirepass`.
-    tls: an `ssl.SSLContext` with your certificates, to use TLS. True: one that trusts the same authorities as this
+    tls: an `ssl.SSLContext` with your certificates, to use TLS. True: one that trusts the same CAs as this
         machine, and shows no certificate.
     db: the number of the database that all commands use.
     exactly_once: repeat writes that got no answer, without doing them twice. Each write costs a little more. At most 64
-        writes are under way at a time, further ones wait.
+        writes are in flight at a time, further ones wait.
     retry_for_ms: how long a call goes on trying after its first attempt has failed. 0: one attempt.
     silence_ms_max: a member that owes a reply and sends nothing for this long counts as gone. Must be longer than your
         slowest command.
     pool_size: the number of connections to the leader. One is enough for most programs: it carries many calls at once.
-    requests_max: calls under way on one connection. Further calls wait.
+    requests_max: calls in flight on one connection. Further calls wait.
 
     The client connects at the first call, so an unreachable cluster shows there, as NoLeaderFound. Leaving the body
-    closes all connections. Calls that other tasks still have under way then end with NotDone or OutcomeUnknown.
+    closes all connections. Calls that other tasks still have in flight then end with NotDone or OutcomeUnknown.
 
     Raises ValueError for no addresses, or a wrong one.
     """

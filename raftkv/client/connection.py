@@ -35,7 +35,7 @@ class Connection:
     ) -> None:
         """`silence_ms_max`: a member that owes a reply and sends nothing for this long counts as gone.
 
-        `calls_max`: how many calls of `ask` may be under way. Further callers wait.
+        `calls_max`: how many calls of `ask` may be in flight. Further callers wait.
         """
         self.address = address
         self._stream = stream
@@ -131,7 +131,7 @@ class Connection:
         self._patience.deadline = trio.current_time() + self._silence_s if self.load else math.inf
 
     def retire(self) -> None:
-        """Close the connection as soon as all calls under way have their replies."""
+        """Close the connection as soon as all calls in flight have their replies."""
         self._is_retired = True
         if not self.load:
             self.close("is not used any more")

@@ -5,7 +5,7 @@ say the same about a failure, and the class of an error says what is certain::
 
     CommandError              the command itself has failed
     NotDone, NotSent, Moved   not done: try again
-    OutcomeUnknown, Lost      unknown: the command may have been carried out
+    OutcomeUnknown, Lost      unknown: the command may have been executed
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ import hiredis
 
 from raftkv.errors import NotDone, OutcomeUnknown, Overloaded, RaftkvError, command_error
 from raftkv.settings import split_address
-from raftkv.wire.words import NOTHING_YET, Word
+from raftkv.wire.arguments import NOTHING_YET, Argument
 
-Command = Sequence[Word]
-"""The words of one command, its name first."""
+Command = Sequence[Argument]
+"""The arguments of one command, its name first."""
 
 NOT_DONE_CODES = frozenset({"CLUSTERDOWN", "TRYAGAIN", "LOADING", "STALE"})
 OVERLOADED_CODES = frozenset({"BUSY", "SESSIONSFULL"})
@@ -43,7 +43,7 @@ class NotSent(Unreachable, NotDone):
 
 class Lost(Unreachable, OutcomeUnknown):
     """The connection ended before all replies had come. `replies` has those that came. Each of the other commands may
-    have been carried out."""
+    have been executed."""
 
     def __init__(self, address: str, reason: str, replies: list[Any]) -> None:
         super().__init__(address, reason)
@@ -96,7 +96,7 @@ class Pipeline:
     __slots__ = ("_on_done", "_wanted", "data", "failure", "replies")
 
     def __init__(self, commands: Sequence[Command], on_done: Callable[[], object]) -> None:
-        self.data = b"".join(hiredis.pack_command(tuple(words)) for words in commands)  # type: ignore[arg-type]
+        self.data = b"".join(hiredis.pack_command(tuple(args)) for args in commands)  # type: ignore[arg-type]
         """The bytes that are still to be sent. Empty when the connection has taken them."""
 
         self.replies: list[Any] = []

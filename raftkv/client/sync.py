@@ -12,7 +12,7 @@ import trio
 from raftkv.client.client import Client, connect
 from raftkv.client.protocol import Command
 from raftkv.errors import NotDone, OutcomeUnknown
-from raftkv.wire.words import Word
+from raftkv.wire.arguments import Argument
 
 
 class SyncClient:
@@ -22,7 +22,7 @@ class SyncClient:
     Any number of threads may use one client at the same time. Replies, exceptions, repeated commands, stale reads: all
     is as described at `Client`. A call ends after `retry_for_ms` plus the time that a silent member may take
     (`silence_ms_max`), so lower these options for shorter calls. Ctrl-C ends a call at once. A write that was
-    interrupted may still be carried out.
+    interrupted may still be executed.
     """
 
     def __init__(self, client: Client, token: trio.lowlevel.TrioToken) -> None:
@@ -40,16 +40,16 @@ class SyncClient:
         """The client address of the leader, as last heard. Empty if it is unknown."""
         return self._client.leader
 
-    def call(self, *words: Word) -> Any:
-        """Carry out one command, and return its reply: ``client.call("SET", "greeting", "hello")``.
+    def call(self, *args: Argument) -> Any:
+        """Execute one command, and return its reply: ``client.call("SET", "greeting", "hello")``.
 
-        Words are `str`, `bytes`, `int` or `float`. Raises CommandError, NotDone, OutcomeUnknown (see `Client`), and
-        TypeError or ValueError for wrong words.
+        Arguments are `str`, `bytes`, `int` or `float`. Raises CommandError, NotDone, OutcomeUnknown (see `Client`), and
+        TypeError or ValueError for wrong arguments.
         """
-        return self._run(self._client.call, *words)
+        return self._run(self._client.call, *args)
 
     def call_many(self, commands: Sequence[Command]) -> list[Any]:
-        """Carry out many commands in one go. Returns one outcome for each: its reply, or the exception that `call`
+        """Execute many commands in one go. Returns one outcome for each: its reply, or the exception that `call`
         would raise. See `Client.call_many`."""
         outcomes: list[Any] = self._run(self._client.call_many, commands)
         return outcomes
@@ -73,7 +73,7 @@ def connect_sync(addresses: Sequence[str], **options: Any) -> Iterator[SyncClien
             client.call("INCR", "visits")
 
     The arguments, options and errors are those of `connect`. Leaving the body closes the client, its connections and
-    its thread. Calls that other threads still have under way then end with NotDone or OutcomeUnknown. A program that
+    its thread. Calls that other threads still have in flight then end with NotDone or OutcomeUnknown. A program that
     ends without leaving the body does not wait for the thread.
     """
     started, abandoned = threading.Event(), threading.Event()

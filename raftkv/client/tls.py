@@ -13,13 +13,13 @@ from raftkv.storage.text_files import plain_path
 def make_context(ca_cert_file: str = "", cert_file: str = "", key_file: str = "") -> ssl.SSLContext:
     """Return what `connect(tls=...)` takes. Raises YourFault if a file cannot be used.
 
-    ca_cert_file: who signs the members' certificates. Empty: the authorities that this machine trusts.
+    ca_cert_file: who signs the members' certificates. Empty: the CAs that this machine trusts.
     cert_file, key_file: this client's own certificate. Members want one unless `tls.auth_clients` says otherwise.
     """
     try:
         with plain_path(ca_cert_file) if ca_cert_file else nullcontext() as cafile:
             context = ssl.create_default_context(cafile=cafile)
-        # From Python 3.13 on, the default is to refuse authorities that were made without `keyUsage`.
+        # From Python 3.13 on, the default is to refuse CAs that were made without `keyUsage`.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if cert_file:
             with plain_path(cert_file) as cert, plain_path(key_file or cert_file) as key:

@@ -1,4 +1,4 @@
-"""The description of a command: one row of a command table. This module executes nothing."""
+"""The description of a command: one entry of a command table. This module executes nothing."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from raftkv.commands.replies import Error, printable, wrong_arity
 
 
 class Kind(enum.IntEnum):
-    """How a command is carried out. The order matters: a pipeline with several kinds is treated like its lowest
+    """How a command is executed. The order matters: a pipeline with several kinds is treated like its lowest
     kind."""
 
-    WRITE = 0  # goes through the log; every member carries it out
+    WRITE = 0  # goes through the log; every member executes it
     READ = 1  # linearizable, without an entry in the log
     DIRTY = 2  # answered at once by the member that was asked, from a state that may be old
-    LOCAL = 3  # carried out by the connection itself: PING, CLIENT, INFO ...
+    LOCAL = 3  # executed by the connection itself: PING, CLIENT, INFO ...
     ADMIN = 4  # changes of the cluster's members, for the leader (`group/parts/members.py`)
 
 
@@ -29,9 +29,9 @@ long as to parse a command."""
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
-    """One row of a command table. COMMAND, COMMAND DOCS, the check of arity and the help texts are all made from it.
+    """One entry of a command table. COMMAND, COMMAND DOCS, the check of arity and the help texts are all made from it.
 
-    arity: number of words as Redis counts them, including the name. A negative number means at least that many.
+    arity: number of arguments as Redis counts them, including the name. A negative number means at least that many.
     keys: positions of the keys in argv: (first, last, step). A negative `last` counts from the end. (0, 0, 0) means no
         keys.
     flags: Redis's flags, such as "write", "readonly", "denyoom", "fast".
@@ -64,7 +64,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     deprecated_since: str = ""
     replaced_by: str = ""
 
-    # Where a command may be used. `clients/access.py` is the one place that asks.
+    # Where a command may be used. `frontend/access.py` is the one place that asks.
 
     before_login: bool = False
     """Whether clients may send this command before they have logged in."""
@@ -82,10 +82,11 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     them."""
 
     quick_with: frozenset[bytes] = frozenset()
-    """With one of these words as its only argument, the command can be answered in the middle of a pipeline, too."""
+    """With one of these arguments as its only argument, the command can be answered in the middle of a pipeline,
+    too."""
 
     is_system: bool = False
-    """Whether raftkv's own replicated state carries this command out, and not the machine
+    """Whether raftkv's own replicated state executes this command, and not the machine
     (`group/system/machine.py`)."""
 
     wait_ms: Callable[[list[bytes]], int | None] | None = None
@@ -93,9 +94,9 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     wants to wait. 0 means for ever, and None that it does not want to wait at all. Raises Refused."""
 
     takes_many_words: bool = False
-    """Whether a connection's own command may have more than `WORDS_MAX` words."""
+    """Whether a connection's own command may have more than `ARGS_MAX` arguments."""
 
-    # How much work a command is. Only the Redis machine uses this (`redis/commands/costs.py`).
+    # How much work a command is. Only the Redis machine uses this (`redis/handlers/costs.py`).
 
     cost: Callable[..., Any] | None = None
     """Computes how much work a call will be, from the arguments and the sizes of the values. None: the length of the
@@ -107,63 +108,63 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     value anyway. "upper limit": the handler usually needs far fewer steps, and takes only those."""
 
     by_word: Mapping[bytes, Command] = {}
-    """The subcommands by their own word, in lower and in upper case. Made from `subcommands`."""
+    """The subcommands by their own argument, in lower and in upper case. Made from `subcommands`."""
 
     is_divided: bool = False
-    """Whether the subcommands are carried out in different places: those of MEMORY belong to the connection, but USAGE
+    """Whether the subcommands are executed in different places: those of MEMORY belong to the connection, but USAGE
     to the machine. Found from `subcommands`."""
 
     def __post_init__(self) -> None:
         if self.subcommands:
-            words = ((row.name.partition("|")[2], row) for row in self.subcommands)
-            by_word = {spelling.encode(): row for word, row in words for spelling in (word, word.upper())}
+            args = ((spec.name.partition("|")[2], spec) for spec in self.subcommands)
+            by_word = {spelling.encode(): spec for arg, spec in args for spelling in (arg, arg.upper())}
             msgspec.structs.force_setattr(self, "by_word", by_word)
-            is_divided = self.kind is LOCAL and any(row.kind is not LOCAL for row in self.subcommands)
+            is_divided = self.kind is LOCAL and any(spec.kind is not LOCAL for spec in self.subcommands)
             msgspec.structs.force_setattr(self, "is_divided", is_divided)
 
-    def subcommand(self, word: bytes) -> Command | None:
-        """Return the row of the subcommand `word`, or None."""
-        return self.by_word.get(word) or self.by_word.get(word.lower())
+    def subcommand(self, arg: bytes) -> Command | None:
+        """Return the spec of the subcommand `arg`, or None."""
+        return self.by_word.get(arg) or self.by_word.get(arg.lower())
 
     def meant(self, argv: list[bytes]) -> Command:
-        """Return the row of the subcommand that `argv` asks for, or this row if there is none."""
+        """Return the spec of the subcommand that `argv` asks for, or this spec if there is none."""
         return (self.subcommands and len(argv) > 1 and self.subcommand(argv[1])) or self
 
     def version_for(self, argv: list[bytes]) -> int:
         """Return the version of the machine that this line needs, with its subcommand and its options."""
-        row = self.meant(argv)
-        if row.new_options is not None and row.takes(len(argv)) and row.new_options[1](argv):
-            return row.new_options[0]
-        return max(self.version, row.version)
+        spec = self.meant(argv)
+        if spec.new_options is not None and spec.takes(len(argv)) and spec.new_options[1](argv):
+            return spec.new_options[0]
+        return max(self.version, spec.version)
 
     def chosen(self, argv: list[bytes]) -> Command | Error:
-        """Return the subcommand that `argv` asks for, or an error. `argv` has at least two words."""
+        """Return the subcommand that `argv` asks for, or an error. `argv` has at least two arguments."""
         found = self.subcommand(argv[1])
         if found is None:
             return self.unknown_subcommand(argv[1])
         return found if found.takes(len(argv)) else wrong_arity(found.name)
 
-    def unknown_subcommand(self, word: bytes) -> Error:
-        return Error(f"ERR unknown subcommand '{printable(word)}'. Try {self.name.upper()} {self._words_to_try()}.")
+    def unknown_subcommand(self, arg: bytes) -> Error:
+        return Error(f"ERR unknown subcommand '{printable(arg)}'. Try {self.name.upper()} {self._args_to_try()}.")
 
-    def _words_to_try(self) -> str:
-        words = [row.name.partition("|")[2].upper() for row in self.subcommands]
-        return "HELP" if "HELP" in words else f"{', '.join(words[:-1])} or {words[-1]}"
+    def _args_to_try(self) -> str:
+        args = [spec.name.partition("|")[2].upper() for spec in self.subcommands]
+        return "HELP" if "HELP" in args else f"{', '.join(args[:-1])} or {args[-1]}"
 
     def takes(self, length: int) -> bool:
-        """Whether this command may have `length` words, including its name."""
+        """Whether this command may have `length` arguments, including its name."""
         return fits(self.arity, length)
 
 
 def fits(arity: int, length: int) -> bool:
-    """Whether a command of this `arity` may have `length` words, including its name."""
+    """Whether a command of this `arity` may have `length` arguments, including its name."""
     return length == arity or length >= -arity > 0
 
 
-_Row = TypeVar("_Row", bound=Command)
+_Spec = TypeVar("_Spec", bound=Command)
 
 
-def command_table(rows: Iterable[_Row]) -> dict[bytes, _Row]:
-    """Return the name of each command -> its row. Each name is there in lower and in upper case, so that most look-ups
+def command_table(rows: Iterable[_Spec]) -> dict[bytes, _Spec]:
+    """Return the name of each command -> its spec. Each name is there in lower and in upper case, so that most look-ups
     need no conversion."""
-    return {spelling: row for row in rows for spelling in (row.name.encode(), row.name.upper().encode())}
+    return {spelling: spec for spec in rows for spelling in (spec.name.encode(), spec.name.upper().encode())}

@@ -20,7 +20,7 @@ A line that is indented by six spaces continues the line above. The syntax says 
 ``NX``, ``COUNT count``    a fixed word, and a value behind a fixed word
 ``[NX]``, ``member...``    optional, and repeated. ``[GET pattern]...`` repeats the fixed word, too
 ``(a b)``, ``(NX|XX)``     all of these, and one of these
-``condition=(NX|XX)``      a name. Without it, the name is made from the words: ``a_b``, ``nx``
+``condition=(NX|XX)``      a name. Without it, the name is made from the args: ``a_b``, ``nx``
 ``GT@6.2.0``               the version that added the argument. ``@-6.2.0``: the version that deprecated it
 =========================  ===================================================================================
 """
@@ -124,10 +124,10 @@ def _argument(pieces: list[str]) -> dict[str, Any]:
     elif piece[0].islower() and piece.endswith("="):
         found = _argument(pieces) | {"name": piece[:-1]}
     elif piece[0].islower():
-        [(name, type_, spec)] = _VALUE.findall(piece)
+        [(name, type_, key_spec)] = _VALUE.findall(piece)
         found = {"name": name, "type": type_ or ("key" if name == "key" else "string")}
-        if found["type"] == "key" or spec:
-            found["key_spec_index"] = int(spec or 0)
+        if found["type"] == "key" or key_spec:
+            found["key_spec_index"] = int(key_spec or 0)
     elif pieces[-1][0].islower() or pieces[-1] == "(":
         found = _argument(pieces) | {"token": piece}
     else:
@@ -145,18 +145,18 @@ def help_lines(container: str) -> Iterator[str]:
     """Yield what HELP says of the subcommands. Refused ones are left out, unless they have a line for HELP."""
     yield from facts(container).get("help", ())
     for name in sorted(name for name in blocks() if name.startswith(f"{container}|")):
-        about, word = facts(name), name.partition("|")[2].upper()
-        if word == "HELP" or (about["summary"] == "Refused here" and not about["help"]):
+        about, arg = facts(name), name.partition("|")[2].upper()
+        if arg == "HELP" or (about["summary"] == "Refused here" and not about["help"]):
             continue
         lines = about["help"] or (f"{about['summary']}.",)
-        if lines[0].split()[0] != word:
-            yield " ".join([word, *map(_notation, about["arguments"])])
-        yield from (line if line.split()[0] == word else f"    {line}" for line in lines)
+        if lines[0].split()[0] != arg:
+            yield " ".join([arg, *map(_notation, about["arguments"])])
+        yield from (line if line.split()[0] == arg else f"    {line}" for line in lines)
 
 
-def usage(row: Command) -> str:
+def usage(spec: Command) -> str:
     """The command and its arguments in the notation of manuals: ``SET key value [NX | XX]``."""
-    return " ".join([row.name.upper().replace("|", " "), *map(_notation, row.arguments)])
+    return " ".join([spec.name.upper().replace("|", " "), *map(_notation, spec.arguments)])
 
 
 def _notation(argument: Mapping[str, Any]) -> str:

@@ -1,7 +1,7 @@
 """Find the keys among the arguments of a command, and the hash slot of a key.
 
-The key specs in a command's row say where its keys are. A spec has a start (an index, or the word after a keyword) and
-a rule how to continue (a range with a step, or a number of keys that is itself an argument). Specs cannot describe
+The key specs in a command's spec say where its keys are. A spec has a start (an index, or the argument after a keyword)
+and a rule how to continue (a range with a step, or a number of keys that is itself an argument). Specs cannot describe
 SORT, SET, BITFIELD and XREAD completely. Redis has extra code for these commands, and so has this file.
 
 Clients of Redis Cluster use hash slots to find the member for a key. In raftkv all slots belong to the leader.
@@ -17,43 +17,43 @@ from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
 
 _SORT_VALUES: Final = {b"limit": 2, b"get": 1, b"by": 1}
-"""Option of SORT -> how many words after it belong to it. STORE is not here: `_target_of_sort` handles it, word by word
-as in Redis."""
+"""Option of SORT -> how many arguments after it belong to it. STORE is not here: `_target_of_sort` handles it, argument
+by argument as in Redis."""
 
 OLD_READ_OPTIONS: Final = {b"block": 1, b"count": 1, b"group": 2, b"noack": 0}
 _READ_OPTIONS: Final = {**OLD_READ_OPTIONS, b"claim": 1, b"maxcount": 1, b"maxsize": 1}
-"""Option of XREAD or XREADGROUP -> how many words after it belong to it. An option that is missing here hides the keys
-from the rules of users."""
+"""Option of XREAD or XREADGROUP -> how many arguments after it belong to it. An option that is missing here hides the
+keys from the rules of users."""
 
 Keys = list[tuple[bytes, list[str]]]
 """(key, flags of its key spec that say what the command does with it)"""
 
 
-def keys_of(row: Command, argv: list[bytes]) -> Keys | None:
+def keys_of(spec: Command, argv: list[bytes]) -> Keys | None:
     """Return the keys of a command, or None if the arguments make no sense."""
-    if not row.key_specs:
-        first, last, step = row.keys
+    if not spec.key_specs:
+        first, last, step = spec.keys
         if not first:
             return []
         stop = last if last >= 0 else len(argv) + last
         return [(argv[position], []) for position in range(first, stop + 1, step or 1)]
     keys: Keys = []
-    for spec in row.key_specs:
-        if _is_target_of_sort(row, spec):
+    for key_spec in spec.key_specs:
+        if _is_target_of_sort(spec, key_spec):
             positions: range | None = _target_of_sort(argv)
-        elif row.name in ("xread", "xreadgroup"):
+        elif spec.name in ("xread", "xreadgroup"):
             positions = streams_to_read(argv)
         else:
-            positions = _positions(spec, argv)
+            positions = _positions(key_spec, argv)
         if positions is None:
-            return [] if "no_mandatory_keys" in row.flags else None
-        flags = _flags(row, spec, argv)  # once: MSET may have a million keys
+            return [] if "no_mandatory_keys" in spec.flags else None
+        flags = _flags(spec, key_spec, argv)  # once: MSET may have a million keys
         keys += [(argv[position], flags) for position in positions]
     return keys
 
 
-def _is_target_of_sort(row: Command, spec: Mapping[str, Any]) -> bool:
-    return row.name == "sort" and "OW" in spec["flags"]
+def _is_target_of_sort(spec: Command, key_spec: Mapping[str, Any]) -> bool:
+    return spec.name == "sort" and "OW" in key_spec["flags"]
 
 
 def _target_of_sort(argv: list[bytes]) -> range:
@@ -68,21 +68,21 @@ def _target_of_sort(argv: list[bytes]) -> range:
 
 
 def streams_to_read(argv: list[bytes], options: Mapping[bytes, int] = _READ_OPTIONS) -> range | None:
-    """Return the positions of the keys of XREAD: the first half of the words after STREAMS. None: the options before it
-    make no sense."""
+    """Return the positions of the keys of XREAD: the first half of the arguments after STREAMS. None: the options
+    before it make no sense."""
     position = 1
     while position < len(argv) and (option := argv[position].lower()) in options:
         position += 1 + options[option]
-    words = len(argv) - position - 1
-    if position >= len(argv) or argv[position].lower() != b"streams" or words < 2 or words % 2:
+    args = len(argv) - position - 1
+    if position >= len(argv) or argv[position].lower() != b"streams" or args < 2 or args % 2:
         return None
-    return range(position + 1, position + 1 + words // 2)
+    return range(position + 1, position + 1 + args // 2)
 
 
-def _positions(spec: Mapping[str, Any], argv: list[bytes]) -> range | None:
+def _positions(key_spec: Mapping[str, Any], argv: list[bytes]) -> range | None:
     """Return the positions of the keys that one spec describes, or None if the arguments make no sense."""
-    begin = _begin(spec["begin_search"], argv)
-    find = spec["find_keys"]
+    begin = _begin(key_spec["begin_search"], argv)
+    find = key_spec["find_keys"]
     if begin is None or find["type"] == "unknown":
         return range(0)
     how = find["spec"]
@@ -101,7 +101,7 @@ def _positions(spec: Mapping[str, Any], argv: list[bytes]) -> range | None:
 
 def _last_of_range(first: int, last: int, limit: int, length: int) -> int:
     """Return the position of the last key. `last` counts from `first`. If it is negative, it counts from the end of all
-    words, or from the end of the first 1/`limit` of the words that are left."""
+    arguments, or from the end of the first 1/`limit` of the arguments that are left."""
     if last >= 0:
         return first + last
     return length + last if limit <= 1 else first + (length - first) // limit + last
@@ -124,15 +124,15 @@ def _behind_keyword(keyword: bytes, start: int, argv: list[bytes]) -> Iterator[i
     return (position + 1 for position in positions if argv[position].lower() == keyword)
 
 
-def _flags(row: Command, spec: Mapping[str, Any], argv: list[bytes]) -> list[str]:
+def _flags(spec: Command, key_spec: Mapping[str, Any], argv: list[bytes]) -> list[str]:
     """Return what the command does with the keys of this spec."""
-    flags: list[str] = [flag for flag in spec["flags"] if flag != "variable_flags"]
-    if row.name == "set" and not any(word.lower() == b"get" for word in argv[3:]):
+    flags: list[str] = [flag for flag in key_spec["flags"] if flag != "variable_flags"]
+    if spec.name == "set" and not any(arg.lower() == b"get" for arg in argv[3:]):
         # The spec describes SET with GET, which also reads the key. A condition such as IFEQ looks at the value.
-        return ["RW" if any(word[:2].lower() == b"if" for word in argv[3:]) else "OW", "update"]
-    if row.name == "delex" and len(argv) == 2:
+        return ["RW" if any(arg[:2].lower() == b"if" for arg in argv[3:]) else "OW", "update"]
+    if spec.name == "delex" and len(argv) == 2:
         return ["RM", "delete"]
-    if row.name == "bitfield" and _only_gets(argv):
+    if spec.name == "bitfield" and _only_gets(argv):
         return ["RO", "access"]
     return flags
 
@@ -141,10 +141,10 @@ def _only_gets(argv: list[bytes]) -> bool:
     """Whether this BITFIELD only reads. The answer is False if its arguments make no sense."""
     position = 2
     while position < len(argv):
-        words = {b"get": 3, b"overflow": 2}.get(argv[position].lower())
-        if words is None or position + words > len(argv):
+        args = {b"get": 3, b"overflow": 2}.get(argv[position].lower())
+        if args is None or position + args > len(argv):
             return False
-        position += words
+        position += args
     return True
 
 

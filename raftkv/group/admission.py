@@ -1,6 +1,6 @@
 """The leader refuses commands that must not enter the log.
 
-A committed entry cannot be refused any more, and every member has to carry it out. So everything that
+A committed entry cannot be refused any more, and every member has to execute it. So everything that
 can be known to be wrong is refused before: a malformed command, a command that some members do not know yet, a write
 while memory is full. Only that command is refused; the rest of its pipeline goes on::
 
@@ -52,7 +52,7 @@ class Admission:
         """Set while there are commands that not all members know (`Versions.refusal`)."""
 
         self.outbox_is_full = False
-        """Whether to refuse writes, because the effects of earlier writes have to be carried out first."""
+        """Whether to refuse writes, because the effects of earlier writes have to be executed first."""
 
         self.memory_is_full = False
         """Whether to refuse commands that may take more memory (Redis's flag "denyoom")."""
@@ -68,9 +68,9 @@ class Admission:
         self._system_machine = state.system_machine
         self._is_settled = is_settled
         self._meter = state.meter
-        rows = state.machine.commands.values()
-        self._knows_growth = any("denyoom" in row.flags for row in rows)
-        """Whether the machine's rows tell which commands may add data."""
+        specs = state.machine.commands.values()
+        self._knows_growth = any("denyoom" in spec.flags for spec in specs)
+        """Whether the machine's specs tell which commands may add data."""
 
         self.follow_settings(settings)
 
@@ -99,7 +99,7 @@ class Admission:
         )
 
     def admit(self, requests: list[Request]) -> list[Request]:
-        """The requests of which at least one command may be carried out."""
+        """The requests of which at least one command may be executed."""
         return self._admit(requests, self._refusal)
 
     def admit_for(self, leader_id: int, requests: list[Request]) -> list[Request]:
@@ -156,7 +156,7 @@ class Admission:
         if refusal is not None or inner is None:
             return refusal
         # The state may have changed since the command was applied, and a repeat must get its first reply nevertheless.
-        # Whether the command is a repeat is certain only when no entry is under way.
+        # Whether the command is a repeat is certain only when no entry is in flight.
         return self._machine_refusal(
             request.kind, inner, by_state=self._is_settled() and self._system_machine.is_new(argv)
         )
@@ -164,7 +164,7 @@ class Admission:
     def _machine_refusal(
         self, kind: Kind, argv: list[bytes], *, by_state: bool = True, by_version: bool = True
     ) -> Error | None:
-        """Why a command may not be carried out. A transaction is refused as a whole, for the first of its commands that
+        """Why a command may not be executed. A transaction is refused as a whole, for the first of its commands that
         is refused."""
         parts = self._system_machine.machine.commands_in(argv)
         refusals = (self._part_refusal(kind, part, by_state=by_state, by_version=by_version) for part in parts)

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from raftkv.group.deferral import Submit, continued
 from raftkv.group.events import KeysChanged, Published
-from raftkv.group.forwarding import Forwarder
-from raftkv.group.part import Applied, Group, Part
-from raftkv.group.parts.timeouts import DEAF_MS_MIN
+from raftkv.group.forwarding.forwarder import Forwarder
+from raftkv.group.part import Applied, Part, ReplicaContext
+from raftkv.group.parts.timeouts import STALL_MS_MIN
 from raftkv.group.proposer import Proposals
-from raftkv.group.put_off import Submit, continued
 from raftkv.group.request import Request, answer
 from raftkv.group.state import Share, commands_of
-from raftkv.machine.interface import PUT_OFF
+from raftkv.machine.interface import DEFERRED
 from raftkv.machine.meter import COMMIT
 from raftkv.raft.messages import Entry
 from raftkv.storage.applying import Applying
@@ -34,7 +34,7 @@ members that start together could not finish a handshake before all entries are 
 class Applier:
     def __init__(
         self,
-        group: Group,
+        group: ReplicaContext,
         proposals: Proposals,
         forwarder: Forwarder,
         submit: Submit,
@@ -73,7 +73,7 @@ class Applier:
         state.applied_bytes = max(state.applied_bytes, bytes_before + replayed_bytes)
         if taken_ns > state.meter.longest_ns:  # the meter counts only entries with clients of this member
             state.meter.longest_ns = taken_ns
-        if taken_ns >= DEAF_MS_MIN * 1_000_000:
+        if taken_ns >= STALL_MS_MIN * 1_000_000:
             self._rests_until_ms = node.now_ms + (1 + REST) * taken_ns // 1_000_000
         node.log.trim(state.applied)
 
@@ -104,17 +104,19 @@ class Applier:
             group.pending.writes.on_answered(requests)
         if not shares:
             requests = []  # other members answer them, and the machine may have returned no replies
-        elif replies and replies[-1] is PUT_OFF:
+        elif replies and replies[-1] is DEFERRED:
             requests = continued(requests, self._submit)
             for forwarded, _ in named:
                 forwarded.requests = continued(forwarded.requests, self._submit)
-        if named:  # before the parts, because a greeting may now settle that all other forwards are lost
+        if named:  # before the parts, because a leader sync may now settle that all other forwards are lost
             self._forwarder.on_applied(named, replies)
         if group.awake or batch.system or context.effects or context.served or context.removed or context.exceptions:
             applied = Applied(context, replies, requests, batch.system, is_own=proposal is not None)
             self._tell_parts(applied)
             requests = applied.requests
-        if context.published and entry.index > group.stored_index:  # clients have heard the older ones in another life
+        if (
+            context.published and entry.index > group.stored_index
+        ):  # clients have heard the older ones in another incarnation
             group.events.append(Published(context.published))
         if context.changed:
             group.events.append(KeysChanged(context.changed))

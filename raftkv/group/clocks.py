@@ -1,9 +1,9 @@
-"""The clocks of the members, and which date is the best one.
+"""The clocks of the members, and which wall-clock time is the best one.
 
-Members tell each other their dates (`parts/health.py`). Each member notes how far the date of another one is ahead of
-its own *monotonic* clock. So setting the date of this member changes nothing of what it knows about the others. The
-travelling time of a message makes the difference too small, never too large. So the largest of the last few values
-counts.
+Members tell each other their wall-clock times (`parts/health.py`). Each member notes how far the wall-clock time of
+another one is ahead of its own *monotonic* clock. So setting the wall-clock time of this member changes nothing of what
+it knows about the others. The travelling time of a message makes the difference too small, never too large. So the
+largest of the last few values counts.
 
 With three clocks or more, the median shows which one is wrong. With two, nobody can tell.
 """
@@ -36,7 +36,7 @@ class Clocks:
         self._own_id = own_id
         self._samples: dict[int, ClockSamples] = {}
         self._aheads_ms = {own_id: 0}
-        """Member -> its date minus the monotonic clock of this member."""
+        """Member -> its wall-clock time minus the monotonic clock of this member."""
 
     def on_date(self, member: int, ahead_ms: int) -> None:
         """The date of `member` was `ahead_ms` ahead of this member's monotonic clock when it arrived. `member` may be
@@ -60,15 +60,15 @@ class Clocks:
 
     @property
     def cautious_ahead_ms(self) -> int:
-        """The difference for a date that is probably not too late: the median of all dates, or this member's own date
-        if that is near the median. Of two dates, the median is the earlier one."""
+        """The difference for a wall-clock time that is probably not too late: the median of all wall-clock times, or
+        this member's own wall-clock time if that is near the median. Of two dates, the median is the earlier one."""
         own_ms, median_ms = self.own_ahead_ms, self._median_ahead_ms
         return own_ms if abs(own_ms - median_ms) <= NEAR_MS else median_ms
 
     @property
     def best_ahead_ms(self) -> int:
-        """The difference for the date that is most likely right: this member's own, unless two others show that it is
-        wrong."""
+        """The difference for the wall-clock time that is most likely right: this member's own, unless two others show
+        that it is wrong."""
         return self.own_ahead_ms if self.known < 3 else self.cautious_ahead_ms
 
     @property

@@ -1,4 +1,4 @@
-"""What happens in a Raft group without anybody asking: the third part of the group's door (`Replica.take_events`).
+"""What happens in a Raft group without anybody asking: the third part of the group's interface (`Replica.take_events`).
 
 A member takes the events after each turn, and passes them on to those that they concern. Every member applies every
 entry, so each member gets the events of its own clients, in the order of the log.
@@ -34,7 +34,7 @@ class SettingsChanged(msgspec.Struct, frozen=True, gc=False):
 
 
 class ClientServed(msgspec.Struct, frozen=True, gc=False):
-    """The state machine has answered a client that was waiting, while it carried out a command of somebody else
+    """The state machine has answered a client that was waiting, while it executed a command of somebody else
     (`Context.serve`). `ticket`: names the waiting client, in the whole cluster."""
 
     ticket: int

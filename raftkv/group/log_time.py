@@ -20,12 +20,12 @@ leader delays deadlines by the travel time of the quickest messages. That is sec
 leader hears has had a timely message of the old one.
 
 **After a restart**, a member has only old entries as samples. If no other member tells a new leader more, dates tell
-how long the members were down. Only then can a wrong date break the rule.
+how long the members were down. Only then can a wrong wall-clock time break the rule.
 
-The *date* is Unix time, as right as the members' clocks are together (`clocks.py`). It serves EXPIREAT, EXPIRETIME, and
-everything that people read. The date of an entry is its running time plus a fixed difference, which the leader changes
-only if the date would be wrong by more than DATE_ERROR_MS_MAX. So a client that sets a deadline as a date reads exactly
-the same date back.
+The *wall-clock time* (`date_ms` in code) is Unix time, as right as the members' clocks are together (`clocks.py`). It
+serves EXPIREAT, EXPIRETIME, and everything that people read. The date of an entry is its running time plus a fixed
+difference, which the leader changes only if the wall-clock time would be wrong by more than DATE_ERROR_MS_MAX. So a
+client that sets a deadline as a wall-clock time reads exactly the same date back.
 
 Keys expire by the time of entries alone. If the running time has passed the machine's next deadline, the leader first
 commits an empty batch with the new time, and then answers reads. Otherwise a client could see a key gone on one leader,
@@ -105,7 +105,8 @@ class LogTime:
         """The date of the last applied entry minus its running time."""
 
         self.date_ahead_ms = 0
-        """The difference that this member, while it leads, adds to the running time of an entry to get its date."""
+        """The difference that this member, while it leads, adds to the running time of an entry to get its wall-clock
+        time."""
 
         self.applied_date_lag_ms = self.date_lag_ms = 0
         """`Batch.date_lag_ms` of the last applied entry, and of the entries that this leader proposes."""
@@ -188,13 +189,13 @@ class LogTime:
         clock_ms = self.read_clock()
         ahead_ms = max(self._bound.ahead_ms, self.applied_ms - clock_ms)
         if not self._is_known:
-            # A date before the date of the last entry proves nothing. The running time then goes on from that entry.
-            # This also repairs old logs, whose only time was a date: it could be years ahead.
+            # A date before the wall-clock time of the last entry proves nothing. The running time then goes on from
+            # that entry. This also repairs old logs, whose only time was a wall-clock time: it could be years ahead.
             #
-            # The running time never moves ahead of the date here. Otherwise clocks that differ by seconds would add
-            # these seconds again and again, if different members led after several restarts.
+            # The running time never moves ahead of the wall-clock time here. Otherwise clocks that differ by seconds
+            # would add these seconds again and again, if different members led after several restarts.
             dated_ms: float = wall_ahead_ms_min - max(0, self.applied_date_ahead_ms + self.applied_date_lag_ms)
-            # The time of an earlier term is no lower bound, but it limits a wrong date.
+            # The time of an earlier term is no lower bound, but it limits a wrong wall-clock time.
             if self._told.term >= 0:
                 dated_ms = min(dated_ms, self._told.ahead_ms)
             ahead_ms = max(ahead_ms, dated_ms)
@@ -209,8 +210,8 @@ class LogTime:
     # ---- the times of new entries
 
     def correct_date(self, wall_ahead_ms: int) -> None:
-        """The best date that this leader knows is `wall_ahead_ms` ahead of its monotonic clock. Use it for new entries,
-        if their date would be too wrong otherwise."""
+        """The best wall-clock time that this leader knows is `wall_ahead_ms` ahead of its monotonic clock. Use it for
+        new entries, if their wall-clock time would be too wrong otherwise."""
         right_ms = wall_ahead_ms - floor(self._bound.ahead_ms)
         if abs(right_ms - self.date_ahead_ms) > DATE_ERROR_MS_MAX:
             self.date_ahead_ms = right_ms

@@ -3,8 +3,8 @@
 `Replica` keeps all parts in one list, and tells them what happens, in the order of this list. Writes and reads pass
 through no part. A part costs them nothing while it sleeps::
 
-    asleep  -- wake() -->  awake: `step` in each turn, `work` after each apply, a tick every few milliseconds
-       ^------------------ `step` returns False
+    asleep  -- wake() -->  awake: `poll` in each turn, `work` after each apply, a tick every few milliseconds
+       ^------------------ `poll` returns False
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ Handlers = Mapping[type, Callable[[int, Any], None]]
 """Type of a message -> the function that takes its sender and the message. It may raise ProtocolError."""
 
 
-class Group(msgspec.Struct, kw_only=True, eq=False):
+class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     """What all parts of one replica share.
 
     stored_index: the last entry that was in the log when this member started.
@@ -105,7 +105,7 @@ class Applied(msgspec.Struct, gc=False):
 class Part:
     """A part overrides only the methods that it needs."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: ReplicaContext) -> None:
         self.group = group
 
     def messages(self) -> Handlers:
@@ -117,7 +117,7 @@ class Part:
         self.group.awake[self] = None
         self.group.ask_turn()
 
-    def step(self) -> bool:
+    def poll(self) -> bool:
         """Do what has to be done in this turn, before writes and reads go. Return whether to stay awake."""
         return False
 
@@ -126,7 +126,7 @@ class Part:
         return False
 
     def on_tick(self, tick: Tick) -> None:
-        """Time has passed: half a second at most, or a few milliseconds while anything is under way."""
+        """Time has passed: half a second at most, or a few milliseconds while anything is in progress."""
 
     def on_link(self, peer: int, *, is_up: bool) -> None:
         """There is a new link to another member, or its link is gone."""
@@ -145,4 +145,4 @@ class Part:
         """A snapshot of the leader has replaced the state. Nobody knows what the skipped entries have done."""
 
     def on_settings(self) -> None:
-        """`Group.settings` has changed."""
+        """`ReplicaContext.settings` has changed."""

@@ -8,9 +8,9 @@ its own.
 `Proposals` remembers each entry by (index, term), together with the requests that wait for it. What becomes of the
 entry is decided when entries are *applied*, whoever leads by then:
 
-- An entry with the same index and term is applied. It is ours, it has just been carried out, and the replies are there.
+- An entry with the same index and term is applied. It is ours, it has just been executed, and the replies are there.
 - An entry of a higher term is applied at or before that index. Every later leader has that entry, so ours can never be
-  committed. It was certainly not carried out, and may be tried again.
+  committed. It was certainly not executed, and may be tried again.
 - Neither happens for too long. The outcome is unknown.
 
 So a deposed leader still answers its clients, and the first entry of a new leader settles everything that the old
@@ -24,10 +24,10 @@ from collections.abc import Sequence
 
 import msgspec
 
-from raftkv.group.part import Group, Part, Tick
+from raftkv.group.forwarding.remote_replies import RemoteResponder
+from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.parts.eviction import Eviction
 from raftkv.group.parts.waiting.queue import WaitingQueue
-from raftkv.group.remote_replies import RemoteResponder
 from raftkv.group.request import OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Request, join
 from raftkv.group.state import Share
 from raftkv.group.system.commands import close_command, opens_session
@@ -37,7 +37,7 @@ _encode_batch = msgspec.msgpack.Encoder().encode
 
 
 class Proposer(Part):
-    def __init__(self, group: Group, eviction: Eviction, waiting: WaitingQueue) -> None:
+    def __init__(self, group: ReplicaContext, eviction: Eviction, waiting: WaitingQueue) -> None:
         super().__init__(group)
         self.proposals = Proposals()
         """Entries in the log whose outcome is not known yet."""
@@ -58,7 +58,7 @@ class Proposer(Part):
         self.proposals.give_up_older_than(tick.timed_out_ms)
         self.wake()
 
-    def step(self) -> bool:
+    def poll(self) -> bool:
         """Propose what no client's write takes along."""
         if self.group.may_propose:
             if self._eviction.next_deletion and not self._pending.writes.clients and not self.proposals.waiting:
@@ -137,7 +137,7 @@ class Proposer(Part):
         """The entry that must be applied before reads, because the machine has a deadline that has passed. This entry
         tells the machine the time, so that a read does not find a key that should be gone."""
         if self.proposals.waiting and self._time.proposed_ms >= deadline_ms:
-            return self._node.log.last_index  # an entry under way carries a time that is late enough
+            return self._node.log.last_index  # an entry in flight carries a time that is late enough
         return self._propose_time()
 
     def _serve_waiting(self) -> None:
@@ -193,7 +193,7 @@ def _origins_of(requests: list[Request]) -> tuple[list[Origin], list[Share]]:
     for request in requests:
         stop, responder = start + request.admitted, request.responder
         is_needed = True
-        if isinstance(responder, RemoteResponder) and responder.forward.life:
+        if isinstance(responder, RemoteResponder) and responder.forward.incarnation:
             origins.append(responder.name(start, request.refusals or {}))
             is_needed = responder.needs_replies
         if is_needed and shares and shares[-1][1] == start:
@@ -223,7 +223,7 @@ class Proposals:
 
     def on_applying(self, index: int, term: int) -> tuple[Proposal | None, list[Request]]:
         """The entry (`index`, `term`) is about to be applied. Returns our proposal for it, if it is ours, and the
-        requests that are now certain never to be carried out."""
+        requests that are now certain never to be executed."""
         waiting = self.waiting
         lost: list[Request] = []
         while waiting and waiting[0].term < term:

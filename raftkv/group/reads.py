@@ -5,10 +5,10 @@
     waiting  --round begins-->  in the round  --a quorum answers-->  confirmed  --applied-->  answered
                                      '--read ahead, if applied already--'
 
-One read round (`raft/reads.py`) is under way at a time. Reads that arrive meanwhile wait for the next round, which
+One read round (`raft/reads.py`) is in flight at a time. Reads that arrive meanwhile wait for the next round, which
 begins when the confirmed reads are answered and their clients have come back (`request.py`).
 
-While the round is under way, the leader *reads ahead*: it looks up the answers, and keeps them until the round is
+While the round is in flight, the leader *reads ahead*: it looks up the answers, and keeps them until the round is
 confirmed. That is as good as reading afterwards, because the state was read after the commands had arrived, at or
 after their read index. If the round fails, nobody sees the answers. So the time of the round trip is used.
 
@@ -23,7 +23,7 @@ and the client could have seen exactly this state then.
     waiting  --question sent-->  asked  --answer: the read index-->  confirmed  --applied up to there--> answered
 
 The waiting reads share one question, so any number of them costs the leader one place in a read round, and no reading.
-One question is under way at a time. Reads that arrive meanwhile wait for the next one: the answer to a question that
+One question is in flight at a time. Reads that arrive meanwhile wait for the next one: the answer to a question that
 was asked before a read had arrived would not cover the writes in between.
 
 The question is a READ request without commands. So it travels, is repeated and waits for a leader like any other read.
@@ -40,7 +40,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
 from raftkv.group.admission import read_one_by_one
-from raftkv.group.part import Group
+from raftkv.group.part import ReplicaContext
 from raftkv.group.parts.callbacks import internal_error
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import Request, RequestBatch, answer, by_age, join, prepare
@@ -55,9 +55,9 @@ ROUND_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 class LeaderReads:
-    def __init__(self, group: Group, proposer: Proposer, reader: ReadExecutor) -> None:
+    def __init__(self, group: ReplicaContext, proposer: Proposer, reader: ReadExecutor) -> None:
         self.requests: list[Request] = []
-        """The reads in the round under way. Empty: there is no round."""
+        """The reads in the round in flight. Empty: there is no round."""
 
         self.confirmed: deque[tuple[int, list[Request], list[Reply] | None]] = deque()
         """(read index, reads, their answers if they were read ahead)"""
@@ -103,10 +103,10 @@ class LeaderReads:
         has_lease = node.lease_from_ms is not None and node.holds_lease
         self._number = None if has_lease else node.begin_read_round()
 
-    # ---- under way
+    # ---- in flight
 
     def settle(self) -> None:
-        """See whether the round under way is confirmed. If leadership was lost, its reads are tried again."""
+        """See whether the round in flight is confirmed. If leadership was lost, its reads are tried again."""
         node = self._node
         # The numbers of rounds begin again with each leadership, so only rounds of this one may be compared.
         is_lost = node.role is not Role.LEADER or node.term != self._term
@@ -150,7 +150,7 @@ class LeaderReads:
 
 
 class ReadExecutor:
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: ReplicaContext) -> None:
         self._machine = group.state.machine
         self._admission = group.admission
         self._time = group.state.time
@@ -197,7 +197,7 @@ class FollowerReads:
         """Reads for which no question was asked yet."""
 
         self.asked: _Question | None = None
-        """The question that is under way."""
+        """The question that is in flight."""
 
         self.confirmed: deque[tuple[int, list[Request]]] = deque()
 

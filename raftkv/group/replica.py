@@ -1,9 +1,9 @@
 """One member's replica of a Raft group: consensus, state machine and log. No sockets, no clock, no awaits.
 
-This class is the door of the group. `tests/test_architecture.py` lists what clients may use of it, mainly these:
+This class is the interface of the group. `tests/test_architecture.py` lists what clients may use of it, mainly these:
 
     submit       commands go in, and their `Responder` gets the replies
-    waiting      a client waits until its command can be carried out, and an event brings the reply
+    waiting      a client waits until its command can be executed, and an event brings the reply
     status       everything that commands such as INFO show (`status.py`)
     take_events  what happens without anybody asking (`events.py`)
 
@@ -24,7 +24,7 @@ A command meets these files, in this order. Every other capability is a part (`p
     admission.py     the leader refuses what must not enter the log
     proposer.py      writes enter the log
     reads.py         reads are answered, here and on the other members
-    forwarding.py    the other members ask the leader
+    forwarder.py    the other members ask the leader
     applier.py       committed entries are applied to the replicated state (state.py)
 """
 
@@ -42,28 +42,28 @@ from raftkv.commands.replies import Reply
 from raftkv.errors import ProtocolError, StorageCorrupt
 from raftkv.group.admission import Admission
 from raftkv.group.applier import Applier
+from raftkv.group.deferral import estimating
 from raftkv.group.events import Event, MembersChanged, PeerConnected, RoleChanged
-from raftkv.group.forwarding import Router
+from raftkv.group.forwarding.forwarder import Router
+from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
+from raftkv.group.forwarding.receiver import ForwardReceiver
 from raftkv.group.log_time import LogTime, Report
-from raftkv.group.part import Group, Tick
+from raftkv.group.part import ReplicaContext, Tick
 from raftkv.group.parts.backups import Backups
 from raftkv.group.parts.callbacks import Callbacks, initialise
-from raftkv.group.parts.comparison import Comparison, is_verify
+from raftkv.group.parts.consistency_check import ConsistencyChecker, is_verify
 from raftkv.group.parts.contained_exceptions import ContainedExceptions
 from raftkv.group.parts.disk_room import DiskRoom
 from raftkv.group.parts.effects import Effects
 from raftkv.group.parts.eviction import Eviction
-from raftkv.group.parts.forwards import Forwards
-from raftkv.group.parts.greetings import Greeted, Greeter
 from raftkv.group.parts.health import HealthExchange
 from raftkv.group.parts.housekeeping import Housekeeping
 from raftkv.group.parts.members import Members
 from raftkv.group.parts.timeouts import BUSY_NS_MIN, Timeouts
-from raftkv.group.parts.users import Users
+from raftkv.group.parts.users import UserChanges
 from raftkv.group.parts.waiting.clients import WaitingClients
 from raftkv.group.parts.waiting.queue import WaitingQueue
 from raftkv.group.proposer import Proposer
-from raftkv.group.put_off import estimating
 from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor
 from raftkv.group.request import LONG_BYTES, Request, Responder, answer
 from raftkv.group.settings import GroupSettings
@@ -156,7 +156,7 @@ class Replica:
         self.can_answer = False
         """Whether `apply` has something to do: entries are committed, or a read round may be confirmed."""
 
-        self.group = group = Group(
+        self.group = group = ReplicaContext(
             node=node,
             state=state,
             admission=self.admission,
@@ -172,24 +172,24 @@ class Replica:
         self._leads_in_term = 0
         """The newest term in which this member has led with all earlier entries applied."""
 
-        greeter, greeted = Greeter(group), Greeted(group)
-        self._greeted = greeted
-        self._queue = WaitingQueue(group, greeter)
+        sync_sender, sync_receiver = LeaderSyncSender(group), LeaderSyncReceiver(group)
+        self._sync_receiver = sync_receiver
+        self._queue = WaitingQueue(group, sync_sender)
         self.eviction = Eviction(group)
         self._proposer = proposer = Proposer(group, self.eviction, self._queue)
         self._reader = ReadExecutor(group)
         self.reads, self.follower_reads = LeaderReads(group, proposer, self._reader), FollowerReads(state)
         self._timeouts = Timeouts(group, self.reads, self.follower_reads)
-        self.users = Users(group, self._timeouts)
+        self.users = UserChanges(group, self._timeouts)
         submit_again = estimating(self.submit, self.steps_of)
-        self._router = Router(group, self.follower_reads, greeted, self.users, submit_again)
-        self.waiting = WaitingClients(group, greeted)
+        self._router = Router(group, self.follower_reads, sync_receiver, self.users, submit_again)
+        self.waiting = WaitingClients(group, sync_receiver)
         self.snapshots = Snapshots(group, snapshots, cluster_id)
         self.health = HealthExchange(group)
         self.disk_room = DiskRoom(group, self.health, self.snapshots, self._router)
         self.backups = Backups(group, self.snapshots)
         self.effects = Effects(group)
-        self.comparison = Comparison(group, proposer, self.snapshots)
+        self.consistency = ConsistencyChecker(group, proposer, self.snapshots)
         self.members = Members(group, self.snapshots.sender.offset_of)
         group.parts += (
             Callbacks(group),
@@ -202,14 +202,14 @@ class Replica:
             self.effects,
             Housekeeping(group, proposer, self.effects),
             ContainedExceptions(group),
-            self.comparison,
+            self.consistency,
             self.members,
             self.waiting,  # before `_queue`, so that the leader's own clients are served in the same turn
-            self._queue,  # before `greeter`: a new leader empties its queue, and then asks who waits
-            greeter,
-            Forwards(group, greeter, self.users, self.submit),
+            self._queue,  # before `sync_sender`: a new leader empties its queue, and then asks who waits
+            sync_sender,
+            ForwardReceiver(group, sync_sender, self.users, self.submit),
             self._router,
-            greeted,  # after `waiting` and `_router`, which must first see what an entry or a snapshot has settled
+            sync_receiver,  # after `waiting` and `_router`, which first see what an entry or a snapshot has settled
             proposer,
             self._timeouts,  # last, because other parts hand back requests that may be late
         )
@@ -220,7 +220,7 @@ class Replica:
         forwarder, applying = self._router.forwarder, applying or Applying()
         self.applier = Applier(group, proposer.proposals, forwarder, submit_again, applying, skipped)
 
-    # ---- the door
+    # ---- the interface
 
     @property
     def applied(self) -> int:
@@ -279,10 +279,10 @@ class Replica:
             machine_version_in_force=self.system_machine.version,
             sessions=len(self.system_machine.sessions.table),
             outbox=len(self.system_machine.outbox),
-            verdict=self.comparison.check.last,
-            differing=self.comparison.check.alarms,
+            verdict=self.consistency.check.last,
+            differing=self.consistency.check.alarms,
             proposals_waiting=len(self._proposer.proposals.waiting),
-            forwards_waiting=len(self._router.forwarder.under_way),
+            forwards_waiting=len(self._router.forwarder.in_flight),
             uncounted_bytes=self.eviction.uncounted_bytes,
             follower_reads=self.follower_reads.answered,
             has_disk_room=self.disk_room.is_enough,
@@ -292,7 +292,7 @@ class Replica:
 
     @property
     def _has_caught_up(self) -> bool:
-        has_applied = self._greeted.is_current and self._greeted.is_settled
+        has_applied = self._sync_receiver.is_current and self._sync_receiver.is_settled
         return has_applied and self.snapshots.receiver.reception is None and not self.node.has_forgotten
 
     def take_events(self) -> list[Event]:
@@ -357,7 +357,7 @@ class Replica:
     @property
     def answers_writes(self) -> bool:
         """Whether clients may wait for the entries that this member applies."""
-        return self.node.role is Role.LEADER or bool(self._router.forwarder.under_way)
+        return self.node.role is Role.LEADER or bool(self._router.forwarder.in_flight)
 
     def on_message(self, sender: int, message: PeerMessage) -> None:
         """Raises ProtocolError if no member of this version sends such a message. The link then has to be closed."""
@@ -470,7 +470,7 @@ class Replica:
         too long. Otherwise only heartbeats and elections depend on the time."""
         node, pending, follower_reads = self.node, self.group.pending, self.follower_reads
         if (
-            (self._proposer.proposals.waiting or self._router.forwarder.under_way)  # writes are under way
+            (self._proposer.proposals.waiting or self._router.forwarder.in_flight)  # writes are in flight
             or (self.reads.requests or self.reads.confirmed)  # reads, at the leader
             or (follower_reads.waiting.clients or follower_reads.asked or follower_reads.confirmed)  # and elsewhere
             or (pending.writes.clients or pending.reads.clients or pending.admin)  # requests wait for their turn
@@ -493,7 +493,7 @@ class Replica:
         if self.reads.requests:
             self.reads.settle()
         if group.awake or group.pending.admin:
-            self._step_parts()
+            self._poll_parts()
         self.needs_turn = False
         pending = group.pending
         if node.role is not Role.LEADER:
@@ -537,19 +537,19 @@ class Replica:
         for part in self.group.parts:
             part.on_role(entered)
 
-    def _step_parts(self) -> None:
+    def _poll_parts(self) -> None:
         group = self.group
         if group.pending.admin and self.node.role is Role.LEADER:
             requests, group.pending.admin = group.pending.admin, []
             for request in requests:
-                (self.comparison if is_verify(request) else self.members).take(request)
+                (self.consistency if is_verify(request) else self.members).take(request)
         for part in group.parts:
-            if part in group.awake and not part.step():
+            if part in group.awake and not part.poll():
                 del group.awake[part]
 
     def apply(self) -> bool:
         """Apply committed entries, then answer confirmed reads. `turn` comes first, so its messages and disk writes are
-        under way meanwhile. Returns whether there is more to do."""
+        in flight meanwhile. Returns whether there is more to do."""
         node, state, group = self.node, self.state, self.group
         self.can_answer = False
         if state.applied < node.log.commit and not self.applier.rests:
@@ -559,7 +559,7 @@ class Replica:
             for part in group.parts:
                 part.on_lead()
             self.needs_turn = True  # from now on, requests may enter the log
-        if self.users.have_changed:  # `Users.reconsider` comes before the answers to reads
+        if self.users.have_changed:  # `UserChanges.reconsider` comes before the answers to reads
             self.users.have_changed = False
             self.needs_turn = self.can_answer = True
             return True

@@ -2,14 +2,14 @@
 
 Exactly one method of a responder is called, exactly once. The method tells what is certain:
 
-``on_replies``   The commands were carried out here. The replies are values: a slice of a longer list.
-``on_encoded``   The commands were carried out by another member, which has encoded the replies.
-``on_redirect``  The commands were not carried out. Ask the named member.
-``on_not_done``  The commands were certainly not carried out, and never will be.
-``on_unknown``   Nobody here can tell whether the commands were, or still will be, carried out.
+``on_replies``   The commands were executed here. The replies are values: a slice of a longer list.
+``on_encoded``   The commands were executed by another member, which has encoded the replies.
+``on_redirect``  The commands were not executed. Ask the named member.
+``on_not_done``  The commands were certainly not executed, and never will be.
+``on_unknown``   Nobody here can tell whether the commands were, or still will be, executed.
 
 **Requests that wait** are in `PendingRequests`: they are not in the log, in no read round, and not on their way to the
-leader. A request that was certainly not carried out comes back there, and is tried again under its old deadline, by
+leader. A request that was certainly not executed comes back there, and is tried again under its old deadline, by
 this member or by the next leader. Requests of other members do not come back: their own member decides.
 
 An entry costs every member about the same, however many commands it has, and so does a read round. Clients that have
@@ -68,13 +68,13 @@ LONG_BYTES: Final = 2 * 1024 * 1024
 WAITER_BYTES_MAX: Final = 1024 * 1024
 """The most that one waiting command may count (`waiting_bytes`)."""
 
-_WAITING_WORD_BYTES: Final = 256
+_WAITING_ARG_BYTES: Final = 256
 
 
 def waiting_bytes(command: list[bytes]) -> int:
-    """Return how much a waiting command counts. Each word counts more than its length, because it may be a key, and
+    """Return how much a waiting command counts. Each argument counts more than its length, because it may be a key, and
     members have a queue for each key that clients wait for."""
-    return sum(map(len, command)) + _WAITING_WORD_BYTES * len(command)
+    return sum(map(len, command)) + _WAITING_ARG_BYTES * len(command)
 
 
 def refusal_to_wait(size_bytes: int, others_bytes: int, all_bytes_max: int) -> Error | None:
@@ -131,7 +131,7 @@ class OwnResponder(ABC):
 
     @abstractmethod
     def on_failed(self, error: Error) -> None:
-        """The commands were not carried out, or nobody knows whether they were."""
+        """The commands were not executed, or nobody knows whether they were."""
 
     def on_redirect(self, leader_id: int) -> None:
         self.on_failed(Error(f"MOVED member {leader_id} leads"))
@@ -322,7 +322,7 @@ class PendingRequests:
         self.reads.on_quiet()
 
     def requeue(self, requests: list[Request]) -> None:
-        """Try these requests again: they were certainly not carried out. Requests of other members go back to them."""
+        """Try these requests again: they were certainly not executed. Requests of other members go back to them."""
         for request in requests:
             request.refusals = None
             if request.responder.remote:
@@ -341,7 +341,7 @@ class PendingRequests:
         return requests
 
     def give_up_older_than(self, since_ms: int) -> list[Request]:
-        """Give up the requests that arrived before `since_ms`, and return them. They were certainly not carried out."""
+        """Give up the requests that arrived before `since_ms`, and return them. They were certainly not executed."""
         late, self.admin = by_age(self.admin, since_ms)
         return self.writes.take_older_than(since_ms) + self.reads.take_older_than(since_ms) + late
 

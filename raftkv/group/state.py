@@ -23,7 +23,7 @@ from raftkv.errors import StorageCorrupt
 from raftkv.group.log_time import LogTime
 from raftkv.group.snapshots.slices import Slices, restore
 from raftkv.group.system.machine import SystemMachine
-from raftkv.machine.interface import PUT_OFF, Batch, Context, StateMachine
+from raftkv.machine.interface import DEFERRED, Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.log import Log
 from raftkv.raft.membership import Membership, decode_membership
@@ -88,7 +88,7 @@ class ReplicatedState:
         return self.applied, self.applied_bytes
 
     def apply(self, entry: Entry, batch: Batch, shares: Sequence[Share]) -> tuple[list[Reply], Context]:
-        """Carry out the commands of `entry`, which are in `batch`. `shares`: the commands whose replies clients of this
+        """Execute the commands of `entry`, which are in `batch`. `shares`: the commands whose replies clients of this
         member wait for. Returns the replies, and the context with the effects and with the clients that were served.
         Raises MachineTooOld, and the exceptions of the machine."""
         self.applied = entry.index
@@ -106,18 +106,18 @@ class ReplicatedState:
             waiters=batch.waiters,
         )
         self.time.on_applied(entry.term, context.time_ms, context.date_ms, batch.date_lag_ms)
-        carry_out = self.system_machine.handle_write if batch.system else self.machine.handle_write
+        execute = self.system_machine.handle_write if batch.system else self.machine.handle_write
         if shares:
             mark = self.meter.begin()
             commands = batch.commands
-            replies = carry_out(context, commands)
-            if len(shares) == 1 and shares[0] == (0, len(commands)) and not (replies and replies[-1] is PUT_OFF):
+            replies = execute(context, commands)
+            if len(shares) == 1 and shares[0] == (0, len(commands)) and not (replies and replies[-1] is DEFERRED):
                 self.meter.end(mark, commands, replies)
             else:
-                own = [at for start, stop in shares for at in range(start, stop) if replies[at] is not PUT_OFF]
+                own = [at for start, stop in shares for at in range(start, stop) if replies[at] is not DEFERRED]
                 self.meter.end(mark, [commands[at] for at in own], [replies[at] for at in own], among=len(commands))
         else:
-            replies = carry_out(context, batch.commands)
+            replies = execute(context, batch.commands)
         if context.removed:
             self.time.on_keys_removed()
         if context.effects:

@@ -1,7 +1,7 @@
-"""What a member knows about its Raft group at one moment: the read-only half of the group's door (`Replica`).
+"""What a member knows about its Raft group at one moment: the read-only half of the group's interface (`Replica`).
 
 Commands such as INFO, ROLE, CLUSTER NODES and RAFT.STATUS are answered from a `GroupStatus`. Nothing outside of
-`group/` and `member/` reads the parts of the group itself, so these parts can change without a change to any command.
+`group/` and `runtime/` reads the parts of the group itself, so these parts can change without a change to any command.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from raftkv.group.parts.comparison import ConsistencyVerdict
+from raftkv.group.parts.consistency_check import ConsistencyVerdict
 from raftkv.raft.membership import Membership
 from raftkv.wire.peer import BackupPlan
 
@@ -42,8 +42,8 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     clock_offsets_ms: member id -> how far its clock is ahead of the median of all clocks.
     snapshot: the last entry that the newest snapshot contains; None without a snapshot.
     machine_version: the version of this member's state machine.
-    machine_version_in_force: the version that all members have, by which commands are carried out.
-    sessions, outbox: the number of exactly-once sessions, and of durable effects that are still to be carried out.
+    machine_version_in_force: the version that all members have, by which commands are executed.
+    sessions, outbox: the number of exactly-once sessions, and of durable effects that are still to be executed.
     verdict: the last result of RAFT.VERIFY while this member led.
     differing: the members whose state once differed -> the entry at which it was seen. A member is in this mapping
         until its state is found equal.

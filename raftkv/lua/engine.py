@@ -25,7 +25,7 @@ from raftkv.lua.values import (
 )
 
 _FRAMES_MAX: Final = 2500
-"""How many Python functions may be under way inside each other. The limits of the engine strike long before. Python's
+"""How many Python functions may be in flight inside each other. The limits of the engine strike long before. Python's
 own limit counts from the first function of the process, and its default of 1000 would end a script earlier on a member
 that is called from deeper inside."""
 
@@ -149,7 +149,7 @@ def unknown_field(_table: Value = None, name: Value = None, *_: Value) -> Value:
 
 def _namespace(runtime: Runtime, known: dict[str, Value]) -> dict[str, Any]:
     """Return all names that compiled code may use. The public functions of `operations.py` are among them."""
-    walk = operations.GenericFor(runtime, known.get("next"), base.ipairs_step)
+    walk = operations.GenericForLoop(runtime, known.get("next"), base.ipairs_step)
     return {
         "__builtins__": {},
         "Exception": Exception,

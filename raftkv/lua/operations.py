@@ -444,7 +444,7 @@ def _count(number: float, stop: float, step: float) -> Iterator[float]:
             number += step
 
 
-class GenericFor:
+class GenericForLoop:
     """Runs the generic `for`. It knows the functions that `pairs` and `ipairs` return, and does their work itself,
     because a call for each element takes three times as long."""
 

@@ -84,7 +84,7 @@ Members = frozenset[int]
 """The bytes that belong to a character class."""
 
 
-class Repeat(NamedTuple):
+class Repetition(NamedTuple):
     """A class that is repeated. sign: `*`, `+` or `?`. find_run: finds where the bytes of the class end."""
 
     members: Members
@@ -177,7 +177,7 @@ class _Reader:
         if sign not in _REPEATS:
             return Item(ONE, members)
         self.place += 1
-        return Item(FEWEST, members) if sign == ord("-") else Item(MOST, Repeat(members, b"%c" % sign))
+        return Item(FEWEST, members) if sign == ord("-") else Item(MOST, Repetition(members, b"%c" % sign))
 
     def _capture(self) -> Item:
         number = self.captures
@@ -246,7 +246,7 @@ def _simplify(items: list[Item]) -> list[Item]:
             if kind == FEWEST and not can_fail:
                 continue  # The rest always matches, so this item never takes anything.
             if not can_fail or not members & next_bytes:
-                item = Item(ALL, Repeat(members, sign))
+                item = Item(ALL, Repetition(members, sign))
             next_bytes |= members
             if sign == b"+":
                 next_bytes, can_fail, needs_bytes = members, True, True

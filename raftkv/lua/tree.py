@@ -9,35 +9,35 @@ from __future__ import annotations
 import msgspec
 
 
-class Node(msgspec.Struct):
+class SyntaxNode(msgspec.Struct):
     line: int
 
 
 # ---- expressions
 
 
-class Constant(Node):
+class Constant(SyntaxNode):
     """nil, true, false, a number or a string: None, True, False, float or bytes."""
 
     value: bool | float | bytes | None
 
 
-class Varargs(Node):
+class Varargs(SyntaxNode):
     """`...`"""
 
 
-class Name(Node):
+class Name(SyntaxNode):
     name: str
 
 
-class Index(Node):
+class Index(SyntaxNode):
     """`table[key]`, and `table.name` with a Constant as key."""
 
     table: Expression
     key: Expression
 
 
-class Call(Node):
+class Call(SyntaxNode):
     """A call. method: the name in `table:name(...)`, where `function` is the table."""
 
     function: Expression
@@ -45,18 +45,18 @@ class Call(Node):
     method: bytes | None = None
 
 
-class Parentheses(Node):
+class Parentheses(SyntaxNode):
     inner: Expression
 
 
-class Unary(Node):
+class Unary(SyntaxNode):
     """operator: `-`, `not` or `#`."""
 
     operator: str
     operand: Expression
 
 
-class Binary(Node):
+class Binary(SyntaxNode):
     """operator: + - * / % ^ .. == ~= < <= > >= and or"""
 
     operator: str
@@ -64,13 +64,13 @@ class Binary(Node):
     right: Expression
 
 
-class TableConstructor(Node):
+class TableConstructor(SyntaxNode):
     """fields: (key, value). The key is None for a list item; the last item may have several values."""
 
     fields: list[tuple[Expression | None, Expression]]
 
 
-class FunctionBody(Node):
+class FunctionBody(SyntaxNode):
     """parameters: without `...`. end_line: of the word `end`."""
 
     parameters: list[str]
@@ -85,51 +85,51 @@ Expression = Constant | Varargs | Name | Index | Call | Parentheses | Unary | Bi
 # ---- statements
 
 
-class Local(Node):
+class Local(SyntaxNode):
     names: list[str]
     values: list[Expression]
 
 
-class LocalFunction(Node):
+class LocalFunction(SyntaxNode):
     """`local function name() ... end`: the function knows its own name."""
 
     name: str
     body: FunctionBody
 
 
-class Assign(Node):
+class Assign(SyntaxNode):
     targets: list[Name | Index]
     values: list[Expression]
 
 
-class CallStatement(Node):
+class CallStatement(SyntaxNode):
     call: Call
 
 
-class Do(Node):
+class Do(SyntaxNode):
     block: list[Statement]
 
 
-class While(Node):
+class While(SyntaxNode):
     condition: Expression
     block: list[Statement]
 
 
-class Repeat(Node):
+class Repeat(SyntaxNode):
     """The condition sees the locals of the block."""
 
     block: list[Statement]
     condition: Expression
 
 
-class If(Node):
+class If(SyntaxNode):
     """branches: (condition, block) of `if` and each `elseif`. otherwise: the block of `else`."""
 
     branches: list[tuple[Expression, list[Statement]]]
     otherwise: list[Statement] = []
 
 
-class NumericFor(Node):
+class NumericFor(SyntaxNode):
     name: str
     start: Expression
     stop: Expression
@@ -137,17 +137,17 @@ class NumericFor(Node):
     block: list[Statement]
 
 
-class GenericFor(Node):
+class GenericFor(SyntaxNode):
     names: list[str]
     values: list[Expression]
     block: list[Statement]
 
 
-class Return(Node):
+class Return(SyntaxNode):
     values: list[Expression]
 
 
-class Break(Node):
+class Break(SyntaxNode):
     pass
 
 

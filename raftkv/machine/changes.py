@@ -13,7 +13,7 @@ class Changes:
     """Whether `report_changes` works. Clients can then use CLIENT TRACKING."""
 
     knows_origins_since: ClassVar[int | None] = None
-    """From this version on, the machine carries out the internal command ONBEHALF. None: never. Clients cannot use
+    """From this version on, the machine executes the internal command ONBEHALF. None: never. Clients cannot use
     CLIENT TRACKING with NOLOOP before."""
 
     def report_changes(self, keys: Container[bytes] | None) -> None:

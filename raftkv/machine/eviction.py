@@ -28,7 +28,7 @@ class EvictionSettings(msgspec.Struct, frozen=True):
 class Deletion(msgspec.Struct, frozen=True):
     """A command that makes room.
 
-    argv: the internal command. Every member carries it out.
+    argv: the internal command. Every member executes it.
     freed_bytes: about how much memory it will free.
     """
 
@@ -66,7 +66,7 @@ class Evictor(ABC):
     @abstractmethod
     def idle_blocks(self) -> int:
         """Return how many small objects are no data: they are left over from deleted data, or note its use. The gauge
-        must not take them for data (`member/memory.py`)."""
+        must not take them for data (`runtime/memory.py`)."""
 
     @abstractmethod
     def take_reads(self) -> list[int]:

@@ -23,10 +23,10 @@ behaviour `StateMachine` is the model for this class.)
             return [self.answer(argv) for argv in commands]
 
         def answer(self, argv: list[bytes]) -> Reply:
-            row = self.commands.get(argv[0].lower()) if argv else None
-            if row is None:
+            spec = self.commands.get(argv[0].lower()) if argv else None
+            if spec is None:
                 return unknown_command(argv)
-            return row.handler(self, argv) if row.takes(len(argv)) else wrong_arity(row.name)
+            return spec.handler(self, argv) if spec.takes(len(argv)) else wrong_arity(spec.name)
 
         def add(self, argv: list[bytes]) -> Reply:
             number = parse_integer(argv[1])
@@ -110,14 +110,17 @@ from raftkv.machine.waiting import Waiting
 IN_DATABASE_0: Final[Mapping[int, int]] = {}
 """All commands of a batch are for database 0."""
 
-PUT_OFF: Final = Error("BUSY earlier commands were too much work; this one was not carried out, try again")
+DEFERRED: Final = Error("BUSY earlier commands were too much work; this one was not carried out, try again")
 """`handle_write` may return this very object for the last commands of an entry, if the others were much work. It must
-then leave out the same commands on every member. raftkv puts them into a later entry (`group/put_off.py`)."""
+then leave out the same commands on every member. raftkv puts them into a later entry (`group/deferral.py`)."""
+
+PUT_OFF: Final = DEFERRED
+"""Its name up to version 0.3.0."""
 
 
 class Origin(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """Names a member that has forwarded commands of its clients to the leader. This member answers them when it applies
-    the entry (`group/forwarding.py`).
+    the entry (`group/forwarding/forwarder.py`).
 
     life: a random number of the member, which is new after each start.
     number: the member's number for these commands.
@@ -141,7 +144,7 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
 
     time_ms: running time in milliseconds, chosen by the leader. It is never lower than in an earlier entry.
     seed: 63 random bits, chosen by the leader.
-    commands: each command is a list of words, its name first.
+    commands: each command is a list of arguments, its name first.
     databases: position in `commands` -> number of the database that the client has selected, if that is not 0. Nearly
         always empty.
     system: whether any of the commands is for raftkv's own replicated state (`group/system/machine.py`).
@@ -196,7 +199,7 @@ class Context:
     version: the machine version (`StateMachine.version`) that all members have as of this entry. If a new version
         changes what a command does, apply the change only from that version on. Otherwise an old log would lead to
         another state.
-    waiters: see `Batch`. Serve those whose command can be carried out now: before the first command of the batch, and
+    waiters: see `Batch`. Serve those whose command can be executed now: before the first command of the batch, and
         after each command. Leave the others alone, they go on waiting.
     wants_replies: False if no client waits for the replies on this member. This is the usual case on followers. The
         machine may then skip commands that only read, and its list of replies is ignored. This field differs between
@@ -273,7 +276,7 @@ class Context:
         """The 63 random bits of this entry, for a generator of your own."""
 
         self.origin = 0
-        """The ticket of the client whose command is being carried out, if this client wants to know which changes are
+        """The ticket of the client whose command is being executed, if this client wants to know which changes are
         its own (`machine/internal_commands.py`, ON_BEHALF). 0: any other client."""
 
         self.published: list[tuple[bytes, bytes, bool]] = []
@@ -409,14 +412,14 @@ class StateMachine(ABC):
     until all members have the new version."""
 
     commands: Mapping[bytes, Command]
-    """Command name -> its row. Make it with `command_table`."""
+    """Command name -> its spec. Make it with `command_table`."""
 
     has_transactions: ClassVar[bool] = False
-    """Whether the machine carries out the internal commands EXEC and WATCH (`redis/transactions.py`). Clients can then
+    """Whether the machine executes the internal commands EXEC and WATCH (`redis/transactions.py`). Clients can then
     use MULTI."""
 
     long_commands: ClassVar[Container[bytes]] = frozenset()
-    """Names, in lower case, of commands that may take long even if they have few words."""
+    """Names, in lower case, of commands that may take long even if they have few arguments."""
 
     evictor: Evictor | None = None
     """Chooses data to delete when memory is full. None: the machine never deletes data by itself."""
@@ -471,12 +474,12 @@ class StateMachine(ABC):
 
     def may_grow(self, argv: list[bytes]) -> bool:
         """Whether a command may take more memory. The leader refuses such commands while the memory is full."""
-        row = self.commands.get(argv[0].lower()) if argv else None
-        return row is not None and "denyoom" in row.flags
+        spec = self.commands.get(argv[0].lower()) if argv else None
+        return spec is not None and "denyoom" in spec.flags
 
     @abstractmethod
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
-        """Carry out the commands of a committed entry, and return one reply for each. This is the only place where
+        """Execute the commands of a committed entry, and return one reply for each. This is the only place where
         commands may change the state. Ask for effects with `context.add_effect`.
 
         Every `argv` needs a reply, even an empty or malformed one, because a committed entry cannot be refused any

@@ -26,7 +26,7 @@ class WatchedTransaction(msgspec.Struct, array_like=True):
     """The argument of the internal command EXEC.
 
     databases: position in `commands` -> number of its database, if that is not 0.
-    watched: the transaction is carried out only if none of these keys has changed.
+    watched: the transaction is executed only if none of these keys has changed.
     """
 
     commands: list[list[bytes]]
@@ -53,7 +53,7 @@ ON_BEHALF: Final = b"ONBEHALF"
 
 
 def on_behalf_command(ticket: int, argv: list[bytes]) -> list[bytes]:
-    """Make the internal command that carries `argv` out on behalf of the client with this ticket (`Context.origin`).
+    """Make the internal command that executes `argv` on behalf of the client with this ticket (`Context.origin`).
     Its reply is the reply to `argv`. The machine knows it from the version `Changes.knows_origins_since` on."""
     return [ON_BEHALF, b"%d" % ticket, *argv]
 
@@ -64,7 +64,7 @@ LIMITED: Final = b"LIMITED"
 def limited_command(rights: bytes, argv: list[bytes]) -> list[bytes]:
     """Make the internal command that runs a script with the rights of its user. Its reply is the reply to `argv`.
 
-    rights: the text of the user without passwords (`users/rules.py`). It stands in the log with the command, and not
+    rights: the text of the user without passwords (`acl/rules.py`). It stands in the log with the command, and not
         only the name of the user: so every member decides alike, whatever it knows of the users, and the state machine
         need not know them.
     """
@@ -79,7 +79,7 @@ def as_sent(argv: list[bytes]) -> list[bytes]:
 
 
 def commands_in(argv: list[bytes]) -> list[list[bytes]]:
-    """Return the commands that `argv` carries out, as their client has sent them: those of a transaction, or else
+    """Return the commands that `argv` executes, as their client has sent them: those of a transaction, or else
     `argv` itself."""
     return list(map(as_sent, prepared_in(argv)[0]))
 
@@ -101,14 +101,14 @@ def prepared_in(argv: list[bytes], db: int = 0) -> tuple[list[list[bytes]], dict
 CONFIGURE: Final = b"CONFIGURE"
 
 
-def setting_word(value: int | bytes) -> bytes:
+def setting_arg(value: int | bytes) -> bytes:
     """Spell the value of a replicated setting of the machine."""
     return value if isinstance(value, bytes) else b"%d" % value
 
 
 def configure_command(changes: Mapping[str, int | bytes]) -> list[bytes]:
     """Make the internal command that changes replicated settings of the machine. Its reply is OK."""
-    return [CONFIGURE, *(word for name, value in changes.items() for word in (name.encode(), setting_word(value)))]
+    return [CONFIGURE, *(arg for name, value in changes.items() for arg in (name.encode(), setting_arg(value)))]
 
 
 WATCHED_KEYS_MAX: Final = 16_384
@@ -121,7 +121,7 @@ SETTINGS: Final = b"RAFT.SETTINGS"
 
 def settings_command(texts: Mapping[str, str]) -> list[bytes]:
     """Make the internal command that puts values of shared settings into the log. Its reply is the entry's index."""
-    return [SETTINGS, *(word.encode() for pair in texts.items() for word in pair)]
+    return [SETTINGS, *(arg.encode() for pair in texts.items() for arg in pair)]
 
 
 USERS: Final = b"RAFT.USERS"
@@ -137,7 +137,7 @@ def users_command(index: int, texts: Mapping[bytes, bytes], *, replaces_all: boo
     replaces_all: all other users are deleted.
     """
     mode = b"REPLACE" if replaces_all else b"CHANGE"
-    return [USERS, b"%d" % index, mode, *(word for pair in texts.items() for word in pair)]
+    return [USERS, b"%d" % index, mode, *(arg for pair in texts.items() for arg in pair)]
 
 
 EVICT: Final = b"EVICT"

@@ -1,4 +1,4 @@
-"""Measures commands: how often they are carried out, how long they take, and which errors they get.
+"""Measures commands: how often they are executed, how long they take, and which errors they get.
 
 A member has one `Meter`. INFO, SLOWLOG and /metrics show its figures. They are not a part of the state.
 
@@ -9,7 +9,7 @@ would make the GETs beside it look slow::
     begin  |  GET a   GET b   begin_long  KEYS *  end_long   GET c  |  end
               '-------------- 3 equal shares ---------------'
 
-Only commands for somebody who waits for the reply are counted. The other members carry out the same writes without
+Only commands for somebody who waits for the reply are counted. The other members execute the same writes without
 measuring them one by one.
 """
 
@@ -30,17 +30,17 @@ from raftkv.machine.internal_commands import as_sent
 T = TypeVar("T")
 
 ERROR_KINDS_MAX: Final = 128
-"""Scripts can make errors with any first word. Further ones count as OTHER_ERRORS."""
+"""Scripts can make errors with any first argument. Further ones count as OTHER_ERRORS."""
 
 OTHER_ERRORS: Final = "OTHER"
 ERROR_KIND_LENGTH_MAX: Final = 30
-"""An error whose first word is longer counts as ERR, as in Redis."""
+"""An error whose first argument is longer counts as ERR, as in Redis."""
 
 LONG_NS_MIN: Final = 20_000
 """A command that might have taken long, but has not, is measured together with others."""
 
 LONG_MAX: Final = 1000
-"""So many long commands are counted one by one, among those that are carried out together."""
+"""So many long commands are counted one by one, among those that are executed together."""
 
 NEVER_NS: Final = 1 << 62
 """A limit for long durations that none reaches."""
@@ -68,7 +68,7 @@ _name_of: Final = itemgetter(0)
 @has_compiled
 def common_name(commands: Sequence[list[bytes]], replies: Iterable[Reply]) -> bytes | None:
     """Return the name that all these commands have. None: they have several names, or a reply is an error. Raises
-    IndexError if a command has no words."""
+    IndexError if a command has no arguments."""
     names = set(map(_name_of, commands))
     return names.pop() if len(names) == 1 and Error not in map(type, replies) else None
 
@@ -148,7 +148,7 @@ def _tally(items: Iterable[T]) -> dict[T, int]:
 class CommandFigures:
     """The figures of one command.
 
-    durations: one for each time that it was carried out.
+    durations: one for each time that it was executed.
     failed: how often the reply was an error. rejected: how often it was refused before it could begin.
     """
 
@@ -188,7 +188,7 @@ class Meter:
     events: the durations of EVENTS. on_long_event: called with each that has taken `long_event_ns_min` or longer.
     on_raised: called with the exceptions that `contained` has caught, and with the name of the work.
     longest_ns: the longest time that commands have taken together, since somebody set this to 0.
-    errors: first word of an error reply -> how often it was sent.
+    errors: first argument of an error reply -> how often it was sent.
     expired_keys, evicted_keys: how many keys were removed because their time was over, or to make room.
     expired_fields: how many fields of hashes were removed because their time was over.
     keys_found, keys_missing: how often a read has looked up a key that was there, or was not there. Reads of a single
@@ -197,7 +197,7 @@ class Meter:
 
     def __init__(self, clock_ns: Callable[[], int] = lambda: 0) -> None:
         self._clock_ns = clock_ns
-        self._rows: Mapping[bytes, Command] = {}
+        self._specs: Mapping[bytes, Command] = {}
         self._long: list[tuple[list[bytes], int]] | None = None
         """The long commands among those that are being measured. None: nothing is being measured."""
 
@@ -213,9 +213,9 @@ class Meter:
         self.on_raised: Callable[[str, Exception], None] = lambda _work, _error: None
         self.reset()
 
-    def know(self, rows: Mapping[bytes, Command]) -> None:
+    def know(self, specs: Mapping[bytes, Command]) -> None:
         """Tell which commands there are. Commands with subcommands are then counted by subcommand."""
-        self._rows = rows
+        self._specs = specs
 
     def reset(self) -> None:
         """Begin anew (CONFIG RESETSTAT)."""
@@ -228,7 +228,7 @@ class Meter:
         self.keys_found = self.keys_missing = 0
 
     def calls_of(self, names: Iterable[str]) -> int:
-        """Return how often these commands were carried out, together."""
+        """Return how often these commands were executed, together."""
         return sum(self.commands[name].durations.count for name in names if name in self.commands)
 
     def contained(self, work: str) -> _Contained:
@@ -237,7 +237,7 @@ class Meter:
         rule one such setting could end all members, again at each start."""
         return _Contained(self, work)
 
-    # ---- commands that are carried out together
+    # ---- commands that are executed together
 
     def begin(self) -> Mark:
         """Begin to measure commands. Give the result to `end`."""
@@ -247,7 +247,7 @@ class Meter:
     def end(
         self, mark: Mark, commands: Sequence[list[bytes]], replies: Iterable[Reply] = (), *, among: int = 0
     ) -> None:
-        """The commands are carried out, and these are the replies. `among`: how many commands there were in all, if
+        """The commands are executed, and these are the replies. `among`: how many commands there were in all, if
         others are not counted here. Hot: once for each log entry and read round."""
         duration_ns = self._clock_ns() - mark[1]
         if duration_ns > self.longest_ns:
@@ -270,7 +270,7 @@ class Meter:
             return  # an empty command, from a faulty member. It must not stop the members that find it in the log
 
     def end_transaction(self, mark: Mark, commands: Sequence[list[bytes]], replies: Sequence[Reply]) -> None:
-        """Like `end`, for the commands inside an EXEC. To count a few commands takes as long as to carry them out. So
+        """Like `end`, for the commands inside an EXEC. To count a few commands takes as long as to execute them. So
         those of all transactions in a log entry are counted together, by the `end` of the commands around them."""
         duration_ns = self._clock_ns() - mark[1]
         if self._long or duration_ns >= self.slow_ns_min or mark[0] is None:
@@ -309,7 +309,8 @@ class Meter:
             for argv in short:
                 self._tell_slow(argv, share_ns)
         elif duration_ns >= self.slow_ns_min:
-            # Perhaps one of them has very many words, such as a long MSET. Then nearly all the time was for that one.
+            # Perhaps one of them has very many arguments, such as a long MSET. Then nearly all the time was for that
+            # one.
             longest = max(short, key=len)
             if 2 * len(longest) > sum(map(len, short)):
                 self._tell_slow(longest, duration_ns)
@@ -331,12 +332,12 @@ class Meter:
         """Return the figures of the command `argv`."""
         argv = as_sent(argv)
         spelled = argv[0]
-        row = self._rows.get(spelled) or self._rows.get(spelled.lower())
-        name = spelled.lower().decode("utf-8", "replace") if row is None else row.meant(argv).name
+        spec = self._specs.get(spelled) or self._specs.get(spelled.lower())
+        name = spelled.lower().decode("utf-8", "replace") if spec is None else spec.meant(argv).name
         figures = self.commands.get(name)
         if figures is None:
             figures = self.commands[name] = CommandFigures()
-        if not (row is not None and row.subcommands) and spelled in (spelled.lower(), spelled.upper()):
+        if not (spec is not None and spec.subcommands) and spelled in (spelled.lower(), spelled.upper()):
             self._known[spelled] = figures  # other spellings could fill the memory
         return figures
 
@@ -394,7 +395,7 @@ class Meter:
     def reject(self, argv: list[bytes], error: Error) -> None:
         """Count a command that was refused, and its error reply."""
         self.count_error(error)
-        row = self._rows.get(argv[0].lower()) if argv else None
-        if row is None or (row.subcommands and (len(argv) < 2 or row.subcommand(argv[1]) is None)):
+        spec = self._specs.get(argv[0].lower()) if argv else None
+        if spec is None or (spec.subcommands and (len(argv) < 2 or spec.subcommand(argv[1]) is None)):
             return  # names that clients have made up would fill the memory
         self.figures_of(argv).rejected += 1

@@ -21,7 +21,7 @@ class RegisterMachine(StateMachine):
 
     def __init__(self) -> None:
         self.value: bytes | None = None
-        self.commands = command_table(_ROWS)
+        self.commands = command_table(_SPECS)
 
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         return [self._answer(argv) for argv in commands]
@@ -43,10 +43,10 @@ class RegisterMachine(StateMachine):
         return b"none" if self.value is None else b"some" + self.value
 
     def _answer(self, argv: list[bytes]) -> Reply:
-        row = self.commands.get(argv[0].lower()) if argv else None
-        if row is None:
+        spec = self.commands.get(argv[0].lower()) if argv else None
+        if spec is None:
             return unknown_command(argv)
-        return row.handler(self, argv) if len(argv) == row.arity else wrong_arity(row.name)
+        return spec.handler(self, argv) if len(argv) == spec.arity else wrong_arity(spec.name)
 
 
 def _set(machine: RegisterMachine, argv: list[bytes]) -> Reply:
@@ -58,7 +58,7 @@ def _get(machine: RegisterMachine, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return machine.value
 
 
-_ROWS = (
+_SPECS = (
     Command(name="set", arity=2, kind=Kind.WRITE, handler=_set, flags=("write",), summary="Writes the value"),
     Command(name="get", arity=1, kind=Kind.READ, handler=_get, flags=("readonly",), summary="Reads the value"),
     Command(name="dirtyget", arity=1, kind=Kind.DIRTY, handler=_get, flags=("readonly",), summary="Reads, maybe stale"),

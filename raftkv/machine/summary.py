@@ -17,12 +17,12 @@ COMMANDS_MAX: Final = 20
 
 
 def summary(commands: Sequence[list[bytes]], machine: StateMachine | None) -> list[str]:
-    """Return one text for each command. `machine` is needed to know which words are keys; without it no keys are
+    """Return one text for each command. `machine` is needed to know which arguments are keys; without it no keys are
     shown."""
     if machine is not None:
         commands = [inner for argv in commands for inner in machine.commands_in(argv)]
-    rows = {} if machine is None else machine.commands
-    texts = [_text(argv, rows) for argv in commands[:COMMANDS_MAX]]
+    specs = {} if machine is None else machine.commands
+    texts = [_text(argv, specs) for argv in commands[:COMMANDS_MAX]]
     rest = Counter(_name(argv) for argv in commands[COMMANDS_MAX:])
     if rest:
         names = ", ".join(f"{name} {count} times" for name, count in rest.most_common(COMMANDS_MAX))
@@ -30,12 +30,12 @@ def summary(commands: Sequence[list[bytes]], machine: StateMachine | None) -> li
     return texts
 
 
-def _text(argv: list[bytes], rows: Mapping[bytes, Command]) -> str:
+def _text(argv: list[bytes], specs: Mapping[bytes, Command]) -> str:
     size = f"({len(argv)} words, {sum(map(len, argv))} bytes)"
-    row = rows.get(argv[0].lower()) if argv else None
-    if row is None or not 0 < row.keys[0] < len(argv):
+    spec = specs.get(argv[0].lower()) if argv else None
+    if spec is None or not 0 < spec.keys[0] < len(argv):
         return f"{_name(argv)} {size}"
-    key = printable(argv[row.keys[0]])
+    key = printable(argv[spec.keys[0]])
     if len(key) > KEY_CHARACTERS_MAX:
         key = f"{key[:KEY_CHARACTERS_MAX]}..."
     return f"{_name(argv)} {key} {size}"

@@ -1,7 +1,7 @@
 """What a machine may offer so that clients can wait, as with BLPOP (`StateMachine.waiting_part`).
 
-The row of such a command has `wait_ms`. The machine serves the clients that an entry names (`Context.waiters`,
-`Context.serve`). `tests/clients/test_events.py` has a small example.
+The spec of such a command has `wait_ms`. The machine serves the clients that an entry names (`Context.waiters`,
+`Context.serve`). `tests/frontend/test_events.py` has a small example.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from raftkv.commands.replies import Reply
 
 
 class Waiter(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A client whose command waits until it can be carried out, such as BLPOP on an empty list.
+    """A client whose command waits until it can be executed, such as BLPOP on an empty list.
 
     ticket: names the client in the whole cluster (`Context.serve`).
     database: the number of the database that the client has selected.
@@ -45,7 +45,7 @@ class Waiting:
         return b""
 
     def can_serve(self, waiter: Waiter) -> bool:
-        """Whether the command of this waiting client could be carried out in the present state."""
+        """Whether the command of this waiting client could be executed in the present state."""
         return False
 
     def due_ms(self, waiter: Waiter) -> int | None:

@@ -5,7 +5,7 @@
     values       a key of such a file as commands
     carrier      carry commands to a cluster: in order, and each exactly once
     loading      load a whole RDB file into a cluster
-    applying     load a copy, and carry out the commands that came after it
+    applying     load a copy, and execute the commands that came after it
     append_only  read copy and commands from the append-only files of a Redis
     source       the connection to a running Redis, as its replica
     following    apply what this Redis does, until applications switch over

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple, cast
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.errors import YourFault
-from raftkv.migration.applying import Applier
+from raftkv.migration.applying import ImportWriter
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source_file import map_file
 from raftkv.storage import text_files
@@ -50,7 +50,7 @@ class AppendOnlyFiles(NamedTuple):
     commands: list[tuple[str, int]]
     left_bytes: int
 
-    async def carry_out(self, applier: Applier, source: str, on_bytes: Callable[[int], object]) -> None:
+    async def execute(self, applier: ImportWriter, source: str, on_bytes: Callable[[int], object]) -> None:
         """Give the cluster the same data. `on_bytes` is called as by `Loader`. Raises YourFault and NotDone."""
         if self.copy is None:
             await applier.clear()
@@ -106,8 +106,8 @@ def _named_by(manifest: Path) -> list[Path]:
         raise YourFault(f"{manifest} cannot be read: {error.strerror}") from error
     found = []
     for line in lines:
-        words = split_arguments(line) or []
-        about = dict(zip(words[::2], words[1::2], strict=False))
+        args = split_arguments(line) or []
+        about = dict(zip(args[::2], args[1::2], strict=False))
         name, number, kind = (about.get(each, b"") for each in (b"file", b"seq", b"type"))
         if name and kind in (b"b", b"i"):  # there may also be old files, which wait for their deletion
             found.append((kind, parse_integer(number) or 0, manifest.parent / os.fsdecode(name)))

@@ -1,7 +1,7 @@
 """Give a cluster the data of one Redis: first a copy of everything, then the commands that came after it.
 
 The commands come from a running Redis (`following.py`), or from its append-only files (`append_only.py`). They are
-carried out in their order. The state of the import (`Position`) is stored with them, so each is carried out exactly
+executed in their order. The state of the import (`Position`) is stored with them, so each is executed exactly
 once.
 
 The source decides when keys and fields expire (deadlines.py).
@@ -22,14 +22,14 @@ import msgspec
 
 from raftkv.commands.keys import keys_of
 from raftkv.errors import CommandError, NotDone, YourFault
-from raftkv.migration.carrier import STATE_KEY, Carrier, Position, Step
+from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position
 from raftkv.migration.deadlines import SLEEP_MS, WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, asleep, with_sleeping_deadlines
 from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_STEPS_MAX, Loader, Report
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import key_counts
 from raftkv.redis.registry import COMMANDS
-from raftkv.wire.words import NOTHING_YET
+from raftkv.wire.arguments import NOTHING_YET
 
 TRANSACTION_STEPS_MAX: Final = 50_000
 """A transaction of the source stays one transaction, unless it has more commands than this."""
@@ -76,11 +76,11 @@ async def position_to_apply(carrier: Carrier, source: str, *, replace: bool) -> 
     return Position(source=source)
 
 
-class Applier:
-    """Carries out what comes from one source.
+class ImportWriter:
+    """Executes what comes from one source.
 
     report: what became of the copy's keys, and what was left out since then.
-    commands: how many commands of the source were carried out.
+    commands: how many commands of the source were executed.
     is_in_transaction: whether the newest transaction has no end yet.
     """
 
@@ -94,7 +94,7 @@ class Applier:
         """Delete all data of the cluster, and begin anew."""
         self._position = Position(source=self._position.source)
         self._begin_reading()
-        steps = [Step(0, words, self._position) for words in ([b"FLUSHALL"], [b"FUNCTION", b"FLUSH"])]
+        steps = [ImportCommand(0, args, self._position) for args in ([b"FLUSHALL"], [b"FUNCTION", b"FLUSH"])]
         await self._carrier.carry(steps)
 
     async def load(self, file: RdbFile, history: str, offset: int, on_bytes: Callable[[int], object]) -> None:
@@ -110,9 +110,9 @@ class Applier:
     def _begin_reading(self) -> None:
         self._reader = hiredis.Reader(notEnoughData=NOTHING_YET)
         self._read = self._position
-        """The position after the newest command that was read. Those in `_steps` are not carried out yet."""
+        """The position after the newest command that was read. Those in `_steps` are not executed yet."""
 
-        self._steps: list[Step] = []
+        self._steps: list[ImportCommand] = []
         self._before_transaction = 0
         """How many of them came before the newest MULTI."""
 
@@ -120,61 +120,61 @@ class Applier:
         self.is_in_transaction = False
 
     async def apply(self, data: bytes, history: str) -> None:
-        """Carry out the commands in `data`. The last one may be incomplete. A transaction waits for its end."""
+        """Execute the commands in `data`. The last one may be incomplete. A transaction waits for its end."""
         self._reader.feed(data)
-        while (words := self._next_command()) is not None:
-            self._take(words, history)
+        while (args := self._next_command()) is not None:
+            self._take(args, history)
             is_full = len(self._steps) >= BATCH_STEPS_MAX or self._bytes >= BATCH_BYTES_MAX
             if is_full and (not self.is_in_transaction or len(self._steps) >= TRANSACTION_STEPS_MAX):
-                await self._carry_out()
+                await self._execute()
         if not self.is_in_transaction:
-            await self._carry_out()
+            await self._execute()
 
     def _next_command(self) -> list[bytes] | None:
         """Return the next command, or None if it is not complete yet. Raises YourFault."""
         try:
-            words = self._reader.gets()
+            args = self._reader.gets()
         except hiredis.ProtocolError as error:
             raise YourFault(f"the source has sent something that is no command: {error}") from error
-        if words is NOTHING_YET:
+        if args is NOTHING_YET:
             return None
-        if not isinstance(words, list) or not words or any(type(word) is not bytes for word in words):
-            raise YourFault(f"the source has sent something that is no command: {str(words)[:100]}")
-        return words
+        if not isinstance(args, list) or not args or any(type(arg) is not bytes for arg in args):
+            raise YourFault(f"the source has sent something that is no command: {str(args)[:100]}")
+        return args
 
-    def _take(self, words: list[bytes], history: str) -> None:
+    def _take(self, args: list[bytes], history: str) -> None:
         """Read the next command."""
-        name, before = words[0].upper(), self._read
-        database = int(words[1]) if name == b"SELECT" else before.database
-        offset = before.offset + _command_bytes(words)
+        name, before = args[0].upper(), self._read
+        database = int(args[1]) if name == b"SELECT" else before.database
+        offset = before.offset + _command_bytes(args)
         read = self._read = Position(None, before.source, history, offset, database, before.again)
         if name in (b"MULTI", b"EXEC"):
             self.is_in_transaction = name == b"MULTI"
             self._before_transaction = len(self._steps)
         elif name not in _NOT_FOR_US:
-            commands = as_known(words)
-            if name == b"SWAPDB" and b"0" in words:  # it would move our own key, too
-                self._steps.append(Step(0, [b"DEL", STATE_KEY], before))
+            commands = as_known(args)
+            if name == b"SWAPDB" and b"0" in args:  # it would move our own key, too
+                self._steps.append(ImportCommand(0, [b"DEL", STATE_KEY], before))
             date_ms = int(time.time() * 1000)
             for number, each in enumerate(commands, 1):  # the last one completes the command of the source
                 position = read if number == len(commands) else before
-                self._steps.append(Step(database, with_sleeping_deadlines(each, date_ms), position))
-            self._bytes += sum(map(len, words))
+                self._steps.append(ImportCommand(database, with_sleeping_deadlines(each, date_ms), position))
+            self._bytes += sum(map(len, args))
 
     async def leave_out_transaction(self) -> None:
-        """Nothing more comes, so the newest transaction may have no end. Carry out what came before."""
+        """Nothing more comes, so the newest transaction may have no end. Execute what came before."""
         if self.is_in_transaction:
             del self._steps[self._before_transaction :]
-            await self._carry_out()
+            await self._execute()
 
-    async def _carry_out(self) -> None:
-        """Carry out everything that was read."""
+    async def _execute(self) -> None:
+        """Execute everything that was read."""
         steps, self._steps, self._bytes, self._before_transaction = self._steps, [], 0, 0
         again: dict[bytes, None] = dict.fromkeys(self._read.again)
         for step, outcome in zip(steps, await self._carrier.carry(steps), strict=True):
             if isinstance(outcome, CommandError):
-                keys, reason = _keys(step.words), _reason(step.words, outcome)
-            elif again and (keys := _keys(step.words, read_from=again)):
+                keys, reason = _keys(step.args), _reason(step.args, outcome)
+            elif again and (keys := _keys(step.args, read_from=again)):
                 reason = _NOT_AGAIN
             else:
                 continue
@@ -194,7 +194,7 @@ class Applier:
 
     async def _store(self, position: Position) -> None:
         """Only store the position."""
-        await self._carrier.carry([Step(0, [b"EXISTS", STATE_KEY], position)])
+        await self._carrier.carry([ImportCommand(0, [b"EXISTS", STATE_KEY], position)])
 
     async def finish(self) -> None:
         """Wake all deadlines, and end the import. Applications may use the cluster meanwhile."""
@@ -230,7 +230,7 @@ class Applier:
             scans = [("HSCAN", key, cursor, "COUNT", _WAKE_FIELDS) for key, cursor in cursors.items()]
             pages = dict(zip(cursors, await self._ask(database, scans), strict=True))
             cursors = {key: cursor for key, (cursor, _) in pages.items() if cursor != b"0"}
-            named = {key: words[::2] for key, (_, words) in pages.items() if words}
+            named = {key: args[::2] for key, (_, args) in pages.items() if args}
             questions = [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields) for key, fields in named.items()]
             found = zip(named, map(_sleeping, named.values(), await self._ask(database, questions)), strict=True)
             scripts = [[b"EVAL", WAKE_FIELDS_SCRIPT, b"1", key, *sleeping] for key, sleeping in found if sleeping]
@@ -240,7 +240,7 @@ class Applier:
         return (await self._carrier.ask(("SELECT", database), *questions, ("SELECT", 0)))[1:-1]
 
     async def _correct(self, database: int, scripts: list[list[bytes]]) -> None:
-        for outcome in await self._carrier.carry([Step(database, words, self._position) for words in scripts]):
+        for outcome in await self._carrier.carry([ImportCommand(database, args, self._position) for args in scripts]):
             if isinstance(outcome, CommandError):
                 raise NotDone(f"the times to live cannot be corrected: {outcome}")
 
@@ -249,24 +249,24 @@ def _sleeping(names: list[bytes], deadlines: list[int]) -> list[bytes]:
     return [name for name, deadline_ms in zip(names, deadlines, strict=True) if deadline_ms >= SLEEP_MS]
 
 
-def _keys(words: list[bytes], read_from: Container[bytes] | None = None) -> list[bytes]:
+def _keys(args: list[bytes], read_from: Container[bytes] | None = None) -> list[bytes]:
     """Return the keys of a command. With `read_from`: only if it reads one of these keys."""
-    row = COMMANDS.get(words[0].lower())
-    if row is None:
-        return words[1:2]  # almost all commands begin with their key
-    keys = keys_of(row.meant(words), words) or []
+    spec = COMMANDS.get(args[0].lower())
+    if spec is None:
+        return args[1:2]  # almost all commands begin with their key
+    keys = keys_of(spec.meant(args), args) or []
     if read_from is not None and not any(key in read_from and "access" in flags for key, flags in keys):
         return []
     return [key for key, _ in keys]
 
 
-def _reason(words: list[bytes], error: CommandError) -> str:
+def _reason(args: list[bytes], error: CommandError) -> str:
     """Return the name of a refused command and its error, without its arguments."""
-    name, problem = words[0].decode(errors="replace").upper()[:40], str(error).partition(", with args")[0][:100]
+    name, problem = args[0].decode(errors="replace").upper()[:40], str(error).partition(", with args")[0][:100]
     return f"refused command {name}: {problem}"
 
 
-def _command_bytes(words: list[bytes]) -> int:
+def _command_bytes(args: list[bytes]) -> int:
     """Return how many bytes a command takes in the stream. Redis always writes it in the same form."""
-    lengths = [len(word) for word in words]
-    return len(b"*%d\r\n" % len(words)) + sum(lengths) + sum([len(b"$%d\r\n\r\n" % length) for length in lengths])
+    lengths = [len(arg) for arg in args]
+    return len(b"*%d\r\n" % len(args)) + sum(lengths) + sum([len(b"$%d\r\n\r\n" % length) for length in lengths])

@@ -4,12 +4,12 @@ The commands of a batch are one transaction. Its last command stores how far the
 batch stores another text. The connection watches the key before it reads it, so the transaction fails if anybody has
 changed it since. After any failure, the key tells what has happened:
 
-    the text of this batch         the batch was carried out
+    the text of this batch         the batch was executed
     the text of the batch before   it was not. If it still comes, the next attempt fails, and we look again
     anything else                  another import has taken over
 
 Exactly-once sessions (docs/exactly-once.md) do not suffice here: they number single commands. A command that has to be
-repeated would be carried out after commands that should follow it.
+repeated would be executed after commands that should follow it.
 
 The key also survives this process. So the next one knows where to go on.
 """
@@ -64,11 +64,11 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True):
     is_ending: bool = False
 
 
-class Step(NamedTuple):
+class ImportCommand(NamedTuple):
     """One command, and how far the import is after it."""
 
     database: int
-    words: list[bytes]
+    args: list[bytes]
     position: Position
 
 
@@ -81,7 +81,7 @@ class State(msgspec.Struct):
 
 
 class Unanswered:
-    """Stands for the reply to a command that was certainly carried out, but whose reply was lost."""
+    """Stands for the reply to a command that was certainly executed, but whose reply was lost."""
 
 
 UNANSWERED: Final = Unanswered()
@@ -129,8 +129,8 @@ class Carrier:
             except (NotDone, OutcomeUnknown) as error:
                 await self._pause(error, until_s)
 
-    async def carry(self, steps: Sequence[Step]) -> list[Outcome]:
-        """Carry out commands, and return the outcome of each. Raises NotDone if the cluster takes no commands, and
+    async def carry(self, steps: Sequence[ImportCommand]) -> list[Outcome]:
+        """Execute commands, and return the outcome of each. Raises NotDone if the cluster takes no commands, and
         YourFault if another import has begun."""
         if not steps:
             return []
@@ -166,8 +166,8 @@ class Carrier:
                 ) from error
             self._databases.add(number)
 
-    async def _commit(self, steps: Sequence[Step], state: bytes | None) -> list[Outcome] | _Refusal:
-        """Carry out a transaction that leaves `state` in STATE_KEY."""
+    async def _commit(self, steps: Sequence[ImportCommand], state: bytes | None) -> list[Outcome] | _Refusal:
+        """Execute a transaction that leaves `state` in STATE_KEY."""
         transaction, places = _transaction(steps, state)
         until_s, refusal = self._patience(), None
         while True:
@@ -246,7 +246,7 @@ class _Refusal(NamedTuple):
     whole: CommandError
 
 
-def _transaction(steps: Sequence[Step], state: bytes | None) -> tuple[list[Command], list[int]]:
+def _transaction(steps: Sequence[ImportCommand], state: bytes | None) -> tuple[list[Command], list[int]]:
     """Return the commands of a transaction and the next WATCH, and the places of the steps among EXEC's replies."""
     commands: list[Command] = []
     places: list[int] = []
@@ -254,7 +254,7 @@ def _transaction(steps: Sequence[Step], state: bytes | None) -> tuple[list[Comma
         commands.append(("SELECT", database))
         for step in group:
             places.append(len(commands))
-            commands.append(step.words)
+            commands.append(step.args)
     end: Command = ("DEL", STATE_KEY) if state is None else ("SET", STATE_KEY, state)
     return [("MULTI",), *commands, ("SELECT", 0), end, ("EXEC",), ("WATCH", STATE_KEY)], places
 

@@ -48,7 +48,7 @@ _EXPIRE: Final = {b"EXPIRE": (1000, True), b"PEXPIRE": (1, True), b"EXPIREAT": (
 _SETEX: Final = {b"SETEX": 1000, b"PSETEX": 1}
 _OPTIONS: Final = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 """Word -> (milliseconds in one unit, whether the time counts from now). Redis before 7.0 sends times that count from
-now. As its replicas do, we take the moment at which the command is carried out."""
+now. As its replicas do, we take the moment at which the command is executed."""
 
 
 def asleep(deadline_ms: int) -> int:
@@ -56,37 +56,37 @@ def asleep(deadline_ms: int) -> int:
     return min(deadline_ms, SLEEP_MS - 1) + SLEEP_MS
 
 
-def with_sleeping_deadlines(words: list[bytes], date_ms: int) -> list[bytes]:
-    """Return a command of the source as we carry it out. `date_ms`: now."""
-    name = words[0].upper()
-    if name in _EXPIRE and len(words) > 2:
-        return [b"PEXPIREAT", words[1], _moved(words[2], _EXPIRE[name], date_ms), *words[3:]]
-    if name[:1] == b"H" and name[1:] in _EXPIRE and len(words) > 2:
-        return [b"HPEXPIREAT", words[1], _moved(words[2], _EXPIRE[name[1:]], date_ms), *words[3:]]
-    if name in _SETEX and len(words) == 4:
-        return [b"SET", words[1], words[3], b"PXAT", _moved(words[2], (_SETEX[name], True), date_ms)]
+def with_sleeping_deadlines(args: list[bytes], date_ms: int) -> list[bytes]:
+    """Return a command of the source as we execute it. `date_ms`: now."""
+    name = args[0].upper()
+    if name in _EXPIRE and len(args) > 2:
+        return [b"PEXPIREAT", args[1], _moved(args[2], _EXPIRE[name], date_ms), *args[3:]]
+    if name[:1] == b"H" and name[1:] in _EXPIRE and len(args) > 2:
+        return [b"HPEXPIREAT", args[1], _moved(args[2], _EXPIRE[name[1:]], date_ms), *args[3:]]
+    if name in _SETEX and len(args) == 4:
+        return [b"SET", args[1], args[3], b"PXAT", _moved(args[2], (_SETEX[name], True), date_ms)]
     if name in (b"SET", b"GETEX", b"HSETEX", b"HGETEX"):
-        for place in _places_of_options(name, words):
-            option = words[place].upper()
+        for place in _places_of_options(name, args):
+            option = args[place].upper()
             if option in _OPTIONS:
-                deadline = _moved(words[place + 1], _OPTIONS[option], date_ms)
-                return [*words[:place], b"PXAT", deadline, *words[place + 2 :]]
-    if name in (b"RESTORE", b"RESTORE-ASKING") and len(words) > 3:
-        options = [word.upper() for word in words[4:]]
-        payload = _with_sleeping_fields(words[3])
-        if words[2] == b"0":
-            return [b"RESTORE", *words[1:3], payload, *words[4:]]
-        deadline = _moved(words[2], (1, b"ABSTTL" not in options), date_ms)
-        return [b"RESTORE", words[1], deadline, payload, *(each for each in options if each != b"ABSTTL"), b"ABSTTL"]
-    return words
+                deadline = _moved(args[place + 1], _OPTIONS[option], date_ms)
+                return [*args[:place], b"PXAT", deadline, *args[place + 2 :]]
+    if name in (b"RESTORE", b"RESTORE-ASKING") and len(args) > 3:
+        options = [arg.upper() for arg in args[4:]]
+        payload = _with_sleeping_fields(args[3])
+        if args[2] == b"0":
+            return [b"RESTORE", *args[1:3], payload, *args[4:]]
+        deadline = _moved(args[2], (1, b"ABSTTL" not in options), date_ms)
+        return [b"RESTORE", args[1], deadline, payload, *(each for each in options if each != b"ABSTTL"), b"ABSTTL"]
+    return args
 
 
-def _places_of_options(name: bytes, words: list[bytes]) -> Iterator[int]:
+def _places_of_options(name: bytes, args: list[bytes]) -> Iterator[int]:
     """Yield where an option with a time may be. A field may have the name of such an option."""
     place = 3 if name == b"SET" else 2
-    while place < len(words) - 1:
-        if words[place].upper() == b"FIELDS":
-            place += 2 + max(0, parse_integer(words[place + 1]) or 0) * (2 if name == b"HSETEX" else 1)
+    while place < len(args) - 1:
+        if args[place].upper() == b"FIELDS":
+            place += 2 + max(0, parse_integer(args[place + 1]) or 0) * (2 if name == b"HSETEX" else 1)
         else:
             yield place
             place += 1

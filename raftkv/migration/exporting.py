@@ -258,7 +258,7 @@ class _LargeValue:
 
 
 class _ExpiringHash(_LargeValue):
-    """A hash of any size whose fields may have deadlines (rdb/expiring_hashes.py). Ended fields are left out."""
+    """A hash of any size whose fields may have deadlines (rdb/expiring_hashes.py). Expired fields are left out."""
 
     def __init__(self, type_number: int, meta: SnapshotMeta) -> None:
         super().__init__("hash")

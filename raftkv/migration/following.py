@@ -17,15 +17,15 @@ import msgspec
 import trio
 
 from raftkv.errors import YourFault
-from raftkv.migration.applying import Applier, key_counts_in
-from raftkv.migration.carrier import Carrier, Position, Step
+from raftkv.migration.applying import ImportWriter, key_counts_in
+from raftkv.migration.carrier import Carrier, ImportCommand, Position
 from raftkv.migration.deadlines import asleep
 from raftkv.migration.loading import Loader
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import CONNECTION_ERRORS, Copy, ReplicaLink, copy_keys
 
 
-class Follower(Applier):
+class Follower(ImportWriter):
     """Applies everything that a `ReplicaLink` receives.
 
     loaded_bytes, copy_bytes: how much of the copy is loaded. Both are 0 while none is being loaded.
@@ -95,7 +95,7 @@ class Follower(Applier):
                 return
             file.flush()
             databases = await key_counts_in(self._carrier)
-            await self._carrier.carry([Step(number, [b"UNLINK", *names], position) for number in databases])
+            await self._carrier.carry([ImportCommand(number, [b"UNLINK", *names], position) for number in databases])
             with RdbFile(file.name) as copy:
                 loader = Loader(copy, self._carrier, replace=True, deadline_of=asleep, position=position)
                 report = await loader.load(lambda _: None)
@@ -105,9 +105,9 @@ class Follower(Applier):
         self._advance(msgspec.structs.replace(position, again=()))
         await self._store(self._position)
 
-    def _take(self, words: list[bytes], history: str) -> None:
-        super()._take(words, history)
-        self._wants_answer |= words[0].upper() == b"REPLCONF"
+    def _take(self, args: list[bytes], history: str) -> None:
+        super()._take(args, history)
+        self._wants_answer |= args[0].upper() == b"REPLCONF"
 
     def _advance(self, position: Position) -> None:
         super()._advance(position)

@@ -16,8 +16,8 @@ import msgspec
 
 from raftkv.errors import CommandError
 from raftkv.migration import values
-from raftkv.migration.carrier import Carrier, Position, Step
-from raftkv.migration.rdb_file import WITHOUT_COPY, Key, Library, RdbFile, Record, Unknown
+from raftkv.migration.carrier import Carrier, ImportCommand, Position
+from raftkv.migration.rdb_file import WITHOUT_COPY, Key, RdbFile, RdbLibrary, Record, Unknown
 from raftkv.redis.rdb import Malformed
 
 BATCH_STEPS_MAX: Final = 500
@@ -76,7 +76,7 @@ class Loader:
         self.report = Report()
         self._file, self._carrier, self._replace = file, carrier, replace
         self._deadline_of, self._position = deadline_of, position
-        self._steps: list[Step] = []
+        self._steps: list[ImportCommand] = []
         self._records: list[tuple[str, bytes]] = []
         """(type, name) for each step."""
 
@@ -102,7 +102,7 @@ class Loader:
         elif isinstance(record, Unknown):
             lost = f"value of the unknown type {record.type_number}, and all keys behind it in the file"
             self.report.skip(f"{lost}. To get them, {WITHOUT_COPY}", record.name)
-        elif isinstance(record, Library):
+        elif isinstance(record, RdbLibrary):
             options = [b"REPLACE"] if self._replace else []
             self._add("function library", b"", 0, [b"FUNCTION", b"LOAD", *options, record.text])
         else:
@@ -119,19 +119,19 @@ class Loader:
             await self._load_in_parts(key, deadline_ms)
         else:
             try:
-                words = values.whole(self._file.data, key, deadline_ms, self._deadline_of, replace=self._replace)
+                args = values.whole(self._file.data, key, deadline_ms, self._deadline_of, replace=self._replace)
             except Malformed as error:
                 self.report.skip(f"{MALFORMED}: {error}", key.name)
             else:
-                if words is None:
+                if args is None:
                     self.report.skip(EXPIRED, key.name)
                 else:
-                    self._add(values.TYPE_NAMES[key.value.type_number], key.name, key.database, words)
+                    self._add(values.TYPE_NAMES[key.value.type_number], key.name, key.database, args)
 
-    def _add(self, type_name: str, name: bytes, database: int, words: list[bytes]) -> None:
-        self._steps.append(Step(database, words, self._position))
+    def _add(self, type_name: str, name: bytes, database: int, args: list[bytes]) -> None:
+        self._steps.append(ImportCommand(database, args, self._position))
         self._records.append((type_name, name))
-        self._bytes += sum(map(len, words))
+        self._bytes += sum(map(len, args))
 
     async def _flush(self) -> None:
         steps, records = self._steps, self._records
@@ -152,23 +152,23 @@ class Loader:
                 self.report.skip(EXISTS, key.name)
                 return
         half = msgspec.structs.replace(self._position, half=(key.database, key.name))
-        steps, size = [Step(key.database, [b"UNLINK", key.name], half)], 0
+        steps, size = [ImportCommand(key.database, [b"UNLINK", key.name], half)], 0
         try:
-            for words in values.parts(self._file.data, key, deadline_ms, self._deadline_of):
-                steps.append(Step(key.database, words, half))
-                size += sum(map(len, words))
+            for args in values.parts(self._file.data, key, deadline_ms, self._deadline_of):
+                steps.append(ImportCommand(key.database, args, half))
+                size += sum(map(len, args))
                 if len(steps) >= BATCH_STEPS_MAX or size >= BATCH_BYTES_MAX:
                     await self._carry_parts(steps)
                     steps, size = [], 0
             # The last step only tells that the key is complete.
-            await self._carry_parts([*steps, Step(key.database, [b"EXISTS", key.name], self._position)])
+            await self._carry_parts([*steps, ImportCommand(key.database, [b"EXISTS", key.name], self._position)])
         except Malformed as error:
             self.report.skip(f"{MALFORMED}: {error}", key.name)
-            await self._carrier.carry([Step(key.database, [b"UNLINK", key.name], self._position)])
+            await self._carrier.carry([ImportCommand(key.database, [b"UNLINK", key.name], self._position)])
         else:
             self.report.loaded[values.TYPE_NAMES[key.value.type_number]] += 1
 
-    async def _carry_parts(self, steps: list[Step]) -> None:
+    async def _carry_parts(self, steps: list[ImportCommand]) -> None:
         """Raises Malformed if a command is refused."""
         for outcome in await self._carrier.carry(steps):
             if isinstance(outcome, CommandError):
@@ -179,4 +179,4 @@ async def delete_half(carrier: Carrier, position: Position) -> None:
     """Delete the key that an interrupted import has left with only a part of its value."""
     if position.half is not None:
         database, name = position.half
-        await carrier.carry([Step(database, [b"UNLINK", name], Position())])
+        await carrier.carry([ImportCommand(database, [b"UNLINK", name], Position())])

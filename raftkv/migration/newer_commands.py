@@ -1,7 +1,7 @@
 """Frequent commands of newer servers, as commands that raftkv has.
 
-A server sends a command to its replicas only if it has changed something. So its conditions were true, and its words
-alone say what it did: ``SET key new IFEQ old`` did the same as ``SET key new``.
+A server sends a command to its replicas only if it has changed something. So its conditions were true, and its
+arguments alone say what it did: ``SET key new IFEQ old`` did the same as ``SET key new``.
 """
 
 from __future__ import annotations
@@ -10,13 +10,13 @@ from typing import Final
 
 from raftkv.commands.numbers import parse_integer
 
-Words = list[bytes]
+Arguments = list[bytes]
 
 _CONDITIONS: Final = {
     **dict.fromkeys((b"NX", b"XX", b"GET"), 1),
     **dict.fromkeys((b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"), 2),
 }
-"""Option -> how many words it takes. These options say when a command does something, or what it replies."""
+"""Option -> how many arguments it takes. These options say when a command does something, or what it replies."""
 
 
 _XADD_OPTIONS: Final = {
@@ -24,12 +24,12 @@ _XADD_OPTIONS: Final = {
     **dict.fromkeys((b"MAXLEN", b"MINID", b"LIMIT", b"IDMPAUTO"), 2),
     b"IDMP": 3,
 }
-"""Option -> how many words it takes, without ``~`` or ``=``."""
+"""Option -> how many arguments it takes, without ``~`` or ``=``."""
 
 
-def as_known(words: Words) -> list[Words]:
+def as_known(args: Arguments) -> list[Arguments]:
     """Return commands that do the same together. If there are several, they may be repeated."""
-    match [words[0].upper(), *words[1:]]:
+    match [args[0].upper(), *args[1:]]:
         case [b"SET", key, value, *options]:
             return [[b"SET", key, value, *_unconditional(options)]]
         case [b"MSETEX", count, *rest]:
@@ -37,25 +37,25 @@ def as_known(words: Words) -> list[Words]:
             options = _unconditional(rest[end:])
             return [[b"SET", *rest[at : at + 2], *options] for at in range(0, end, 2)]
         case [b"XADD", *_]:
-            return _without_producer(words)
+            return _without_producer(args)
         case [b"XIDMPRECORD", *_]:
             return []
-    return [words]
+    return [args]
 
 
-def _without_producer(words: Words) -> list[Words]:
+def _without_producer(args: Arguments) -> list[Arguments]:
     """Return an XADD without IDMP and IDMPAUTO, which do not go with the ID that the server has put in. The server also
     sends repeated messages. They still have ``*``, and have added nothing."""
-    kept, at = words[:2], 2
-    while at < len(words) - 1 and (size := _XADD_OPTIONS.get(words[at].upper(), 0)):
-        if not words[at].upper().startswith(b"IDMP"):
-            size += words[at + 1] in (b"~", b"=")
-            kept += words[at : at + size]
+    kept, at = args[:2], 2
+    while at < len(args) - 1 and (size := _XADD_OPTIONS.get(args[at].upper(), 0)):
+        if not args[at].upper().startswith(b"IDMP"):
+            size += args[at + 1] in (b"~", b"=")
+            kept += args[at : at + size]
         at += size
-    return [] if len(kept) < at and words[at : at + 1] == [b"*"] else [kept + words[at:]]
+    return [] if len(kept) < at and args[at : at + 1] == [b"*"] else [kept + args[at:]]
 
 
-def _unconditional(options: Words) -> Words:
+def _unconditional(options: Arguments) -> Arguments:
     """Return options without conditions."""
     kept, at = [], 0
     while at < len(options):

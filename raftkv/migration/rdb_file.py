@@ -105,13 +105,13 @@ class Key(NamedTuple):
     value: Value
 
 
-class Library(NamedTuple):
+class RdbLibrary(NamedTuple):
     """A function library."""
 
     text: bytes
 
 
-class Script(NamedTuple):
+class RdbScript(NamedTuple):
     """A script that clients may call with EVALSHA. Redis saved scripts up to version 6."""
 
     text: bytes
@@ -125,7 +125,7 @@ class Unknown(NamedTuple):
     type_number: int
 
 
-Record = Key | Library | Script | Unknown
+Record = Key | RdbLibrary | RdbScript | Unknown
 
 
 class RdbFile:
@@ -240,14 +240,14 @@ class RdbFile:
                 name, self.at = self._string()
                 content, self.at = self._string()
                 if name == b"lua":
-                    yield Script(content)
+                    yield RdbScript(content)
                 elif name == b"repl-stream-db":
                     self.stream_database = parse_integer(content) or 0
                 elif name in _NEWER and content == b"1":
                     self.newer = _NEWER[name]
             elif code == _FUNCTION:
                 text, self.at = self._string()
-                yield Library(text)
+                yield RdbLibrary(text)
             elif code == _MODULE_DATA:
                 walk = _ValueWalk(data, _length(data, self.at)[1])
                 walk.skip_lengths(2)

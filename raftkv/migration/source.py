@@ -304,25 +304,25 @@ class _Conversation:
         self._stream = stream
         self._rest = b""
 
-    async def send(self, *words: str | bytes) -> None:
+    async def send(self, *args: str | bytes) -> None:
         with time_limit(SILENCE_S_MAX, "nothing was accepted"):
-            await self._stream.send_all(hiredis.pack_command(words))  # type: ignore[arg-type]
+            await self._stream.send_all(hiredis.pack_command(args))  # type: ignore[arg-type]
 
-    async def ask(self, *words: str | bytes) -> str:
+    async def ask(self, *args: str | bytes) -> str:
         """Return a reply of one line, or a text. Raises YourFault for an error."""
-        return (await self.ask_bytes(*words)).decode(errors="replace")
+        return (await self.ask_bytes(*args)).decode(errors="replace")
 
-    async def ask_bytes(self, *words: str | bytes) -> bytes:
+    async def ask_bytes(self, *args: str | bytes) -> bytes:
         """The same for a text that may contain anything. A null is empty."""
-        await self.send(*words)
+        await self.send(*args)
         line = await self._line()
         if line.startswith("-"):
             if line.startswith(("-LOADING", "-NOMASTERLINK")):
                 raise trio.BrokenResourceError(line[1:])
             if line.startswith("-NOAUTH"):
                 raise YourFault("the source has a password. Write redis://USER:PASSWORD@HOST:PORT")
-            hint = f". {REFUSES_REPLICAS}" if words[0] in ("PSYNC", "REPLCONF") else ""
-            raise YourFault(f"the source has refused {words[0]!s}: {line[1:]}{hint}")
+            hint = f". {REFUSES_REPLICAS}" if args[0] in ("PSYNC", "REPLCONF") else ""
+            raise YourFault(f"the source has refused {args[0]!s}: {line[1:]}{hint}")
         if not line.startswith("$"):
             return line[1:].encode()
         if line == "$-1":

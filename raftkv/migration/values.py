@@ -28,10 +28,10 @@ from raftkv.redis.types.expiring_hash import ExpiringHash
 from raftkv.redis.types.stream import Stream
 from raftkv.redis.types.stream_groups import ConsumerGroup
 
-Words = list[bytes]
+Arguments = list[bytes]
 
 PART_BYTES: Final = 256 * 1024
-PART_WORDS: Final = 2000
+PART_ARGS: Final = 2000
 """A command with a part of a value has about this size at most. So it takes each member a few milliseconds."""
 
 DeadlineOf = Callable[[int], int | None]
@@ -58,21 +58,23 @@ def is_large(value: Value) -> bool:
     )
 
 
-def whole(data: bytes, key: Key, deadline_ms: int | None, deadline_of: DeadlineOf, *, replace: bool) -> Words | None:
+def whole(
+    data: bytes, key: Key, deadline_ms: int | None, deadline_of: DeadlineOf, *, replace: bool
+) -> Arguments | None:
     """Return the command that creates a key with its value. `data`: the file. None: all its fields have expired.
 
     If the key exists and `replace` is false, the command changes nothing, and replies null or BUSYKEY.
     """
     if key.value.type_number == type_numbers.STRING:
-        words = [b"SET", key.name, FieldReader(data, at=key.value.start).string()]
+        args = [b"SET", key.name, FieldReader(data, at=key.value.start).string()]
         if deadline_ms is not None:
-            words += [b"PXAT", b"%d" % deadline_ms]
-        return words if replace else [*words, b"NX"]
+            args += [b"PXAT", b"%d" % deadline_ms]
+        return args if replace else [*args, b"NX"]
     payload = _payload(data, key.value, deadline_of)
     if payload is None:
         return None
-    words = [b"RESTORE", key.name, b"%d" % (deadline_ms or 0), payload, b"ABSTTL"]
-    return [*words, b"REPLACE"] if replace else words
+    args = [b"RESTORE", key.name, b"%d" % (deadline_ms or 0), payload, b"ABSTTL"]
+    return [*args, b"REPLACE"] if replace else args
 
 
 def _payload(data: bytes, value: Value, deadline_of: DeadlineOf) -> bytes | None:
@@ -103,7 +105,7 @@ def with_other_deadlines(value: ExpiringHash, deadline_of: DeadlineOf) -> bytes 
     return payload_of(value) if value else None
 
 
-def parts(data: bytes, key: Key, deadline_ms: int | None, deadline_of: DeadlineOf) -> Iterator[Words]:
+def parts(data: bytes, key: Key, deadline_ms: int | None, deadline_of: DeadlineOf) -> Iterator[Arguments]:
     """Yield commands that together create a key with a large value. The key must not exist. `data`: the file."""
     number = key.value.type_number
     if number == type_numbers.STRING:
@@ -119,23 +121,23 @@ def parts(data: bytes, key: Key, deadline_ms: int | None, deadline_of: DeadlineO
         yield [b"PEXPIREAT", key.name, b"%d" % deadline_ms]
 
 
-def _parts_of_collection(data: bytes, key: Key) -> Iterator[Words]:
+def _parts_of_collection(data: bytes, key: Key) -> Iterator[Arguments]:
     command, read = _READERS[key.value.type_number]
     reader = FieldReader(data, at=key.value.start)
     left = reader.length()
     while left:
         reader = FieldReader(data, at=reader.at)  # a reader limits how much it unpacks
-        words, size = [command, key.name], 0
-        while left and size < PART_BYTES and len(words) < PART_WORDS:
+        args, size = [command, key.name], 0
+        while left and size < PART_BYTES and len(args) < PART_ARGS:
             new = read(reader)
-            words += new
+            args += new
             size += sum(map(len, new))
             left -= 1
-        if len(words) > 2:
-            yield words
+        if len(args) > 2:
+            yield args
 
 
-def _parts_of_expiring_hash(data: bytes, key: Key, deadline_of: DeadlineOf) -> Iterator[Words]:
+def _parts_of_expiring_hash(data: bytes, key: Key, deadline_of: DeadlineOf) -> Iterator[Arguments]:
     """Neighbours with the same deadline share a command."""
     reader = FieldReader(data, at=key.value.start)
     reader.unpacking_room = inf  # only one field is in memory at a time
@@ -145,36 +147,36 @@ def _parts_of_expiring_hash(data: bytes, key: Key, deadline_of: DeadlineOf) -> I
             if (changed_ms := deadline_of(date_ms)) is None:
                 continue
             head += [b"PXAT", b"%d" % changed_ms]
-        words, size = Words(), 0
+        args, size = Arguments(), 0
         for field, value, _ in fields:
-            if size >= PART_BYTES or len(words) >= PART_WORDS:
-                yield [*head, b"FIELDS", b"%d" % (len(words) // 2), *words]
-                words, size = [], 0
-            words += field, value
+            if size >= PART_BYTES or len(args) >= PART_ARGS:
+                yield [*head, b"FIELDS", b"%d" % (len(args) // 2), *args]
+                args, size = [], 0
+            args += field, value
             size += len(field) + len(value)
-        yield [*head, b"FIELDS", b"%d" % (len(words) // 2), *words]
+        yield [*head, b"FIELDS", b"%d" % (len(args) // 2), *args]
 
 
-def _pair(reader: FieldReader) -> Words:
+def _pair(reader: FieldReader) -> Arguments:
     return [reader.string(), reader.string()]
 
 
-def _scored(reader: FieldReader) -> Words:
+def _scored(reader: FieldReader) -> Arguments:
     name = reader.string()
     return [repr(reader.double()).encode(), name]
 
 
-def _scored_with_text(reader: FieldReader) -> Words:
+def _scored_with_text(reader: FieldReader) -> Arguments:
     name = reader.string()
     return [repr(text_score(reader)).encode(), name]
 
 
-def _node(reader: FieldReader) -> Words:
+def _node(reader: FieldReader) -> Arguments:
     container, content = reader.length(), reader.string()
     return [content] if container == type_numbers.PLAIN else listpack.unpack(content)
 
 
-_READERS: Final[dict[int, tuple[bytes, Callable[[FieldReader], Words]]]] = {
+_READERS: Final[dict[int, tuple[bytes, Callable[[FieldReader], Arguments]]]] = {
     type_numbers.LIST: (b"RPUSH", lambda reader: [reader.string()]),
     type_numbers.LIST_QUICKLIST: (b"RPUSH", lambda reader: ziplist.unpack(reader.string())),
     type_numbers.LIST_QUICKLIST_2: (b"RPUSH", _node),
@@ -183,12 +185,12 @@ _READERS: Final[dict[int, tuple[bytes, Callable[[FieldReader], Words]]]] = {
     type_numbers.ZSET: (b"ZADD", _scored_with_text),
     type_numbers.ZSET_2: (b"ZADD", _scored),
 }
-"""Number of a type -> (command that adds members, function that reads the words of the next members).
+"""Number of a type -> (command that adds members, function that reads the arguments of the next members).
 
 The compact forms are missing, because Redis uses them only for small values."""
 
 
-def _parts_of_stream(name: bytes, stream: Stream) -> Iterator[Words]:
+def _parts_of_stream(name: bytes, stream: Stream) -> Iterator[Arguments]:
     """Yield commands as Redis writes them into its AOF file. Entries that are pending but deleted are lost, and so are
     the messages that the stream remembers of its producers."""
     for _, _, entries in stream.nodes():
@@ -203,7 +205,7 @@ def _parts_of_stream(name: bytes, stream: Stream) -> Iterator[Words]:
         yield [b"XCFGSET", name, *settings]
 
 
-def _parts_of_group(stream_name: bytes, name: bytes, group: ConsumerGroup) -> Iterator[Words]:
+def _parts_of_group(stream_name: bytes, name: bytes, group: ConsumerGroup) -> Iterator[Arguments]:
     entries_read = -1 if group.entries_read is None else group.entries_read
     counter = [b"ENTRIESREAD", b"%d" % entries_read]
     yield [b"XGROUP", b"CREATE", stream_name, name, stream_id_text(group.last_id), b"MKSTREAM", *counter]

@@ -306,7 +306,7 @@ class Transport:
 
     Each socket is registered once, edge-triggered, for reading and writing. The kernel then reports each change (bytes
     have arrived, there is room again), and no system call is needed to change the registration. The price: code that
-    leaves bytes unread must remember that they are there (see `clients/connection.py`).
+    leaves bytes unread must remember that they are there (see `frontend/connection.py`).
     """
 
     __slots__ = (

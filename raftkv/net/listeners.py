@@ -1,8 +1,8 @@
 """The listening sockets of a member. They stay open when the member restarts inside its process.
 
-A life that fails is followed by another (`server/supervisor.py`). Clients and members that connect in between wait in
-the kernel's queue instead of being refused, and no other process can take the port. Each life accepts connections on
-duplicates of these sockets.
+An incarnation that fails is followed by another (`server/supervisor.py`). Clients and members that connect in between
+wait in the kernel's queue instead of being refused, and no other process can take the port. Each life accepts
+connections on duplicates of these sockets.
 """
 
 from __future__ import annotations

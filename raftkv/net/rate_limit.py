@@ -1,4 +1,4 @@
-"""A limit for log lines that strangers can cause as often as they like."""
+"""A limit for log lines that unauthenticated clients can cause as often as they like."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ _REASONS: Final = {
 
 _NOT_YET_VALID: Final = 9
 _EXPIRED: Final = 10
-"""X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED of OpenSSL. They may also mean an authority."""
+"""X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED of OpenSSL. They may also mean a CA."""
 
 
 def why_failed(error: Exception) -> str:

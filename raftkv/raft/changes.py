@@ -1,11 +1,11 @@
-"""Changes of the members, as the leader carries them out (paper, section 6; thesis, chapter 4).
+"""Changes of the members, as the leader executes them (paper, section 6; thesis, chapter 4).
 
 ::
 
     C --propose--> C,new (joint) --committed--> new --committed--> done          when the voters change
     C --propose--> new --committed--> done                                       when only learners or addresses change
 
-Only one change is under way at a time. None begins before the leader has committed an entry of its own term: until
+Only one change is in progress at a time. None begins before the leader has committed an entry of its own term: until
 then, a change that an earlier leader left unfinished may be in some logs, and its majority need not overlap with ours.
 (That was the bug in the thesis's changes of one server at a time, found in 2015.) Every leader finishes the change that
 it finds in its log.

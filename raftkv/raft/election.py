@@ -18,13 +18,14 @@ So such a candidate needs the pre-votes of all voters, and says in its request t
 an empty candidate that does not say so. After `bootstrap_timeout_ms`, a member is content with a majority. But a member
 that has learned that the cluster has data never helps to begin an empty one (`RaftState.has_forgotten`).
 
-**Pulses** are signs of life from a member whose event loop is busy (docs/decisions/0016-pulses.md). A member that
-computes for two seconds neither sends heartbeats nor answers them. A second thread of that member still sends pulses. A
-pulse says that its sender is alive, and whether the sender leads. Pulses keep a cluster calm:
+**Liveness heartbeats** are signs of life from a member whose event loop is busy
+(docs/decisions/0016-liveness-heartbeats.md). A member that computes for two seconds neither sends heartbeats nor
+answers them. A second thread of that member still sends liveness heartbeats. A liveness heartbeat says that its sender
+is alive, and whether the sender leads. Liveness heartbeats keep a cluster calm:
 
-- A follower puts off its election, and grants no vote, as after a heartbeat of its leader.
+- A follower defers its election, and grants no vote, as after a heartbeat of its leader.
 - A leader counts the sender when it checks whether a quorum is still there.
-- A pulse proves nothing else: no read round, no lease and no commit index depends on one.
+- A liveness heartbeat proves nothing else: no read round, no lease and no commit index depends on one.
 """
 
 from __future__ import annotations
@@ -267,29 +268,29 @@ def on_vote_reply(state: RaftState, sender: int, reply: VoteReply) -> None:
     advance_if_elected(state)
 
 
-# ---- pulses
+# ---- liveness heartbeats
 
 
-def on_deaf(state: RaftState) -> None:
-    """This member could hear nobody for a while, not even pulses, because it was stopped or in one long call of C code.
-    So the silence of the others means nothing. They may have been busy with the same command."""
+def on_stalled(state: RaftState) -> None:
+    """This member could hear nobody for a while, not even liveness heartbeats, because it was stopped or in one long
+    call of C code. So the silence of the others means nothing. They may have been busy with the same command."""
     if state.role is Role.LEADER:
         for progress in state.progress.values():
-            progress.pulse_ms = state.now_ms
+            progress.liveness_ms = state.now_ms
     else:
         state.reset_election_timer()
 
 
-def on_pulse(state: RaftState, sender: int, term: int, heard_ms: int, *, leads: bool) -> None:
-    """Note a pulse that arrived at `heard_ms`. The same pulse may be reported again."""
-    # After a long turn this member's clock is behind. Without the next line, the election would be put off to a time
+def on_liveness(state: RaftState, sender: int, term: int, heard_ms: int, *, leads: bool) -> None:
+    """Note a liveness heartbeat that arrived at `heard_ms`. The same liveness heartbeat may be reported again."""
+    # After a long turn this member's clock is behind. Without the next line, the election would be deferred to a time
     # that has passed already.
     state.on_clock(heard_ms)
     if state.role is Role.LEADER:
         progress = state.progress.get(sender)
         # A sender with a higher term has another leader, or soon will.
         if progress is not None and term <= state.term:
-            progress.pulse_ms = max(progress.pulse_ms, heard_ms)
+            progress.liveness_ms = max(progress.liveness_ms, heard_ms)
     elif leads and term == state.term and sender == state.leader_id and heard_ms > state.leader_heard_ms:
         state.leader_heard_ms = heard_ms
         state.reset_election_timer()

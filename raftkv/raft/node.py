@@ -101,7 +101,7 @@ class Node(RaftState):
         reads.ask_again(self)
         if self.now_ms >= self.heartbeat_due_ms:
             # Read rounds send heartbeats too, but they do not move this time. Otherwise a steady stream of reads would
-            # put off the search for lost entries for ever.
+            # defer the search for lost entries for ever.
             self.heartbeat_due_ms = self.now_ms + self.settings.heartbeat_interval_ms
             replication.look_for_lost_appends(self)
             changes.on_heartbeat_due(self)
@@ -126,14 +126,14 @@ class Node(RaftState):
         if handler is not None:
             handler(self, sender, message)
 
-    def on_pulse(self, sender: int, term: int, heard_ms: int, *, leads: bool) -> None:
+    def on_liveness(self, sender: int, term: int, heard_ms: int, *, leads: bool) -> None:
         """The member `sender`, to which there is a link, was alive at `heard_ms`, in `term`. See `election.py`."""
-        election.on_pulse(self, sender, term, heard_ms, leads=leads)
+        election.on_liveness(self, sender, term, heard_ms, leads=leads)
 
-    def on_deaf(self, now_ms: int) -> None:
+    def on_stalled(self, now_ms: int) -> None:
         """This member could hear nobody until `now_ms`. It judges the silence of the others from now on."""
         self.on_clock(now_ms)
-        election.on_deaf(self)
+        election.on_stalled(self)
 
     def _ignores(self, sender: int, message: RaftMessage) -> bool:
         """Whether to ignore a message whose sender is not a member, as far as this member knows.

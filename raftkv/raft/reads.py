@@ -143,9 +143,9 @@ def _count(state: RaftState) -> None:
 
 
 def silent_members(state: RaftState) -> list[int]:
-    """The members that this leader has not heard for an election timeout. Pulses of busy members count."""
+    """The members that this leader has not heard for an election timeout. Liveness heartbeats of busy members count."""
     since_ms = state.now_ms - state.settings.election_timeout_ms_max
-    return [peer for peer, each in state.progress.items() if each.heard_ms < since_ms and each.pulse_ms < since_ms]
+    return [peer for peer, each in state.progress.items() if each.heard_ms < since_ms and each.liveness_ms < since_ms]
 
 
 def check_quorum(state: RaftState) -> None:

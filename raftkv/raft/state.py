@@ -49,7 +49,7 @@ class Progress:
     awaits_reply: in mode PROBE, whether an Append is on its way. No other leaves before it is answered, or before the
         next heartbeat interval.
     heard_ms: when the member last answered anything in this term.
-    pulse_ms: when its last pulse arrived. Pulses only count for `reads.check_quorum`.
+    liveness_ms: when its last liveness heartbeat arrived. Liveness heartbeats only count for `reads.check_quorum`.
     round: the newest read round that the member has confirmed.
     commit_told: the highest commit index that the leader has sent to the member.
     idle_match: `match` at the last heartbeat. If it does not move, an Append may be lost.
@@ -62,10 +62,10 @@ class Progress:
         "idle_match",
         "inflight",
         "inflight_bytes",
+        "liveness_ms",
         "match",
         "mode",
         "next",
-        "pulse_ms",
         "round",
     )
 
@@ -75,7 +75,7 @@ class Progress:
         self.mode = Mode.PROBE
         self.awaits_reply = False
         self.heard_ms = now_ms
-        self.pulse_ms = now_ms
+        self.liveness_ms = now_ms
         self.round = 0
         self.commit_told = 0
         self.idle_match = -1
@@ -180,7 +180,7 @@ class RemovalNotice(msgspec.Struct):
 
 
 class Unsynced(msgspec.Struct, gc=False):
-    """A disk write under way. Once it is done, the log is durable up to `index`, and the term up to `term`."""
+    """A disk write in flight. Once it is done, the log is durable up to `index`, and the term up to `term`."""
 
     sequence: int
     index: int
@@ -469,7 +469,7 @@ class RaftState:
     def cut_from(self, index: int) -> None:
         """Drop the entries from `index` on, because they differ from the leader's.
 
-        A disk write under way may contain them. It must not make later entries with the same indexes count as durable:
+        A disk write in flight may contain them. It must not make later entries with the same indexes count as durable:
         only the first copies were written (the ABA problem)."""
         self.log.cut_from(index)
         self._unwritten = [entry for entry in self._unwritten if entry.index < index]
@@ -496,7 +496,7 @@ class RaftState:
             self._begin_behind(index)
 
     def reset_to_snapshot(self, index: int, term: int, membership: Membership) -> None:
-        """Forget the whole log, and go on after a snapshot. As in `cut_from`, no disk write under way may make entries
+        """Forget the whole log, and go on after a snapshot. As in `cut_from`, no disk write in flight may make entries
         durable that are yet to come. Up to `index`, the snapshot is durable itself."""
         self.log.reset_to_snapshot(index, term)
         self._take_back_acknowledgements(0)

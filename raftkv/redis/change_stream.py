@@ -22,15 +22,15 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from raftkv.acl.rights import Patterns, Rights
 from raftkv.commands.glob import must_search
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Reply
-from raftkv.redis.commands.keys import place
 from raftkv.redis.engine.database import Database, Handler, Keyspace
-from raftkv.redis.engine.limits import ENTRY_STEPS_MAX, NEW_BYTES_IN_STEP
+from raftkv.redis.engine.limits import ENTRY_COST_MAX, NEW_BYTES_PER_UNIT
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
+from raftkv.redis.handlers.keys import place
 from raftkv.redis.types.stream import ID_MAX, SEQUENCE_BITS, Stream
-from raftkv.users.rights import Patterns, Rights
 
 TEXT: Final = b"notify_stream"
 LENGTH_MAX: Final = b"notify_stream_max_len"
@@ -42,31 +42,31 @@ PATTERNS_MAX: Final = 32
 
 WHOLE_DATABASES: Final = frozenset({"flushall", "flushdb", "swapdb"})
 
-_ENTRY_STEPS: Final = 5
-"""How many steps it takes to name an event, and to add it to the stream."""
-_STARS_IN_STEP: Final = 4
+_ENTRY_COST: Final = 5
+"""How many cost units it takes to name an event, and to add it to the stream."""
+_STARS_PER_UNIT: Final = 4
 
 _ALL_DATABASES: Final = -1
 _WILDCARD: Final = re.compile(rb"[*?\[\\]")
 
 
 class Choice(NamedTuple):
-    """What the text of the setting says. name: of the stream. steps: the work to compare a short key."""
+    """What the text of the setting says. name: of the stream. units: the work to compare a short key."""
 
     name: bytes
     patterns: list[bytes]
     fits: Callable[[bytes], bool]
-    steps: int
+    units: int
 
 
 def fault_of(text: bytes) -> str:
     """Return why this is no value of the setting, or "" if it is one."""
-    words = text.split()
-    if len(words) == 1:
+    args = text.split()
+    if len(args) == 1:
         return "write the name of the stream, and then at least one pattern of keys"
-    if len(text) > TEXT_BYTES_MAX or len(words) - 1 > PATTERNS_MAX:
+    if len(text) > TEXT_BYTES_MAX or len(args) - 1 > PATTERNS_MAX:
         return f"it may have at most {TEXT_BYTES_MAX} bytes and {PATTERNS_MAX} patterns"
-    if any(map(must_search, words[1:])):
+    if any(map(must_search, args[1:])):
         return "a pattern with ?, [ or \\ may have a * only at its end, because it would slow down all writes"
     return ""
 
@@ -77,7 +77,7 @@ def choice_of(text: bytes) -> Choice:
     name, *patterns = text.split()
     matcher = Patterns(patterns)
     fits = (lambda _key: True) if matcher.fit_all else matcher.fit
-    return Choice(name, patterns, fits, 1 + (len(patterns) + text.count(b"*")) // _STARS_IN_STEP)
+    return Choice(name, patterns, fits, 1 + (len(patterns) + text.count(b"*")) // _STARS_PER_UNIT)
 
 
 def is_allowed(text: bytes, rights: Rights) -> bool:
@@ -96,11 +96,11 @@ def stream_keys(keyspace: Keyspace) -> set[tuple[int, bytes]]:
 # CONFIGURE
 
 
-def take_setting(setting: StreamSetting, words: list[bytes]) -> StreamSetting | None:
-    """Return the setting with the changes of a CONFIGURE command, or None if they make no sense. `words`: names and
+def take_setting(setting: StreamSetting, args: list[bytes]) -> StreamSetting | None:
+    """Return the setting with the changes of a CONFIGURE command, or None if they make no sense. `args`: names and
     values in turn. This removes those that it has used."""
-    for at in reversed(range(0, len(words) - 1, 2)):
-        name, value = words[at : at + 2]
+    for at in reversed(range(0, len(args) - 1, 2)):
+        name, value = args[at : at + 2]
         if name == TEXT and not fault_of(value):
             setting = replace(setting, text=b" ".join(value.split()))
         elif name == LENGTH_MAX and (length := parse_integer(value)) is not None and length >= 0:
@@ -109,7 +109,7 @@ def take_setting(setting: StreamSetting, words: list[bytes]) -> StreamSetting | 
             return None
         else:
             continue
-        del words[at : at + 2]
+        del args[at : at + 2]
     return setting
 
 
@@ -122,38 +122,38 @@ def use_setting(keyspace: Keyspace, setting: StreamSetting) -> None:
     keyspace.stream_setting = replace(setting, lost=keyspace.stream_setting.lost)
     keyspace.on_stream_setting()
     if setting.text and not before.text:
-        # The entry has begun with handlers that collect no events. So its other commands must be put off.
-        keyspace.budget.add(ENTRY_STEPS_MAX + 1)
+        # The entry has begun with handlers that collect no events. So its other commands must be deferred.
+        keyspace.budget.add(ENTRY_COST_MAX + 1)
 
 
 # Entries
 
 
-def count(keyspace: Keyspace, steps: int) -> None:
-    """Count work for the stream. It can end a script, and put off later commands. It must not count for a transaction,
-    whose last commands would then be refused after the first ones were carried out."""
-    (keyspace.budget if keyspace.is_scripting else keyspace.entry_budget).add(steps)
+def count(keyspace: Keyspace, units: int) -> None:
+    """Count work for the stream. It can end a script, and deferred later commands. It must not count for a transaction,
+    whose last commands would then be refused after the first ones were executed."""
+    (keyspace.budget if keyspace.is_scripting else keyspace.entry_budget).add(units)
 
 
 def concerns_stream(keyspace: Keyspace, notifier: Notifier) -> bool:
     """Whether the present command may have an event for the stream. This is quicker than to name its events, and counts
     as its work."""
-    _, patterns, fits, key_steps = choice_of(keyspace.stream_setting.text)
+    _, patterns, fits, key_cost = choice_of(keyspace.stream_setting.text)
     found, key_bytes = bool(notifier.told), 0
     for _, key in notifier.touched:
         key_bytes += len(key)
         found = found or fits(key)
-    count(keyspace, key_steps * len(notifier.touched) + key_bytes * len(patterns) // NEW_BYTES_IN_STEP)
+    count(keyspace, key_cost * len(notifier.touched) + key_bytes * len(patterns) // NEW_BYTES_PER_UNIT)
     return found
 
 
 def record(keyspace: Keyspace) -> int:
-    """Add the events so far to the stream, as far as their keys match. Return the steps of this work."""
+    """Add the events so far to the stream, as far as their keys match. Return the cost units of this work."""
     notifier = keyspace.notifier
     if notifier is None or not notifier.unrecorded:
         return 0
     events, notifier.unrecorded = notifier.unrecorded, []
-    name, patterns, fits, key_steps = choice_of(keyspace.stream_setting.text)
+    name, patterns, fits, key_cost = choice_of(keyspace.stream_setting.text)
     entries = []
     key_bytes = 0
     for event, number, key in events:
@@ -162,7 +162,7 @@ def record(keyspace: Keyspace) -> int:
             entries.append([b"event", event, b"key", key, b"db", b"%d" % number])
     if entries:
         _add(keyspace, name, entries)
-    return key_steps * len(events) + _ENTRY_STEPS * len(entries) + key_bytes * len(patterns) // NEW_BYTES_IN_STEP
+    return key_cost * len(events) + _ENTRY_COST * len(entries) + key_bytes * len(patterns) // NEW_BYTES_PER_UNIT
 
 
 def _add(keyspace: Keyspace, name: bytes, entries: list[list[bytes]]) -> None:
@@ -188,7 +188,7 @@ def keeping_stream(handler: Handler) -> Handler:
     """Return the handler of FLUSHALL, FLUSHDB or SWAPDB that leaves the stream where it is, and adds an entry for each
     database that the command names."""
 
-    def carry_out(db: Database, argv: list[bytes]) -> Reply:
+    def execute(db: Database, argv: list[bytes]) -> Reply:
         keyspace = db.keyspace
         if not keyspace.stream_setting.text:
             return handler(db, argv)
@@ -205,12 +205,12 @@ def keeping_stream(handler: Handler) -> Handler:
                 each.remove(name)
                 if value is not None:
                     place(each, name, value, deadline_ms, replace=True)
-        steps = record(keyspace)
+        units = record(keyspace)
         _add(keyspace, name, [[b"event", event, b"key", b"", b"db", b"%d" % number] for number in numbers])
-        count(keyspace, steps + _ENTRY_STEPS * len(numbers))
+        count(keyspace, units + _ENTRY_COST * len(numbers))
         return reply
 
-    return carry_out
+    return execute
 
 
 def _numbers_of(db: Database, argv: list[bytes]) -> list[int]:

@@ -1,6 +1,6 @@
 """Choose keys to delete when memory is full, as `maxmemory-policy` asks, and delete them.
 
-Only the leader chooses. Its choice is the internal command EVICT, which all members carry out.
+Only the leader chooses. Its choice is the internal command EVICT, which all members execute.
 
 Redis draws some keys at random, and deletes the one that suits the policy best. A Python dict cannot draw keys. So this
 happens in three steps::
@@ -35,7 +35,7 @@ from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
 from raftkv.redis.engine.lazy_free import members_waiting
 from raftkv.redis.engine.versions import SECOND_RELEASE
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 
 KEYS_MAX: Final = 4096
 """One entry deletes at most this many keys: a few milliseconds of work for each member."""
@@ -213,7 +213,7 @@ class KeyEvictor(Evictor):
 
     def _next_key(self, taken: set[tuple[int, bytes]]) -> tuple[int, bytes] | None:
         """Return (number of the database, key), the next one to delete. `taken`: those that are still there because the
-        command was not carried out yet. None: this choice finds no other one."""
+        command was not executed yet. None: this choice finds no other one."""
         while self._chosen or self._choose_more(taken):
             while self._chosen:
                 rank, number, key = self._chosen.pop()
@@ -310,42 +310,42 @@ _UNTOUCHED: Final = frozenset({"exists", "expiretime", "memory", "object", "pexp
 """These commands ask about a key, and do not count as its use."""
 
 
-def _only_first(row: Command) -> bool:
-    """Whether the first word after the name is the one key of this command."""
-    return row.keys == (1, 1, 1) and len(row.key_specs) <= 1
+def _only_first(spec: Command) -> bool:
+    """Whether the first argument after the name is the one key of this command."""
+    return spec.keys == (1, 1, 1) and len(spec.key_specs) <= 1
 
 
 _WITH_KEYS: Final[dict[bytes, Command | None]] = {
-    spelling: None if _only_first(row) else row
-    for row in ROWS
-    if row.name not in _UNTOUCHED and (row.key_specs or row.keys != (0, 0, 0))
-    for spelling in (row.name.encode(), row.name.upper().encode())
+    spelling: None if _only_first(spec) else spec
+    for spec in SPECS
+    if spec.name not in _UNTOUCHED and (spec.key_specs or spec.keys != (0, 0, 0))
+    for spelling in (spec.name.encode(), spec.name.upper().encode())
 }
-"""Command name -> its row. None: the command has one key, which is the first word after the name."""
+"""Command name -> its spec. None: the command has one key, which is the first argument after the name."""
 
-_WRITING: Final = frozenset(row.name.encode() for row in ROWS if row.kind is Kind.WRITE)
-_WRITES_WITH_KEYS: Final = {name: row for name, row in _WITH_KEYS.items() if name.lower() in _WRITING}
+_WRITING: Final = frozenset(spec.name.encode() for spec in SPECS if spec.kind is Kind.WRITE)
+_WRITES_WITH_KEYS: Final = {name: spec for name, spec in _WITH_KEYS.items() if name.lower() in _WRITING}
 """The same without reads, which are in the log if their pipeline or transaction writes."""
 
 _OTHER: Final = False
 
 
 def _hashes_of(
-    commands: Iterable[list[bytes]], rows: Mapping[bytes, Command | None], *, are_inner: bool = False
+    commands: Iterable[list[bytes]], specs: Mapping[bytes, Command | None], *, are_inner: bool = False
 ) -> list[int]:
-    """Return the CRC-32 of each key that these commands use, if they are in `rows`. `are_inner`: they come from another
-    command, such as a transaction, and are not opened themselves."""
+    """Return the CRC-32 of each key that these commands use, if they are in `specs`. `are_inner`: they come from
+    another command, such as a transaction, and are not opened themselves."""
     hashes: list[int] = []
-    add, find = hashes.append, rows.get
+    add, find = hashes.append, specs.get
     for argv in commands:
-        row = find(argv[0], _OTHER) if len(argv) > 1 else _OTHER
-        if row is None:
+        spec = find(argv[0], _OTHER) if len(argv) > 1 else _OTHER
+        if spec is None:
             add(crc32(argv[1]))
-        elif isinstance(row, Command):
-            if row.takes(len(argv)):
-                hashes += [crc32(key) for key, _ in keys_of(row, argv) or ()]
+        elif isinstance(spec, Command):
+            if spec.takes(len(argv)):
+                hashes += [crc32(key) for key, _ in keys_of(spec, argv) or ()]
         elif argv and argv[0] in (EXEC, ON_BEHALF) and not are_inner:
-            hashes += _hashes_of(commands_in(argv), rows, are_inner=True)
+            hashes += _hashes_of(commands_in(argv), specs, are_inner=True)
     return hashes
 
 
@@ -353,7 +353,7 @@ def _hashes_of(
 
 
 def evict(db: Database, argv: list[bytes]) -> Reply:
-    """Carry out the internal command EVICT."""
+    """Execute the internal command EVICT."""
     keyspace = db.keyspace
     try:
         evicted = decode_evicted(argv[1])

@@ -1,7 +1,7 @@
 """Counts the keys that reads have found or missed: `keyspace_hits` and `keyspace_misses` in INFO.
 
 GET must not become slower for this. So the frequent reads of one key are not counted one by one. The `Meter` knows how
-often they were carried out, and `count_missing` looks only at empty replies. All other reads have a handler that looks
+often they were executed, and `count_missing` looks only at empty replies. All other reads have a handler that looks
 up their keys once more (`counting`).
 """
 
@@ -44,22 +44,22 @@ def count_missing(
     keyspace.meter.keys_found -= missing  # `fields` adds all calls of these commands
 
 
-def counting(row: Command, handler: Handler) -> Handler:
+def counting(spec: Command, handler: Handler) -> Handler:
     """Return the handler of a command that also counts its keys, unless `count_missing` does that."""
-    if row.name == "object":
+    if spec.name == "object":
         return _counting_at(slice(2, 3), handler)  # all its subcommands have the key there, and HELP has none
-    if row.kind is not Kind.READ or row.name in FREQUENT or row.group == "scripting":
+    if spec.kind is not Kind.READ or spec.name in FREQUENT or spec.group == "scripting":
         return handler
-    if not row.key_specs:
+    if not spec.key_specs:
         return handler
 
-    types = [(spec["begin_search"]["type"], spec["find_keys"]["type"]) for spec in row.key_specs]
+    types = [(key_spec["begin_search"]["type"], key_spec["find_keys"]["type"]) for key_spec in spec.key_specs]
     if types == [("index", "range")]:  # the keys of most reads are always at the same positions
-        first, last, step = row.keys
+        first, last, step = spec.keys
         return _counting_at(slice(first, last + 1 or None, step), handler)
 
     def read(db: Database, argv: list[bytes]) -> Reply:
-        keys = keys_of(row, argv) or []
+        keys = keys_of(spec, argv) or []
         missing = sum(db.peek_stored(key) is None for key, _ in keys)
         meter = db.keyspace.meter
         meter.keys_missing += missing

@@ -1,7 +1,7 @@
 """The default machine: Redis's commands on Redis's keyspace.
 
-A handler is a function (database, argv) -> reply. The machine has already checked the number of words. A handler raises
-`Refused` before it changes anything. It finds the time in `database.keyspace`.
+A handler is a function (database, argv) -> reply. The machine has already checked the number of arguments. A handler
+raises `Refused` before it changes anything. It finds the time in `database.keyspace`.
 
 `_run` is the hot path. For each command it does one look-up by name, one comparison of lengths and one call, and
 nothing else.
@@ -26,17 +26,14 @@ from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_ari
 from raftkv.compiled import has_compiled
 from raftkv.machine import internal_commands
 from raftkv.machine.changes import Changes
-from raftkv.machine.interface import PUT_OFF, Context, ReadContext, StateMachine, Waiter
+from raftkv.machine.interface import DEFERRED, Context, ReadContext, StateMachine, Waiter
 from raftkv.machine.internal_commands import CONFIGURE
 from raftkv.machine.meter import Meter
 from raftkv.machine.waiting import Waiting
 from raftkv.redis import change_stream, lookups, transactions
-from raftkv.redis.commands import costs
-from raftkv.redis.commands.blocking import wait_of
-from raftkv.redis.commands.stream_reading import later_reads
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.lazy_free import free_some
-from raftkv.redis.engine.limits import BATCH_STEPS_MAX, Budget
+from raftkv.redis.engine.limits import BATCH_COST_MAX, Budget
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay
 from raftkv.redis.engine.packed import unpacked
@@ -44,8 +41,11 @@ from raftkv.redis.engine.thresholds import changed
 from raftkv.redis.engine.values import Packed, Stored, type_name
 from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE, NEWEST, SECOND_RELEASE
 from raftkv.redis.eviction import KeyEvictor, evict
+from raftkv.redis.handlers import costs
+from raftkv.redis.handlers.blocking import wait_of
+from raftkv.redis.handlers.stream_reading import later_reads
 from raftkv.redis.notifications import MISSING, notifying
-from raftkv.redis.registry import COMMANDS, ROWS
+from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.calls import ScriptCommand, rights_reader, script_commands
 from raftkv.redis.scripting.growth import script_growth
 from raftkv.redis.scripting.host import ScriptHost
@@ -72,7 +72,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
     name = "redis"
     version = NEWEST
     commands = COMMANDS
-    long_commands = frozenset(row.name.encode() for row in ROWS if row.cost is not None)
+    long_commands = frozenset(spec.name.encode() for spec in SPECS if spec.cost is not None)
     has_transactions = True
     reports_changes = True
     knows_origins_since = SECOND_RELEASE
@@ -110,8 +110,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if notifier is not None:
             change_stream.record(self.keyspace)  # the keys that have expired. Like their removal, this is not counted
         budget = self.keyspace.budget
-        if budget.steps > budget.put_off_after:  # by an earlier part of this entry
-            return [PUT_OFF] * len(commands)
+        if budget.units > budget.defer_after:  # by an earlier part of this entry
+            return [DEFERRED] * len(commands)
         if self.evictor.notes_use:
             with self._meter.contained("use of keys"):
                 self.evictor.on_writes(commands, context.time_ms)
@@ -124,7 +124,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if context.wants_replies and not all(replies):
             lookups.count_missing(self.keyspace, commands, replies, context.databases)
         if len(replies) < len(commands):
-            replies += [PUT_OFF] * (len(commands) - len(replies))
+            replies += [DEFERRED] * (len(commands) - len(replies))
         return replies
 
     def handle_read(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
@@ -159,13 +159,13 @@ class RedisMachine(StateMachine, Waiting, Changes):
         steps = found[1](db, argv).steps
         name = found[0].name
         if name == "keys" and db.lists_keys_at_once:
-            steps += len(db.values) // _LISTED_IN_STEP
+            steps += len(db.values) // _LISTED_PER_UNIT
         elif name in ("xrange", "xrevrange"):
-            steps += costs.listing_steps(db, argv)
+            steps += costs.listing_cost(db, argv)
         elif name == "restore":
-            steps = costs.restoring_steps(argv[3])
+            steps = costs.restoring_cost(argv[3])
         # Members send this number to each other as 64 bits. A larger one would only mean "too much", too.
-        return max(0, min(steps, BATCH_STEPS_MAX)) if steps else 0
+        return max(0, min(steps, BATCH_COST_MAX)) if steps else 0
 
     def free_memory(self) -> bool:
         with self._meter.contained("use of keys"):
@@ -318,7 +318,7 @@ class KeyChanges(Changes):
 def _run(
     handlers: _Handlers, keyspace: Keyspace, commands: list[list[bytes]], selected: Mapping[int, int]
 ) -> list[Reply]:
-    """Carry out commands, and return one reply for each that is not put off. `selected`: position of a command -> its
+    """Execute commands, and return one reply for each that is not defer. `selected`: position of a command -> its
     database, if that is not 0."""
     databases, budget = keyspace.databases, keyspace.budget
     database = databases[0]
@@ -345,7 +345,7 @@ def _run(
             answer(handler(database, argv))
         except Exception as error:
             answer(keyspace.contain(argv, error))
-        if budget.steps > budget.put_off_after:
+        if budget.units > budget.defer_after:
             break
     return replies
 
@@ -361,7 +361,7 @@ def _run_and_serve(
         number = context.databases.get(position)
         replies += _run(handlers, keyspace, [argv], {} if number is None else {0: number})
         serving.go_on()
-        if keyspace.budget.steps > keyspace.budget.put_off_after:
+        if keyspace.budget.units > keyspace.budget.defer_after:
             break
     serving.end()
     return replies
@@ -373,8 +373,8 @@ def _run_and_serve(
 @cache
 def _commands_for(use: Use) -> _Handlers:
     """Return the table of what a transaction may have."""
-    rows = {name: row for name, row in COMMANDS.items() if use.is_entry or row.kind is not Kind.WRITE}
-    return _with_limits({name: (wrapped(row, use), row.arity) for name, row in rows.items()})
+    specs = {name: spec for name, spec in COMMANDS.items() if use.is_entry or spec.kind is not Kind.WRITE}
+    return _with_limits({name: (wrapped(spec, use), spec.arity) for name, spec in specs.items()})
 
 
 @cache
@@ -403,7 +403,7 @@ def _with_exec(handlers: _Handlers, *, is_read: bool) -> _Handlers:
         return replies
 
     def exec_(db: Database, argv: list[bytes]) -> Reply:
-        return transactions.carry_out(db.keyspace, argv[1], run, _spend_ahead, is_read=is_read)
+        return transactions.execute(db.keyspace, argv[1], run, _spend_ahead, is_read=is_read)
 
     return handlers | _internal(internal_commands.EXEC, exec_, 2)
 
@@ -451,27 +451,27 @@ def _spend_ahead(all_databases: Sequence[Database], commands: list[list[bytes]],
             budget.spend(needed.steps, needed.repeated)
 
 
-_LISTED_IN_STEP: Final = 10
+_LISTED_PER_UNIT: Final = 10
 """How many keys KEYS lists in one step if it cannot make its reply a slice at a time."""
 
-_LONG: Final = {name: (row, row.cost) for name, row in COMMANDS.items() if row.cost is not None}
+_LONG: Final = {name: (spec, spec.cost) for name, spec in COMMANDS.items() if spec.cost is not None}
 _EXACT: Final = {name: found for name, found in _LONG.items() if found[0].cost_use != "upper limit"}
 
 
 def _configure(db: Database, argv: list[bytes]) -> Reply:
-    """Carry out the internal command CONFIGURE. Its arguments are names and values in turn."""
-    keyspace, words = db.keyspace, argv[1:]
+    """Execute the internal command CONFIGURE. Its arguments are names and values in turn."""
+    keyspace, args = db.keyspace, argv[1:]
     steps_max: int | None = keyspace.scripts.steps_max
-    if SCRIPT_STEPS in words[::2] and not keyspace.is_first_version:
-        place = 2 * words[::2].index(SCRIPT_STEPS)
-        steps_max = parse_integer(b"".join(words[place + 1 : place + 2]))
-        del words[place : place + 2]
+    if SCRIPT_STEPS in args[::2] and not keyspace.is_first_version:
+        place = 2 * args[::2].index(SCRIPT_STEPS)
+        steps_max = parse_integer(b"".join(args[place + 1 : place + 2]))
+        del args[place : place + 2]
     stream_setting: StreamSetting | None = keyspace.stream_setting
     if not keyspace.is_before(CHANGE_STREAM_SINCE):
-        stream_setting = change_stream.take_setting(keyspace.stream_setting, words)
+        stream_setting = change_stream.take_setting(keyspace.stream_setting, args)
     if keyspace.is_first_version:
-        words = [b"unknown" if word.startswith(b"stream_") else word for word in words]
-    thresholds = changed(keyspace.thresholds, words)
+        args = [b"unknown" if arg.startswith(b"stream_") else arg for arg in args]
+    thresholds = changed(keyspace.thresholds, args)
     if thresholds is None or stream_setting is None or steps_max is None or steps_max < 1:
         return Error("ERR no such settings")
     keyspace.thresholds = thresholds
@@ -502,8 +502,8 @@ def notifying_script_commands() -> Mapping[bytes, ScriptCommand]:
 
 def _refusal(argv: list[bytes]) -> Error:
     """Return the error for a command that is not in the table: it is unknown, or it is a write among reads."""
-    row = COMMANDS.get(argv[0].lower()) if argv else None
-    return unknown_command(argv) if row is None else Error(f"ERR '{row.name}' writes and must go through the log")
+    spec = COMMANDS.get(argv[0].lower()) if argv else None
+    return unknown_command(argv) if spec is None else Error(f"ERR '{spec.name}' writes and must go through the log")
 
 
 def _digest_parts(number: int, database: Database) -> Iterator[bytes]:

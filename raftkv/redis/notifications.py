@@ -10,7 +10,7 @@ not a part of the state. While nobody listens, nothing here runs, because the ma
 
 While somebody listens, each writing command has a handler from `notifying`. The databases note which keys the command
 changes (`engine/notifier.py`). Afterwards `EVENTS` tells what these changes are called: like the command, unless its
-row has an `event`. So the handlers know nothing of notifications. Only streams and the commands on deadlines of
+spec has an `event`. So the handlers know nothing of notifications. Only streams and the commands on deadlines of
 fields have events that do not follow from changes, and tell them with `Database.tell`.
 
 The stream of changes (`change_stream.py`) gets the same events, on all members, and it is a part of the state. So
@@ -27,14 +27,14 @@ from typing import Final, NamedTuple
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
-from raftkv.commands.rows import Row
+from raftkv.commands.specs import Spec
 from raftkv.errors import ONE_MEMBER_ALONE
 from raftkv.redis.change_stream import WHOLE_DATABASES, concerns_stream, count, keeping_stream, record
-from raftkv.redis.commands import hash_expiry
-from raftkv.redis.commands.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.notifier import CLASSES, IN_ALL, Notifier
-from raftkv.redis.registry import ROWS
+from raftkv.redis.handlers import hash_expiry
+from raftkv.redis.handlers.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
+from raftkv.redis.registry import SPECS
 
 MISSING: Final = "m"
 _NEW: Final = "n"
@@ -49,7 +49,7 @@ def normal_form(text: str) -> str | None:
     return classes + "".join(each for each in "nKEm" if each in letters)
 
 
-class Change(NamedTuple):
+class KeyChange(NamedTuple):
     """What a command has done to a key. number: of the database. existed, exists: whether the key was there before, and
     is there now. times: how often the command has changed it."""
 
@@ -60,39 +60,39 @@ class Change(NamedTuple):
     times: int
 
 
-Event = tuple[str, str, Change]
+Event = tuple[str, str, KeyChange]
 """(letter of the class, name, the key)"""
 
-Events = Callable[[list[bytes], list[Change]], Iterator[Event]]
-"""(words of the command, what it has changed) -> its events"""
+Events = Callable[[list[bytes], list[KeyChange]], Iterator[Event]]
+"""(arguments of the command, what it has changed) -> its events"""
 
 
-def notifying(row: Command, handler: Handler) -> Handler:
+def notifying(spec: Command, handler: Handler) -> Handler:
     """Return the handler of a command that also publishes its events, and which of its keys are missing."""
-    if row.name in WHOLE_DATABASES:
+    if spec.name in WHOLE_DATABASES:
         return keeping_stream(handler)
-    carry_out = _telling_misses(row, handler)
-    if row.name not in EVENTS:
-        return carry_out
-    return lambda db, argv: publishing_events(db.keyspace, argv, lambda: carry_out(db, argv))
+    execute = _telling_misses(spec, handler)
+    if spec.name not in EVENTS:
+        return execute
+    return lambda db, argv: publishing_events(db.keyspace, argv, lambda: execute(db, argv))
 
 
-def publishing_events(keyspace: Keyspace, argv: list[bytes], carry_out: Callable[[], Reply]) -> Reply:
-    """Carry out the command `argv`. Publish its events if somebody listens, and add them to the stream of changes."""
+def publishing_events(keyspace: Keyspace, argv: list[bytes], execute: Callable[[], Reply]) -> Reply:
+    """Execute the command `argv`. Publish its events if somebody listens, and add them to the stream of changes."""
     notifier = keyspace.notifier
     if notifier is None:
-        return carry_out()
+        return execute()
     if keyspace.is_scripting and notifier.unrecorded is not None:
         keyspace.budget.spend(0)  # a script ends when its entries are too much work
     notifier.touched, notifier.told = {}, []
     try:
-        return carry_out()
+        return execute()
     finally:  # a command that raises may have changed something, too
         _hand_out(notifier, keyspace, argv)
 
 
 def _hand_out(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None:
-    """Give the events of a command that was carried out to those who want them."""
+    """Give the events of a command that was executed to those who want them."""
     events = _events(notifier, keyspace, argv) if notifier.is_heard else None
     if events:
         # Only members with subscribers publish events. An exception must not make their reply another one.
@@ -108,36 +108,36 @@ def _hand_out(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None
 
 
 def _events(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> list[tuple[str, bytes, int, bytes]]:
-    """Return the events of a command that was carried out: (class, name, number of the database, key)."""
+    """Return the events of a command that was executed: (class, name, number of the database, key)."""
     told = notifier.told
     if not notifier.touched:
         return told
     databases, name = keyspace.databases, argv[0].lower()
     changes = [
-        Change(number, key, existed[0], key in databases[number].values, len(existed))
+        KeyChange(number, key, existed[0], key in databases[number].values, len(existed))
         for (number, key), existed in notifier.touched.items()
     ]
     try:
         named = EVENTS[name.decode()](argv, changes)
         return [(letter, event.encode(), change.number, change.key) for letter, event, change in named] + told
-    except Exception as error:  # perhaps the command was carried out in part. Its changes must not be lost
+    except Exception as error:  # perhaps the command was executed in part. Its changes must not be lost
         if notifier.unrecorded is not None and isinstance(error, ONE_MEMBER_ALONE):
             raise
         keyspace.meter.on_raised("notifications", error)
         return [("g", name, change.number, change.key) for change in changes] + told
 
 
-def _telling_misses(row: Command, handler: Handler) -> Handler:
+def _telling_misses(spec: Command, handler: Handler) -> Handler:
     """Return the handler of a command that also publishes which of its keys are missing. Only those keys count that the
     command reads without changing them. Scripts have commands for this."""
-    if not row.key_specs or row.group == "scripting":
+    if not spec.key_specs or spec.group == "scripting":
         return handler
 
     def read(db: Database, argv: list[bytes]) -> Reply:
         notifier = db.keyspace.notifier
         if notifier is not None and notifier.wants(MISSING):
             with db.keyspace.meter.contained("notifications"):
-                for key, flags in keys_of(row, argv) or ():
+                for key, flags in keys_of(spec, argv) or ():
                     if "RO" in flags and db.peek_stored(key) is None:
                         notifier.publish(MISSING, b"keymiss", db.number, key)
         return handler(db, argv)
@@ -148,7 +148,7 @@ def _telling_misses(row: Command, handler: Handler) -> Handler:
 # The names of a command's changes
 
 
-def _new(change: Change, *, always: bool = False) -> Iterator[Event]:
+def _new(change: KeyChange, *, always: bool = False) -> Iterator[Event]:
     """The event of a key that was not there before. always: the command removes an old key first, so its key is always
     new."""
     if always or not change.existed:
@@ -158,7 +158,7 @@ def _new(change: Change, *, always: bool = False) -> Iterator[Event]:
 def _changes(letter: str, event: str) -> Events:
     """The event of a command that changes keys. If nothing is left of a key, it is removed, which is a second event."""
 
-    def events(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:  # noqa: ARG001
+    def events(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:  # noqa: ARG001
         for change in changes:
             yield from _new(change)
             yield letter, event, change
@@ -171,7 +171,7 @@ def _changes(letter: str, event: str) -> Events:
 def _replaces(letter: str, event: str, *, always_new: bool = False) -> Events:
     """The event of a command that gives keys a new value or deadline, or removes them."""
 
-    def events(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:  # noqa: ARG001
+    def events(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:  # noqa: ARG001
         for change in changes:
             if change.exists:
                 yield from _new(change, always=always_new)
@@ -182,7 +182,7 @@ def _replaces(letter: str, event: str, *, always_new: bool = False) -> Events:
     return events
 
 
-def _set(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
+def _set(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     """SET, SETEX and PSETEX."""
     [change] = changes
     yield from _new(change)
@@ -193,11 +193,11 @@ def _set(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
             yield "x", "expired", change
 
 
-def _mset(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
+def _mset(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     """MSET, MSETNX and MSETEX. They may name a key several times."""
     by_key = {change.key: change for change in changes}
     first, end = (2, 2 + 2 * int(argv[1])) if argv[0].lower() == b"msetex" else (1, len(argv))
-    expires = any(word.upper() in EXPIRY_UNITS for word in argv[end:])
+    expires = any(arg.upper() in EXPIRY_UNITS for arg in argv[end:])
     for key in argv[first:end:2]:
         yield from _new(by_key[key])
         if expires:
@@ -207,29 +207,29 @@ def _mset(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
     yield from (("x", "expired", change) for change in changes if not change.exists)  # their time was over already
 
 
-def _increx(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
-    [change], words = changes, {word.upper() for word in argv[2:]}
+def _increx(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
+    [change], args = changes, {arg.upper() for arg in argv[2:]}
     if not change.exists:  # its time was over already
         yield "g", "del", change
         return
-    yield from _changes("$", "incrbyfloat" if b"BYFLOAT" in words else "incrby")(argv, changes)
+    yield from _changes("$", "incrbyfloat" if b"BYFLOAT" in args else "incrby")(argv, changes)
     if change.times > 1:  # the second change is that of the deadline
-        yield "g", "persist" if b"PERSIST" in words else "expire", change
+        yield "g", "persist" if b"PERSIST" in args else "expire", change
 
 
-def _getex(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
+def _getex(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     return _replaces("g", "persist" if argv[2].lower() == b"persist" else "expire")(argv, changes)
 
 
 _ZADD_OPTIONS: Final = frozenset({b"nx", b"xx", b"gt", b"lt", b"ch"})
 
 
-def _zadd(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
-    first = next(word.lower() for word in argv[2:] if word.lower() not in _ZADD_OPTIONS)
+def _zadd(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
+    first = next(arg.lower() for arg in argv[2:] if arg.lower() not in _ZADD_OPTIONS)
     return _changes("z", "zincr" if first == b"incr" else "zadd")(argv, changes)
 
 
-def _mpop(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
+def _mpop(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     """LMPOP, ZMPOP, BLMPOP and BZMPOP."""
     count_at = 2 if argv[0][:1] in b"bB" else 1  # after the time limit
     end = argv[count_at + int(argv[count_at]) + 1].lower()
@@ -237,7 +237,7 @@ def _mpop(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
     return _changes(letter, event)(argv, changes)
 
 
-def _lmove(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
+def _lmove(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     """LMOVE, LMOVEM, RPOPLPUSH, and their forms that wait. The source and the target may be the same key. Then
     LMOVEM sends the pop event before the push event, as in Redis."""
     popped, pushed = (b"r", b"l") if len(argv) < 5 else (argv[3].lower(), argv[4].lower())
@@ -250,12 +250,12 @@ def _lmove(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
         yield "g", "del", source
 
 
-def _smove(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
+def _smove(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     for change in changes:
         yield from _changes("s", "srem" if change.key == argv[1] else "sadd")(argv, [change])
 
 
-def _rename(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
+def _rename(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     """RENAME and RENAMENX."""
     by_key = {change.key: change for change in changes}
     yield from _new(by_key[argv[2]], always=True)
@@ -263,7 +263,7 @@ def _rename(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:
     yield "g", "rename_to", by_key[argv[2]]
 
 
-def _move(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:  # noqa: ARG001
+def _move(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:  # noqa: ARG001
     """MOVE: the same key in two databases."""
     source, target = sorted(changes, key=lambda change: change.exists)
     yield from _new(target)
@@ -271,7 +271,7 @@ def _move(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:  # noqa:
     yield "g", "move_to", target
 
 
-def _only_new(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:  # noqa: ARG001
+def _only_new(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:  # noqa: ARG001
     """Commands that tell their events themselves, except that a key is new."""
     for change in changes:
         yield from _new(change)
@@ -279,7 +279,7 @@ def _only_new(argv: list[bytes], changes: list[Change]) -> Iterator[Event]:  # n
 
 _SPECIAL: Final[dict[str, Events]] = {
     **dict.fromkeys(("xsetid", "xgroup", "xreadgroup", "xack", "xclaim", "xautoclaim"), _only_new),
-    **dict.fromkeys((row.name for row in hash_expiry.command.rows if row.kind is Kind.WRITE), _only_new),
+    **dict.fromkeys((spec.name for spec in hash_expiry.command.specs if spec.kind is Kind.WRITE), _only_new),
     "copy": _replaces("g", "copy_to", always_new=True),
     "restore": _replaces("g", "restore", always_new=True),
     "set": _set,
@@ -312,12 +312,12 @@ _LETTERS: Final = dict.fromkeys(("string", "bitmap", "hyperloglog"), "$") | {
 """Group of commands -> the class of its events. Scripts, FLUSHALL and SWAPDB have no events of their own."""
 
 
-def _events_of(row: Row) -> Events:
-    letter, _, event = row.event.rpartition(":")
-    return (_replaces if row.replaces else _changes)(letter or _LETTERS[row.group], event or row.name)
+def _events_of(spec: Spec) -> Events:
+    letter, _, event = spec.event.rpartition(":")
+    return (_replaces if spec.replaces else _changes)(letter or _LETTERS[spec.group], event or spec.name)
 
 
 EVENTS: Final = {
-    row.name: _events_of(row) for row in ROWS if row.kind is Kind.WRITE and row.group in _LETTERS
+    spec.name: _events_of(spec) for spec in SPECS if spec.kind is Kind.WRITE and spec.group in _LETTERS
 } | _SPECIAL
 """Name of a writing command -> its events."""

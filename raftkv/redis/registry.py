@@ -1,6 +1,6 @@
 """The table of all commands of the Redis machine.
 
-Each file in raftkv/redis/commands/ has the handlers of some commands, each with its row as a decorator. All files are
+Each file in raftkv/redis/handlers/ has the handlers of some commands, each with its spec as a decorator. All files are
 found by themselves. CONTRIBUTING.md has the recipe for a new command.
 """
 
@@ -10,13 +10,13 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftkv.commands.command import command_table
-from raftkv.commands.rows import Row, rows_in
-from raftkv.redis import commands
+from raftkv.commands.specs import Spec, specs_in
+from raftkv.redis import handlers
 
-ROWS: Final = rows_in(commands)
+SPECS: Final = specs_in(handlers)
 
-ONLY_HERE: Final = frozenset(row.name for row in ROWS if not row.in_redis)
+ONLY_HERE: Final = frozenset(spec.name for spec in SPECS if not spec.in_redis)
 """Commands that Redis does not have. Tests that compare with a redis-server leave them out."""
 
-COMMANDS: Final[Mapping[bytes, Row]] = command_table(ROWS)
-"""Name, in lower and in upper case -> row."""
+COMMANDS: Final[Mapping[bytes, Spec]] = command_table(SPECS)
+"""Name, in lower and in upper case -> spec."""

@@ -1,4 +1,4 @@
-"""Serve waiting clients while an entry is carried out.
+"""Serve waiting clients while an entry is executed.
 
 The leader names in the entry who waits for its keys (`Context.waiters`). Every member serves these clients at exactly
 the same points, which are those of Redis:
@@ -21,9 +21,9 @@ from heapq import heapify, heappop, heapreplace
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply
 from raftkv.machine.interface import Context, Waiter
-from raftkv.redis.commands.blocking import Wait, wait_of
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.versions import OLDEST_FIRST_SINCE
+from raftkv.redis.handlers.blocking import Wait, wait_of
 from raftkv.redis.notifications import publishing_events
 
 _Queue = deque[tuple[int, Waiter, Wait]]

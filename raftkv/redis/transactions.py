@@ -1,8 +1,8 @@
-"""Carry out transactions inside the Redis machine.
+"""Execute transactions inside the Redis machine.
 
 A client's connection queues the commands after MULTI. At EXEC it sends them as one internal command. Its argument
 contains the commands, their databases, and the watched keys with their stamps (watches.py). So a transaction is one
-command in one log entry. Nothing comes in between, and either everything is carried out or nothing.
+command in one log entry. Nothing comes in between, and either everything is executed or nothing.
 
 Clients cannot send the two internal commands EXEC and WATCH themselves: no command table has them, and the connection
 handles its own commands of the same names first.
@@ -27,8 +27,8 @@ CheckWork = Callable[[Sequence[Database], list[list[bytes]], Mapping[int, int]],
 """(databases, commands, their databases). Raises Refused if they are too much work for one transaction."""
 
 
-def carry_out(keyspace: Keyspace, packed: bytes, run: Run, check_work: CheckWork, *, is_read: bool) -> Reply:
-    """Carry out a whole transaction, if no watched key has changed.
+def execute(keyspace: Keyspace, packed: bytes, run: Run, check_work: CheckWork, *, is_read: bool) -> Reply:
+    """Execute a whole transaction, if no watched key has changed.
 
     is_read: the transaction must not change the state. So its watches stay, too.
     """
@@ -53,8 +53,8 @@ def carry_out(keyspace: Keyspace, packed: bytes, run: Run, check_work: CheckWork
     try:
         return run(keyspace, transaction.commands, transaction.databases)
     finally:
-        whole.steps += keyspace.budget.steps
-        whole_reading.steps += keyspace.reading_budget.steps
+        whole.units += keyspace.budget.units
+        whole_reading.units += keyspace.reading_budget.units
         keyspace.budget, keyspace.reading_budget = whole, whole_reading
 
 
@@ -63,7 +63,7 @@ def _is_unchanged(keyspace: Keyspace, number: int, key: bytes, stamp: int) -> bo
 
 
 def watch(db: Database, argv: list[bytes]) -> Reply:
-    """Carry out the internal command WATCH. Reply the stamp."""
+    """Execute the internal command WATCH. Reply the stamp."""
     for key in argv[1:]:
         db.watch(key)
     return db.keyspace.watches.version

@@ -10,14 +10,15 @@ from typing import Final, NamedTuple
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Reply, unknown_command
-from raftkv.redis.commands.costs import spending
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.versions import SECOND_RELEASE
+from raftkv.redis.handlers.costs import spending
 from raftkv.redis.lookups import counting
 from raftkv.redis.notifications import notifying
 
-_MEASURED_STEPS_MIN: Final = 250
-"""A command with fewer steps takes less than a quarter of a millisecond, and is measured together with the others."""
+_MEASURED_COST_MIN: Final = 250
+"""A command with fewer cost units takes less than a quarter of a millisecond, and is measured together with the
+others."""
 
 
 class Use(NamedTuple):
@@ -33,55 +34,55 @@ class Use(NamedTuple):
     """Whether somebody listens to notifications, or a stream records the changes of keys."""
 
 
-def wrapped(row: Command, use: Use) -> Handler:
+def wrapped(spec: Command, use: Use) -> Handler:
     """Return the handler of a command for this use."""
-    is_read = row.kind is not Kind.WRITE
+    is_read = spec.kind is not Kind.WRITE
     if is_read and not use.wants_replies:
         return _skip
-    handler: Handler = row.handler
+    handler: Handler = spec.handler
     for wrap, is_needed in (  # from the inside to the outside
         (counting, True),  # inside the cost: a command that is too much work has looked up no key
         (_measured, use.wants_replies),  # it takes a microsecond, so members do it only for their own clients
         (spending, not use.wants_replies),  # `_measured` includes it
         (_on_reading_budget, use.is_entry and is_read),  # outside the cost, which is taken from this budget
-        (_known_since, use.is_entry and any(each.version > SECOND_RELEASE for each in (row, *row.subcommands))),
+        (_known_since, use.is_entry and any(each.version > SECOND_RELEASE for each in (spec, *spec.subcommands))),
         (notifying, use.notifies),  # last: only some members publish, so that is neither measured nor counted
     ):
         if is_needed:
-            handler = wrap(row, handler)
+            handler = wrap(spec, handler)
     return handler
 
 
 def _skip(db: Database, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    """Carry out a read that nobody waits for: do nothing."""
+    """Execute a read that nobody waits for: do nothing."""
     return None
 
 
-def _known_since(row: Command, handler: Handler) -> Handler:
+def _known_since(spec: Command, handler: Handler) -> Handler:
     """An entry of an older version does not know a new command or subcommand, whoever has put it there."""
 
-    def carry_out(db: Database, argv: list[bytes]) -> Reply:
-        meant = row.meant(argv)
+    def execute(db: Database, argv: list[bytes]) -> Reply:
+        meant = spec.meant(argv)
         if meant.version > SECOND_RELEASE and db.keyspace.is_before(meant.version):
-            return unknown_command(argv) if meant is row else row.unknown_subcommand(argv[1])
+            return unknown_command(argv) if meant is spec else spec.unknown_subcommand(argv[1])
         return handler(db, argv)
 
-    return carry_out
+    return execute
 
 
-def _measured(row: Command, handler: Handler) -> Handler:
+def _measured(spec: Command, handler: Handler) -> Handler:
     """Like `spending`. The time of a command that is much work is also measured."""
-    cost = row.cost
-    if cost is None or row.cost_use == "spent by handler":
+    cost = spec.cost
+    if cost is None or spec.cost_use == "spent by handler":
         return handler
-    spends = row.cost_use == "spent first"
+    spends = spec.cost_use == "spent first"
 
     def measure(db: Database, argv: list[bytes]) -> Reply:
         keyspace = db.keyspace
         if spends:
             needed = cost(db, argv)
-            keyspace.budget.spend(needed.steps, needed.repeated)
-            if needed.steps < _MEASURED_STEPS_MIN:
+            keyspace.budget.spend(needed.units, needed.repeated)
+            if needed.units < _MEASURED_COST_MIN:
                 return handler(db, argv)
         meter = keyspace.meter
         began_ns = meter.begin_long()
@@ -93,9 +94,9 @@ def _measured(row: Command, handler: Handler) -> Handler:
     return measure
 
 
-def _on_reading_budget(row: Command, handler: Handler) -> Handler:
-    """Only the member that sends the replies carries out the reads of a log entry, so they have their own budget."""
-    if row.cost is None:
+def _on_reading_budget(spec: Command, handler: Handler) -> Handler:
+    """Only the member that sends the replies executes the reads of a log entry, so they have their own budget."""
+    if spec.cost is None:
         return handler
 
     def read(db: Database, argv: list[bytes]) -> Reply:

@@ -1,4 +1,4 @@
-"""Goes back in time: carries out the entries of an archive (`storage/archive.py`) again. No part of a member.
+"""Goes back in time: executes the entries of an archive (`storage/archive.py`) again. No part of a member.
 
 replay    the state at a moment: a backup, and the entries behind it
 search    the commands in entries, as their clients have sent them

@@ -1,4 +1,4 @@
-"""Tells what has changed a key, or removed many keys. The entries are carried out, so scripts and deadlines count too.
+"""Tells what has changed a key, or removed many keys. The entries are executed, so scripts and deadlines count too.
 
 The machine tells which keys an entry has changed, but not by which command. So the commands of this entry that name the
 key are shown. A machine that does not tell its changes gets all commands that name the key.
@@ -15,7 +15,7 @@ import msgspec
 from raftkv.machine.interface import Context, StateMachine, changes_of
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
-from raftkv.replay.replay import Replay, Step
+from raftkv.replay.replay import ArchivedEntry, Replay
 from raftkv.replay.search import Sent, writes_in
 
 MANY_KEYS: Final = 100
@@ -30,7 +30,7 @@ _REMOVING: Final = (_WHOLE_DATABASES, (b"del", b"unlink"), _SCRIPTS)
 """The commands that have probably removed keys, the most probable first."""
 
 
-class Change(msgspec.Struct, frozen=True):
+class PastChange(msgspec.Struct, frozen=True):
     """`what` has happened to `keys`; each of them may be empty. cause: the command that has probably done it."""
 
     index: int
@@ -50,7 +50,9 @@ class _Keys:
         return isinstance(key, bytes) and self._fits(key)
 
 
-def changes_of_keys(replay: Replay, steps: Iterable[Step], fits: Callable[[bytes], bool]) -> Iterator[Change]:
+def changes_of_keys(
+    replay: Replay, steps: Iterable[ArchivedEntry], fits: Callable[[bytes], bool]
+) -> Iterator[PastChange]:
     """Yield the changes of the keys that `fits` accepts."""
     changes = changes_of(replay.machine)
     if changes.reports_changes:
@@ -59,14 +61,14 @@ def changes_of_keys(replay: Replay, steps: Iterable[Step], fits: Callable[[bytes
         context = replay.apply(step)
         if not changes.reports_changes:
             named = (sent for sent in writes_in(step, replay.machine) if any(map(fits, sent.argv[1:] or [b" "])))
-            yield from (Change(sent.index, sent.date_ms, [], "", sent) for sent in named)
+            yield from (PastChange(sent.index, sent.date_ms, [], "", sent) for sent in named)
         elif context.changed:
             yield from _explained(step, context, replay.machine)
 
 
-def _explained(step: Step, context: Context, machine: StateMachine) -> Iterator[Change]:
+def _explained(step: ArchivedEntry, context: Context, machine: StateMachine) -> Iterator[PastChange]:
     """Yield the changes of one entry, in the order of its commands. Entries of `notify-stream` are left out."""
-    change = partial(Change, context.index, step.date_ms)
+    change = partial(PastChange, context.index, step.date_ms)
     keys = dict.fromkeys(key for key, _ in context.changed)
     writes = list(writes_in(step, machine))
     explained = {key for _, key in stream_keys(machine.keyspace)} if isinstance(machine, RedisMachine) else set()
@@ -74,7 +76,7 @@ def _explained(step: Step, context: Context, machine: StateMachine) -> Iterator[
         yield change(removed, "expired (the key or fields) or evicted", None)
     explained.update(removed)
     for sent in writes:
-        named = [word for word in dict.fromkeys(sent.argv[1:]) if word in keys]
+        named = [arg for arg in dict.fromkeys(sent.argv[1:]) if arg in keys]
         if None in keys and sent.argv[0].lower() in _WHOLE_DATABASES:
             yield change([], "all keys", sent)
         elif named:
@@ -84,7 +86,7 @@ def _explained(step: Step, context: Context, machine: StateMachine) -> Iterator[
         yield change(unnamed, "", _first_of(writes, [_SCRIPTS]))
 
 
-def removals(replay: Replay, steps: Iterable[Step], machine: RedisMachine) -> Iterator[Change]:
+def removals(replay: Replay, steps: Iterable[ArchivedEntry], machine: RedisMachine) -> Iterator[PastChange]:
     """Yield each FLUSHALL and its relatives, and the beginning of each time in which many keys went. Keys that expire
     do not count."""
     databases, meter = machine.keyspace.databases, machine.keyspace.meter
@@ -101,7 +103,7 @@ def removals(replay: Replay, steps: Iterable[Step], machine: RedisMachine) -> It
             event = None
         if event is None and (removed > 0 or is_large):
             cause = _first_of(list(writes_in(step, machine)), _REMOVING)
-            event = _Removal(Change(context.index, step.date_ms, [], "", cause), before, is_large=is_large)
+            event = _Removal(PastChange(context.index, step.date_ms, [], "", cause), before, is_large=is_large)
         if event is not None:
             event.note(removed, step.date_ms)
     if event is not None:
@@ -111,7 +113,7 @@ def removals(replay: Replay, steps: Iterable[Step], machine: RedisMachine) -> It
 class _Removal:
     """A time in which the number of keys falls."""
 
-    def __init__(self, first: Change, keys: int, *, is_large: bool) -> None:
+    def __init__(self, first: PastChange, keys: int, *, is_large: bool) -> None:
         self.is_large = is_large
         self._first, self._keys, self._last_ms = first, keys, first.date_ms
         self._removed = self._most = 0
@@ -127,7 +129,7 @@ class _Removal:
         """Whether the number of keys has not fallen for a while, or is as high as at the beginning."""
         return date_ms > self._last_ms + PAUSE_MS or self._removed <= 0
 
-    def ended(self) -> Iterator[Change]:
+    def ended(self) -> Iterator[PastChange]:
         if self.is_large:
             seconds = (self._last_ms - self._first.date_ms) // 1000
             what = f"removed {self._most:,} of {self._keys:,} keys" + (f" in {seconds} s" if seconds else "")

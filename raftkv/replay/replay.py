@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftkv.cluster.backup import TAKE_ANOTHER, OnBytes
+from raftkv.datadir.backup import TAKE_ANOTHER, OnBytes
 from raftkv.errors import StorageCorrupt
 from raftkv.group.log_time import LogTime
 from raftkv.group.parts.callbacks import initialise
@@ -38,7 +38,7 @@ class Moment(msgspec.Struct, frozen=True):
 
     index: the last entry.
     date_ms: the replay ends before the first entry with a later date.
-    commands: how many commands of the entry `index` are carried out.
+    commands: how many commands of the entry `index` are executed.
     """
 
     index: int = NEVER
@@ -50,8 +50,8 @@ class Moment(msgspec.Struct, frozen=True):
         return file.date_ms <= self.date_ms and (file.last, NEVER) <= (self.index, self.commands)
 
 
-class Step(NamedTuple):
-    """An entry of the archive. batch: its commands, or None. is_skipped: see `cluster/skipped_entries.py`."""
+class ArchivedEntry(NamedTuple):
+    """An entry of the archive. batch: its commands, or None. is_skipped: see `datadir/skipped_entries.py`."""
 
     entry: Entry
     batch: Batch | None
@@ -67,15 +67,15 @@ class Gap(StorageCorrupt):
     """The archive lacks the next entry, or its file is damaged. All entries before it are sound."""
 
 
-def steps_in(archive: Archive, file: ArchivedFile, after: int = 0) -> Iterator[Step]:
+def steps_in(archive: Archive, file: ArchivedFile, after: int = 0) -> Iterator[ArchivedEntry]:
     """Yield the entries of a log file that come after this index. Raises StorageCorrupt before the first one."""
     part = archive.read_log(file)
     for entry in part.entries[max(0, after + 1 - file.first) :]:
         is_skipped = entry.index in part.skipped
-        yield Step(entry, commands_of(entry, is_skipped=is_skipped), is_skipped)
+        yield ArchivedEntry(entry, commands_of(entry, is_skipped=is_skipped), is_skipped)
 
 
-def steps_to(archive: Archive, after: int, moment: Moment, on_file: Callable[[], object]) -> Iterator[Step]:
+def steps_to(archive: Archive, after: int, moment: Moment, on_file: Callable[[], object]) -> Iterator[ArchivedEntry]:
     """Yield the entries after this index, up to `moment` or to the end of the archive. Raises Gap."""
     damage: list[tuple[ArchivedFile, StorageCorrupt]] = []
     for file in archive.logs:
@@ -118,7 +118,7 @@ class Replay:
             raise StorageCorrupt(f"{path} cannot be read ({error.strerror})") from error
         self.path, self._term, self._cluster_id = path, file.meta.term, file.meta.cluster_id
 
-    def apply(self, step: Step) -> Context:
+    def apply(self, step: ArchivedEntry) -> Context:
         self._term = step.entry.term
         if step.batch is None:
             return self.state.apply_without_commands(step.entry, tells_machine=not step.is_skipped)

@@ -1,4 +1,4 @@
-"""The commands in archived entries, as their clients have sent them. Nothing is carried out here."""
+"""The commands in archived entries, as their clients have sent them. Nothing is executed here."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftkv.commands.replies import printable
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.system.commands import inner_of
 from raftkv.machine.interface import StateMachine
-from raftkv.replay.replay import Moment, Step, steps_in
+from raftkv.replay.replay import ArchivedEntry, Moment, steps_in
 from raftkv.storage.archive import Archive
 
 
@@ -26,28 +26,28 @@ class Sent(msgspec.Struct, frozen=True):
     argv: list[bytes]
 
 
-def writes_in(step: Step, machine: StateMachine) -> Iterator[Sent]:
+def writes_in(step: ArchivedEntry, machine: StateMachine) -> Iterator[Sent]:
     """Yield the commands of an entry that may change data. raftkv's own commands are left out: they have passwords."""
     if step.batch is None:
         return
     for position, whole in enumerate(step.batch.commands):
         inner = inner_of(whole) if whole and whole[0].lower() == b"raft.once" else whole
         for argv in machine.commands_in(inner) if inner else ():
-            row = machine.commands.get(argv[0].lower()) if argv else None
-            if row is not None and row.kind is Kind.WRITE:
+            spec = machine.commands.get(argv[0].lower()) if argv else None
+            if spec is not None and spec.kind is Kind.WRITE:
                 yield Sent(step.entry.index, step.date_ms, position, step.batch.databases.get(position, 0), argv)
 
 
 def last_command(
-    archive: Archive, words: list[bytes], until: Moment, machine: StateMachine, warn: Callable[[str], None]
+    archive: Archive, args: list[bytes], until: Moment, machine: StateMachine, warn: Callable[[str], None]
 ) -> Iterator[Sent | None]:
-    """Search backwards for a command with the name `words[0]`. The other words are patterns, and each must match one
+    """Search backwards for a command with the name `args[0]`. The other arguments are patterns, and each must match one
     of its arguments. Yields None after each file without such a command. Raises YourFault if it is no write."""
-    row = machine.commands.get(words[0].lower())
-    if row is None or row.kind is not Kind.WRITE:
-        raise YourFault(f"{printable(words[0])} is no command that changes data. Name one such as FLUSHALL or DEL")
-    names = row.meant(words).name.encode().split(b"|")  # with its subcommand
-    patterns = [glob_matcher(word) for word in words[len(names) :]]
+    spec = machine.commands.get(args[0].lower())
+    if spec is None or spec.kind is not Kind.WRITE:
+        raise YourFault(f"{printable(args[0])} is no command that changes data. Name one such as FLUSHALL or DEL")
+    names = spec.meant(args).name.encode().split(b"|")  # with its subcommand
+    patterns = [glob_matcher(arg) for arg in args[len(names) :]]
     for file in reversed(archive.logs):
         if file.first > until.index:
             continue
@@ -57,7 +57,7 @@ def last_command(
                 for step in steps_in(archive, file)
                 if step.entry.index <= until.index and step.date_ms <= until.date_ms
                 for sent in writes_in(step, machine)
-                if [word.lower() for word in sent.argv[: len(names)]] == names
+                if [arg.lower() for arg in sent.argv[: len(names)]] == names
                 and all(any(map(fits, sent.argv[len(names) :])) for fits in patterns)
             ]
         except StorageCorrupt as error:

@@ -8,7 +8,7 @@
 
 A supervisor such as systemd should start the process again, except after 0 and 2.
 
-On SIGTERM, the member accepts no new clients, answers the commands that are under way if possible, finishes its work
+On SIGTERM, the member accepts no new clients, answers the commands that are in flight if possible, finishes its work
 with the disk, and ends. On SIGHUP it reads its settings again (`settings_reloading.py`). An embedded member starts and
 stops in the same way (`embed.py`). This file contains only what concerns the whole process.
 """
@@ -25,9 +25,9 @@ from typing import Any
 import trio
 
 from raftkv.errors import ConfigError, Fatal, Unavailable
-from raftkv.member.logs import open_log
-from raftkv.member.memory import PROGRAM
 from raftkv.net.event_loop import EventLoop
+from raftkv.runtime.logs import open_log
+from raftkv.runtime.memory import PROGRAM
 from raftkv.server.embed import run_server
 from raftkv.server.file_modes import exposed_settings_file
 from raftkv.server.machine_loading import make_machine

@@ -4,10 +4,11 @@
         await server.write("SET", "greeting", "hello")
         print(await server.read("GET", "greeting"))
 
-The context manager opens a nursery, in which the member's lives run one after another (`supervisor.py`). If the member
-has to stop for good, the body is cancelled and the error leaves the ``async with``. `raftkv serve` does the same, with
-a body that waits for a signal (`app.py`). An embedded member changes nothing of the process: signals, limits, garbage
-collector and log configuration belong to the program. Log lines go to the logger ``raftkv`` of `logging`.
+The context manager opens a nursery, in which the member's incarnations run one after another (`supervisor.py`). If the
+member has to stop for good, the body is cancelled and the error leaves the ``async with``. `raftkv serve` does the
+same, with a body that waits for a signal (`app.py`). An embedded member changes nothing of the process: signals,
+limits, garbage collector and log configuration belong to the program. Log lines go to the logger ``raftkv`` of
+`logging`.
 
 Call the methods from tasks of the same trio run. From a worker thread, use ``trio.from_thread.run(server.write, b"SET",
 ...)``. Use trio's timeouts: ``with trio.fail_after(1): ...``. A write that was cancelled may still be carried out.
@@ -30,15 +31,17 @@ import msgspec
 import trio
 
 from raftkv import config
-from raftkv.cluster import data_directory, origin
-from raftkv.cluster.secret import find as find_secret
+from raftkv.datadir import data_directory, origin
+from raftkv.datadir.secret import find as find_secret
 from raftkv.errors import CommandError, ConfigError
 from raftkv.machine.interface import StateMachine
-from raftkv.member import audit
-from raftkv.member import clock as clock
-from raftkv.member.certificates import Certificates
-from raftkv.member.cluster_setup import NOWHERE
-from raftkv.member.joining import (
+from raftkv.net.event_loop import EventLoop, SharedEventLoop
+from raftkv.net.listeners import Listeners
+from raftkv.runtime import audit
+from raftkv.runtime import clock as clock
+from raftkv.runtime.certificates import Certificates
+from raftkv.runtime.cluster_setup import NOWHERE
+from raftkv.runtime.joining import (
     PATIENCE_S,
     addresses_in,
     ask_to_be_demoted,
@@ -46,13 +49,11 @@ from raftkv.member.joining import (
     blamed_on_settings,
     peer_address,
 )
-from raftkv.member.logs import library_log
-from raftkv.member.peers import MemberIdentity
-from raftkv.net.event_loop import EventLoop, SharedEventLoop
-from raftkv.net.listeners import Listeners
+from raftkv.runtime.logs import library_log
+from raftkv.runtime.peers.connector import MemberIdentity
 from raftkv.server.file_modes import exposed_files
 from raftkv.server.handle import EmbeddedServer
-from raftkv.server.life import MemberPlan
+from raftkv.server.incarnation import MemberPlan
 from raftkv.server.machine_loading import make_machine, ready
 from raftkv.server.supervisor import Supervisor
 from raftkv.settings import Settings, split_address
@@ -126,7 +127,7 @@ def _settings(given: Settings | Mapping[str, Any] | None, arguments: dict[str, o
 
 
 def _machine(machine: MachineLike, settings: Settings) -> tuple[Callable[[], StateMachine], Settings]:
-    """Return the function that makes the state machine of each life, and the settings that fit it."""
+    """Return the function that makes the state machine of each incarnation, and the settings that fit it."""
     if isinstance(machine, str):
         chosen = config.with_values({"machine.class": machine}, SOURCE, settings)
         return lambda: make_machine(chosen), chosen

@@ -12,8 +12,6 @@ from typing import Any, Literal, overload
 
 import trio
 
-from raftkv.clients.calls import Calls, Outcome, Value
-from raftkv.clients.commands.raft import status_of
 from raftkv.commands.command import Kind
 from raftkv.errors import (
     LastServer,
@@ -25,12 +23,14 @@ from raftkv.errors import (
     UnstableLeader,
     YourFault,
 )
+from raftkv.frontend.calls import Calls, Outcome, Value
+from raftkv.frontend.handlers.raft import status_of
 from raftkv.net.listeners import Listeners
 from raftkv.raft.state import Role
-from raftkv.server.life import MemberLife
+from raftkv.server.incarnation import Incarnation
 from raftkv.server.supervisor import NORMAL, Supervisor
 from raftkv.settings import split_address
-from raftkv.wire.words import Word, encode_words
+from raftkv.wire.arguments import Argument, encode_arguments
 
 LOG_ENTRIES_SHOWN_MAX = 100
 _ROLES = {Role.PRE_CANDIDATE: "candidate"}
@@ -55,46 +55,46 @@ class EmbeddedServer:
 
     # ---- commands
 
-    async def write(self, *argv: Word) -> Value:
-        """Carry out a command of kind WRITE on all members, and return its reply. If this member is not the leader, it
+    async def write(self, *argv: Argument) -> Value:
+        """Execute a command of kind WRITE on all members, and return its reply. If this member is not the leader, it
         passes the command on to the leader (client.routing = "forward", the default).
 
         Raises CommandError for an error reply of the machine or an unknown command. Raises NotDone, NoLeaderFound or
-        NotLeader if the command was certainly not carried out, and OutcomeUnknown if it may have been. After a
-        cancellation, it may still be carried out too.
+        NotLeader if the command was certainly not executed, and OutcomeUnknown if it may have been. After a
+        cancellation, it may still be executed too.
         """
-        return await self._call(Kind.WRITE, encode_words(argv))
+        return await self._call(Kind.WRITE, encode_arguments(argv))
 
-    async def read(self, *argv: Word) -> Value:
+    async def read(self, *argv: Argument) -> Value:
         """Answer a command of kind READ. The read is linearizable: it sees every write that was acknowledged before
         this call. Raises the same exceptions as `write`, except OutcomeUnknown."""
-        return await self._call(Kind.READ, encode_words(argv))
+        return await self._call(Kind.READ, encode_arguments(argv))
 
-    async def read_dirty(self, *argv: Word) -> Value:
+    async def read_dirty(self, *argv: Argument) -> Value:
         """Answer a command of kind READ or DIRTY from this member's memory, which may be older than the leader's.
         Raises CommandError and DirtyReadDisabled, and NotDone if this member cannot guarantee the age that
         MAXLAG asks for."""
         await trio.lowlevel.checkpoint()
-        calls, command = self._calls, encode_words(argv)
+        calls, command = self._calls, encode_arguments(argv)
         calls.check(command, Kind.DIRTY, Kind.READ)
         return _value(calls.read_dirty(command))
 
-    async def write_many(self, commands: Sequence[Sequence[Word]]) -> Outcome:
-        """Carry out commands of kind WRITE or READ in this order, in as few log entries as possible. Returns one value
+    async def write_many(self, commands: Sequence[Sequence[Argument]]) -> Outcome:
+        """Execute commands of kind WRITE or READ in this order, in as few log entries as possible. Returns one value
         or error for each command. Commands of other callers may run in between: this is not a transaction.
 
-        Raises CommandError, and carries out nothing, if one of the commands does not exist or is of another kind."""
+        Raises CommandError, and executes nothing, if one of the commands does not exist or is of another kind."""
         await trio.lowlevel.checkpoint()
-        calls, argvs = self._calls, [encode_words(argv) for argv in commands]
+        calls, argvs = self._calls, [encode_arguments(argv) for argv in commands]
         for argv in argvs:
             calls.check(argv, Kind.WRITE, Kind.READ)
         writes = any(calls.kind_of(argv) is Kind.WRITE for argv in argvs)
-        return await calls.carry_out(Kind.WRITE if writes else Kind.READ, argvs)
+        return await calls.execute(Kind.WRITE if writes else Kind.READ, argvs)
 
     async def _call(self, kind: Kind, argv: list[bytes]) -> Value:
         calls = self._calls
         calls.check(argv, kind)
-        return _value((await calls.carry_out(kind, [argv]))[0])
+        return _value((await calls.execute(kind, [argv]))[0])
 
     # ---- who leads
 
@@ -131,7 +131,7 @@ class EmbeddedServer:
             if self._stopped.is_set():
                 raise ServerStopped("the member has been stopped")
             member = self._supervisor.member
-            await (self._supervisor.life_changed if member is None else member.role_changed).wait()
+            await (self._supervisor.incarnation_changed if member is None else member.role_changed).wait()
         return leader_id
 
     async def trigger_election(self) -> None:
@@ -180,7 +180,7 @@ class EmbeddedServer:
 
     async def _change(self, action: bytes, server_id: int, *more: bytes) -> None:
         argv = [b"RAFT.NODE", action, b"%d" % server_id, *more]
-        _value((await self._calls.carry_out(Kind.ADMIN, [argv]))[0])
+        _value((await self._calls.execute(Kind.ADMIN, [argv]))[0])
 
     def _check_leads(self) -> None:
         node = self._member.replica.node
@@ -211,7 +211,7 @@ class EmbeddedServer:
         member = self._member
         if what == "log":
             return _newest_entries(member)
-        status: dict[str, Any] = _plain(status_of(member.server))
+        status: dict[str, Any] = _plain(status_of(member.frontend))
         return status | {"restarts": self._supervisor.restarts}
 
     async def ping(self) -> Literal["pong"]:
@@ -221,7 +221,7 @@ class EmbeddedServer:
         return "pong"
 
     async def stop(self, reason: str = NORMAL) -> None:
-        """Accept no new clients, answer the commands that are under way, finish the work with the disk, and stop.
+        """Accept no new clients, answer the commands that are in flight, finish the work with the disk, and stop.
         Returns when all this is done. The machine gets the `reason`, which is logged unless it is "normal".
         The body goes on, and its further calls raise ServerStopped."""
         if not self._stopping:
@@ -247,7 +247,7 @@ class EmbeddedServer:
             self._stopped.set()
 
     @property
-    def _member(self) -> MemberLife:
+    def _member(self) -> Incarnation:
         member = self._supervisor.member
         if member is None or self._stopping:
             stopped = (
@@ -271,7 +271,7 @@ def _value(outcome: Value | RaftkvError) -> Value:
     return outcome
 
 
-def _newest_entries(member: MemberLife) -> list[dict[str, Any]]:
+def _newest_entries(member: Incarnation) -> list[dict[str, Any]]:
     log = member.replica.node.log
     entries = []
     first = max(1, log.last_index - LOG_ENTRIES_SHOWN_MAX + 1)

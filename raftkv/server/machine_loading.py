@@ -12,8 +12,8 @@ from typing import Any
 
 import msgspec
 
-from raftkv.clients.command_table import is_free
 from raftkv.errors import ConfigError
+from raftkv.frontend.command_table import is_free
 from raftkv.machine.interface import StateMachine, as_state_machine
 from raftkv.machine.strict import watch
 from raftkv.settings import Settings
@@ -111,9 +111,9 @@ def _check_names(name: str, machine: StateMachine) -> None:
         raise _wrong(name, f"its name is {shown!r}; it must be 1 to 64 of a-z, 0-9, '.', '_' and '-'")
     if not machine.commands:
         raise _wrong(name, "has no commands: mark its methods with @raftkv.write, @raftkv.read or @raftkv.dirty")
-    for spelling, row in machine.commands.items():
-        if not is_free(spelling, row) or row.name.startswith("raft."):
-            raise _wrong(name, f"its command {row.name!r} is one of raftkv's own: call it something else")
+    for spelling, spec in machine.commands.items():
+        if not is_free(spelling, spec) or spec.name.startswith("raft."):
+            raise _wrong(name, f"its command {spec.name!r} is one of raftkv's own: call it something else")
 
 
 def _wrong(name: str, reason: str) -> ConfigError:

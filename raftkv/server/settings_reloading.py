@@ -13,7 +13,7 @@ import trio
 
 from raftkv import config
 from raftkv.errors import ConfigError
-from raftkv.member.certificates import make_contexts
+from raftkv.runtime.certificates import make_contexts
 from raftkv.settings import BY_NAME, SETTINGS, Settings
 
 

@@ -1,12 +1,14 @@
-"""Runs the lives of a member one after another. After a failure, a new life begins from the log (ExRaft's supervisor).
+"""Runs the incarnations of a member one after another. After a failure, a new incarnation begins from the log (ExRaft's
+supervisor).
 
-When the state machine or raftkv raises an exception, the present life ends. The next one makes a new state machine and
-gives it the log's entries again. Only the life that took a command in replies to it, so no command gets two replies.
-The clients' connections end with the life. Clients then have to find out whether their commands were carried out.
+When the state machine or raftkv raises an exception, the present incarnation ends. The next one makes a new state
+machine and gives it the log's entries again. Only the incarnation that took a command in replies to it, so no command
+gets two replies. The clients' connections end with the incarnation. Clients then have to find out whether their
+commands were executed.
 
-No other life follows in four cases:
+No other incarnation follows in four cases:
 
-- A `Fatal` error ended the life. The data on disk is unknown or wrong, and the next life would trust it.
+- A `Fatal` error ended the incarnation. The data on disk is unknown or wrong, and the next incarnation would trust it.
 - A setting is wrong. The cluster may say so only after the start, for example if it has removed this member's number.
 - The member failed while it started.
 - The member failed too often (`supervision.restarts_max`). A state machine that raises at one entry of the log will
@@ -23,16 +25,16 @@ import msgspec
 import trio
 
 from raftkv import config
-from raftkv.clients.connection import ClientConnection
-from raftkv.cluster import data_directory
-from raftkv.cluster.skipped_entries import how_to_skip
+from raftkv.datadir import data_directory
+from raftkv.datadir.skipped_entries import how_to_skip
 from raftkv.errors import ConfigError, Fatal, MachineTooOld, MemberFailed, RaftkvError, Removed
+from raftkv.frontend.connection import ClientConnection
 from raftkv.machine.interface import StateMachine
-from raftkv.member import clock as clock
-from raftkv.member.cluster_setup import SetupRequest
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import Listeners
-from raftkv.server.life import MemberLife, MemberPlan, open_stores
+from raftkv.runtime import clock as clock
+from raftkv.runtime.cluster_setup import SetupRequest
+from raftkv.server.incarnation import Incarnation, MemberPlan, open_stores
 from raftkv.settings import SupervisionSettings
 from raftkv.storage.files import Files
 from raftkv.web.loading import health_checks
@@ -76,8 +78,8 @@ class RestartPolicy:
 
 
 class Supervisor:
-    """Starts and ends the lives of a member. `make_machine` is called for each life. The last state machine gets
-    `stop_reason` when it ends."""
+    """Starts and ends the incarnations of a member. `make_machine` is called for each incarnation. The last state
+    machine gets `stop_reason` when it ends."""
 
     def __init__(
         self,
@@ -86,19 +88,19 @@ class Supervisor:
         make_machine: Callable[[], StateMachine],
         make_event_loop: Callable[[], EventLoop],
     ) -> None:
-        self.member: MemberLife | None = None
-        """The present life. None before the first, between two lives, and after the last one."""
+        self.member: Incarnation | None = None
+        """The present incarnation. None before the first, between two incarnations, and after the last one."""
 
         self.started = trio.Event()
-        self.life_changed = trio.Event()
-        """Set, and replaced by a new event, when a life has begun or ended."""
+        self.incarnation_changed = trio.Event()
+        """Set, and replaced by a new event, when an incarnation has begun or ended."""
 
         self.restarts = 0
         self.member_id = plan.identity.member_id
         self.stop_reason = NORMAL
         self._entering: tuple[SetupRequest, list[ClientConnection]] | None = None
-        """The request and the clients that the first life in a cluster takes over from the life that waited for a
-        cluster."""
+        """The request and the clients that the first incarnation in a cluster takes over from the incarnation that
+        waited for a cluster."""
 
         self._applied = self._died_at = 0
         self._plan = plan
@@ -114,7 +116,7 @@ class Supervisor:
 
     @property
     def members(self) -> Mapping[int, str]:
-        """The peer addresses of all members, as far as the present life knows them."""
+        """The peer addresses of all members, as far as the present incarnation knows them."""
         member = self.member
         return self._plan.identity.members if member is None else member.replica.node.membership.addresses
 
@@ -131,13 +133,13 @@ class Supervisor:
                 client.sock.close()
 
     def change_settings(self, texts: Mapping[str, str]) -> None:
-        """Change settings, given as text by name, in this life and in all later ones."""
+        """Change settings, given as text by name, in this incarnation and in all later ones."""
         self._plan = msgspec.structs.replace(self._plan, settings=config.overridden(self._plan.settings, texts))
         if self.member is not None:
-            self.member.server.shared.change_here(texts)
+            self.member.frontend.shared.change_here(texts)
 
     def on_stopping(self, reason: str) -> None:
-        """Make the present life the last one."""
+        """Make the present incarnation the last one."""
         self.stop_reason = reason
         if reason != NORMAL:
             self._plan.log.error("stopping", reason=reason)
@@ -149,7 +151,7 @@ class Supervisor:
             store, snapshots = await trio.to_thread.run_sync(open_stores, plan, machine.name)
             event_loop = self._make_event_loop()
             try:
-                member = MemberLife(plan, machine, store, snapshots, event_loop)
+                member = Incarnation(plan, machine, store, snapshots, event_loop)
             except BaseException:
                 event_loop.close()
                 store.close()
@@ -172,27 +174,27 @@ class Supervisor:
             self._change_to(None)
             member.close(reason or self.stop_reason)
 
-    def _enter(self, member: MemberLife) -> None:
+    def _enter(self, member: Incarnation) -> None:
         """Continue in the cluster that the waiting member now belongs to. Its clients stay connected."""
         if member.decided is not None:
             request, began = member.decided
             self._plan = self._plan.begun(began)
             self._entering = request, member.client_port.release_clients()
 
-    def _take_over(self, member: MemberLife) -> None:
+    def _take_over(self, member: Incarnation) -> None:
         if self._entering is not None:
             (request, clients), self._entering = self._entering, None
             for client in clients:
                 member.client_port.adopt(client)
-            member.server.cluster_setup.take(request)
+            member.frontend.cluster_setup.take(request)
 
-    def _change_to(self, member: MemberLife | None) -> None:
+    def _change_to(self, member: Incarnation | None) -> None:
         self.member = member
-        self.life_changed.set()
-        self.life_changed = trio.Event()
+        self.incarnation_changed.set()
+        self.incarnation_changed = trio.Event()
 
     async def _after(self, failure: Exception) -> None:
-        """Wait until the next life may begin. Raises `failure` if there must not be another one."""
+        """Wait until the next incarnation may begin. Raises `failure` if there must not be another one."""
         member_id, log = self._plan.identity.member_id, self._plan.log
         was_started = self.started.is_set()
         if isinstance(failure, Removed):

@@ -59,7 +59,7 @@ class ArchivedFile(NamedTuple):
 
 
 class LogPart(msgspec.Struct, array_like=True):
-    """The content of a log file. skipped: indexes of the entries that members skip (`cluster/skipped_entries.py`)."""
+    """The content of a log file. skipped: indexes of the entries that members skip (`datadir/skipped_entries.py`)."""
 
     format: int
     entries: list[Entry]

@@ -1,7 +1,7 @@
 """How much space a member's files have left, on their file system and within the quota.
 
 A part of the space is a reserve. While only the reserve is left, the member takes no more entries of clients. The
-entries that are already under way, and those that the cluster needs to go on, still find space.
+entries that are already in flight, and those that the cluster needs to go on, still find space.
 """
 
 from __future__ import annotations

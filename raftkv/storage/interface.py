@@ -86,7 +86,7 @@ class LogStore(Protocol):
     """The content when the store was opened. Later writes do not change it."""
 
     def append(self, writes: Sequence[Write]) -> None:
-        """Carry out `writes` in order. On return they are durable: they survive a crash and a loss of power.
+        """Execute `writes` in order. On return they are durable: they survive a crash and a loss of power.
 
         Blocks on the disk. After a crash in the middle, the first few writes may be there and the rest missing. No
         write is there in part.

@@ -172,7 +172,7 @@ class LogScan:
 
 
 class LogReplay:
-    """Carries out all writes of a log again, in memory.
+    """Executes all writes of a log again, in memory.
 
     scan: has read the log.
     index: the entries in the log.

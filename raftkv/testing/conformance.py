@@ -1,7 +1,7 @@
 """Checks whether your own state machine does what raftkv needs. Run this suite before you put a machine into
 production.
 
-All members of a cluster carry out the same log, and must reach the same state. A machine that looks at the clock, or
+All members of a cluster execute the same log, and must reach the same state. A machine that looks at the clock, or
 that depends on the order of a set, works in every small test and later lets the members differ. This suite finds such
 mistakes.
 

@@ -6,7 +6,7 @@ the context of the entry, and each gets its part of it (`Context.part`; raftkv i
 way). The parts have the same index, time and database, and share one random generator. Then the results must be equal.
 
 Some commands may answer differently after a restore, because their replies depend on more than the state (in Redis:
-RANDOMKEY, KEYS, SCAN). Their rows have a tip "nondeterministic_output...". Their replies are not compared after a
+RANDOMKEY, KEYS, SCAN). Their specs have a tip "nondeterministic_output...". Their replies are not compared after a
 restore, nor when reads were mixed in.
 """
 
@@ -24,7 +24,7 @@ from raftkv.errors import Unsupported
 from raftkv.machine.digests import HASH_MODULUS
 from raftkv.machine.interface import ReadContext, StateMachine
 from raftkv.machine.strict import watch
-from raftkv.testing.conformance_log import Argv, LoggedCommands, make_reads, row_of
+from raftkv.testing.conformance_log import Argv, LoggedCommands, make_reads, spec_of
 from raftkv.testing.conformance_run import (
     ContractBroken,
     EntryOutcome,
@@ -149,8 +149,8 @@ class ConformanceChecks:
             replies = ask(argv, partial(machine.handle_read, context, [list(argv)]))
             check_replies(replies, [argv], index)
         for argv in self.log[index - 1].commands:
-            row = row_of(machine, argv)
-            if row is not None and row.kind is Kind.WRITE:
+            spec = spec_of(machine, argv)
+            if spec is not None and spec.kind is Kind.WRITE:
                 ask(f"is_command({argv})", partial(machine.is_command, list(argv)))
         ask("transition", lambda: machine.transition(random.choice(("follower", "candidate", "leader"))))
         ask("info", machine.info)
@@ -252,8 +252,8 @@ class ConformanceChecks:
     def _comparable_replies(self, index: int, every_reply: bool) -> Iterator[tuple[int, Argv]]:
         """Yield (position, argv) of the commands whose replies must be equal."""
         for at, argv in enumerate(self.log[index - 1].commands):
-            row = row_of(self.machine, argv)
-            if every_reply or row is None or not any(tip.startswith("nondeterministic_output") for tip in row.tips):
+            spec = spec_of(self.machine, argv)
+            if every_reply or spec is None or not any(tip.startswith("nondeterministic_output") for tip in spec.tips):
                 yield at, argv
 
 

@@ -1,9 +1,9 @@
 """Makes random logs for the conformance suite from a machine's own command table.
 
-The type of each argument comes from the command's row (`arguments`, in the form of COMMAND DOCS). A row without
-`arguments` gets as many words as its arity asks for. Values come from small sets, so that commands often use the same
-keys, and include difficult ones: text that is almost a number, empty words, binary data. One command in eight is
-malformed on purpose: an unknown name, no name, too few or too many words. Time advances a little, not at all, or
+The type of each argument comes from the command's spec (`arguments`, in the form of COMMAND DOCS). A spec without
+`arguments` gets as many arguments as its arity asks for. Values come from small sets, so that commands often use the
+same keys, and include difficult ones: text that is almost a number, empty arguments, binary data. One command in eight
+is malformed on purpose: an unknown name, no name, too few or too many arguments. Time advances a little, not at all, or
 sometimes by minutes.
 """
 
@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.commands.command import Command, Kind
-from raftkv.commands.rows import Row
+from raftkv.commands.specs import Spec
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.interface import StateMachine
 
@@ -54,8 +54,8 @@ def make_log(
 ) -> list[LoggedCommands]:
     """Make a log of `entries` entries. Half of the commands come from `generator`, if there is one."""
     random = Random(seed)
-    rows = list(_rows(machine, Kind.WRITE, Kind.READ, Kind.DIRTY).values())
-    if not rows:
+    specs = list(_specs(machine, Kind.WRITE, Kind.READ, Kind.DIRTY).values())
+    if not specs:
         raise DeclarationError(f"{type(machine).__name__} has no commands: mark its methods with @raftkv.write")
     time_ms = START_MS
     log: list[LoggedCommands] = []
@@ -64,7 +64,7 @@ def make_log(
         if random.random() < 0.05:
             log.append(LoggedCommands(time_ms, random.getrandbits(63), [], {}, sorted(random.sample(range(1, 6), 3))))
             continue
-        commands = [_command(random, rows, time_ms, generator) for _ in range(random.randint(0, ENTRY_COMMANDS_MAX))]
+        commands = [_command(random, specs, time_ms, generator) for _ in range(random.randint(0, ENTRY_COMMANDS_MAX))]
         databases = {position: 1 for position in range(len(commands)) if random.random() < 0.1}
         log.append(LoggedCommands(time_ms, random.getrandbits(63), commands, databases))
     return log
@@ -72,27 +72,31 @@ def make_log(
 
 def make_reads(machine: StateMachine, random: Random, time_ms: int) -> list[Argv]:
     """Make read commands, some of them malformed. Empty when the machine has no reads."""
-    rows = list(_rows(machine, Kind.READ, Kind.DIRTY).values())
-    return [_sometimes_malformed(random, _line(random, random.choice(rows), time_ms)) for _ in range(8)] if rows else []
+    specs = list(_specs(machine, Kind.READ, Kind.DIRTY).values())
+    return (
+        [_sometimes_malformed(random, _line(random, random.choice(specs), time_ms)) for _ in range(8)] if specs else []
+    )
 
 
-def row_of(machine: StateMachine, argv: Argv) -> Command | None:
-    """Return the row of a command in the machine's table, whatever the case of its name. None: there is no such
+def spec_of(machine: StateMachine, argv: Argv) -> Command | None:
+    """Return the spec of a command in the machine's table, whatever the case of its name. None: there is no such
     command."""
     return (machine.commands.get(argv[0]) or machine.commands.get(argv[0].lower())) if argv else None
 
 
-def _rows(machine: StateMachine, *kinds: Kind) -> dict[str, Command]:
-    rows = (row for row in machine.commands.values() if not (isinstance(row, Row) and row.measures_member))
-    return {row.name: row for row in rows if row.kind in kinds}
+def _specs(machine: StateMachine, *kinds: Kind) -> dict[str, Command]:
+    specs = (spec for spec in machine.commands.values() if not (isinstance(spec, Spec) and spec.measures_member))
+    return {spec.name: spec for spec in specs if spec.kind in kinds}
 
 
-def _command(random: Random, rows: list[Command], time_ms: int, generator: CommandGenerator | None) -> Argv:
+def _command(random: Random, specs: list[Command], time_ms: int, generator: CommandGenerator | None) -> Argv:
     if generator is not None and random.random() < 0.5:
         return generator(random)
     # Many tables have as many reads as writes. Reads show little here, so a read is drawn again once.
-    row = random.choice(rows)
-    return _sometimes_malformed(random, _line(random, row if row.kind is Kind.WRITE else random.choice(rows), time_ms))
+    spec = random.choice(specs)
+    return _sometimes_malformed(
+        random, _line(random, spec if spec.kind is Kind.WRITE else random.choice(specs), time_ms)
+    )
 
 
 def _sometimes_malformed(random: Random, argv: Argv) -> Argv:
@@ -104,19 +108,19 @@ def _sometimes_malformed(random: Random, argv: Argv) -> Argv:
     )
 
 
-def _line(random: Random, row: Command, time_ms: int) -> Argv:
-    argv = [row.name.encode().upper() if random.random() < 0.5 else row.name.encode()]
-    if row.subcommands:
-        sub = random.choice(row.subcommands)
-        # The name in a subcommand's row is "config|get" or just "get".
-        return [*argv, sub.name.rpartition("|")[2].encode(), *_words(random, sub, time_ms, 2)]
-    return argv + _words(random, row, time_ms, 1)
+def _line(random: Random, spec: Command, time_ms: int) -> Argv:
+    argv = [spec.name.encode().upper() if random.random() < 0.5 else spec.name.encode()]
+    if spec.subcommands:
+        sub = random.choice(spec.subcommands)
+        # The name in a subcommand's spec is "config|get" or just "get".
+        return [*argv, sub.name.rpartition("|")[2].encode(), *_args(random, sub, time_ms, 2)]
+    return argv + _args(random, spec, time_ms, 1)
 
 
-def _words(random: Random, row: Command, time_ms: int, named: int) -> Argv:
-    if row.arguments:
-        return [word for argument in row.arguments for word in _argument(random, argument, time_ms)]
-    count = abs(row.arity) - named + (random.randint(0, 3) if row.arity < 0 else 0)
+def _args(random: Random, spec: Command, time_ms: int, named: int) -> Argv:
+    if spec.arguments:
+        return [arg for argument in spec.arguments for arg in _argument(random, argument, time_ms)]
+    count = abs(spec.arity) - named + (random.randint(0, 3) if spec.arity < 0 else 0)
     return [random.choice(random.choice((_KEYS, _TEXTS, _INTEGERS))) for _ in range(max(0, count))]
 
 
@@ -128,14 +132,14 @@ def _argument(random: Random, argument: Mapping[str, Any], time_ms: int) -> Argv
     token = [argument["token"].encode()] if argument.get("token") else []
     if argument["type"] == "pure-token":
         return token
-    return token + [word for _ in range(repeats) for word in _value(random, argument, time_ms)]
+    return token + [arg for _ in range(repeats) for arg in _value(random, argument, time_ms)]
 
 
 def _value(random: Random, argument: Mapping[str, Any], time_ms: int) -> Argv:
     inner = argument.get("arguments", ())
     match argument["type"]:
         case "block":
-            return [word for each in inner for word in _argument(random, each, time_ms)]
+            return [arg for each in inner for arg in _argument(random, each, time_ms)]
         case "oneof" if inner:
             return _argument(random, random.choice(inner), time_ms)
         case "unix-time":

@@ -31,12 +31,12 @@ import trio
 
 from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, hello
-from raftkv.clients.access import DENIED, protects_from
-from raftkv.clients.member import ServingMember
 from raftkv.errors import CommandError, RaftkvError
-from raftkv.member import clock
-from raftkv.member.certificates import context_for_asking
+from raftkv.frontend.access import DENIED, protects_from
+from raftkv.frontend.frontend import Frontend
 from raftkv.net.dialling import time_limit
+from raftkv.runtime import clock
+from raftkv.runtime.certificates import context_for_asking
 from raftkv.settings import Settings, is_ip_address, is_on_this_machine, split_address
 from raftkv.wire.visible import visible
 
@@ -125,8 +125,8 @@ class DashboardSession:
 class Console:
     """accept: takes in a client of this member."""
 
-    def __init__(self, server: ServingMember, accept: Accept) -> None:
-        self._server = server
+    def __init__(self, frontend: Frontend, accept: Accept) -> None:
+        self._frontend = frontend
         self._accept = accept
         self._sessions: dict[str, DashboardSession] = {}
         self._nursery: trio.Nursery | None = None
@@ -179,8 +179,8 @@ class Console:
 
     def _check_protected_mode(self, headers: Mapping[str, str], address: str) -> None:
         """All visitors of a proxy on this machine come from 127.0.0.1, so the address alone does not tell enough."""
-        settings = self._server.settings
-        if not (settings.client.protected_mode and self._server.users.default.admits_all):
+        settings = self._frontend.settings
+        if not (settings.client.protected_mode and self._frontend.users.default.admits_all):
             return
         if protects_from(settings, address):
             raise Refusal(403, DENIED.text.removeprefix("DENIED "))
@@ -191,7 +191,7 @@ class Console:
     def _check_origin(self, headers: Mapping[str, str]) -> None:
         host = headers.get("host", "")
         origin = headers.get("origin", "")
-        if not is_own_name(host, self._server.settings):
+        if not is_own_name(host, self._frontend.settings):
             raise Refusal(403, f"{host!r} is not a name of this member. Use its IP address, or set http.names")
         if origin and origin.partition("://")[2] != host:
             raise Refusal(403, "another web page has sent this request")
@@ -215,7 +215,7 @@ class Console:
 
     def _passwords_of(self, user: bytes) -> tuple[bytes, ...] | None:
         """None: this user cannot log in."""
-        account = self._server.users.get(user)
+        account = self._frontend.users.get(user)
         if account is None or not account.user.is_on:
             return None
         return (b"nopass",) if account.user.needs_no_password else account.user.passwords
@@ -247,7 +247,7 @@ class Console:
 
     @property
     def _own_address(self) -> str:
-        return self._server.settings.client.address
+        return self._frontend.settings.client.address
 
     async def _ask(self, session: DashboardSession, at: str, commands: list[Command], address: str) -> list[Any]:
         """Return the replies of the member `at`. Raises RaftkvError, also for an error reply."""
@@ -256,7 +256,7 @@ class Console:
             if at == self._own_address:
                 connection = self._connect_here(address)
             else:
-                tls = context_for_asking(self._server.settings) or None
+                tls = context_for_asking(self._frontend.settings) or None
                 connection = await open_connection(at, tls=tls, silence_ms_max=PATIENCE_MS, calls_max=8)
             session.connections[at] = connection
             assert self._nursery is not None
@@ -309,8 +309,8 @@ class Console:
 
     def _may(self, session: DashboardSession, command: Command) -> bool:
         """Whether the page should offer what needs this command."""
-        account = self._server.users.get(session.user)
-        return account is not None and account.refusal([str(word).encode() for word in command]) is None
+        account = self._frontend.users.get(session.user)
+        return account is not None and account.refusal([str(arg).encode() for arg in command]) is None
 
     async def _take_backup(self, session: DashboardSession, address: str) -> dict[str, Any]:
         """Take a snapshot of this member's state, and return the address at which the page can fetch it once."""
@@ -335,8 +335,8 @@ class Console:
     async def _chunks(self, session: DashboardSession, index: int, size: int) -> AsyncIterator[bytes]:
         offset = 0
         while offset < size:
-            words = ("RAFT.SNAPSHOT", "READ", str(index), str(offset), str(min(CHUNK_BYTES, size - offset)))
-            [data] = await self._ask(session, self._own_address, [words], "127.0.0.1:0")
+            args = ("RAFT.SNAPSHOT", "READ", str(index), str(offset), str(min(CHUNK_BYTES, size - offset)))
+            [data] = await self._ask(session, self._own_address, [args], "127.0.0.1:0")
             if not data:
                 raise RaftkvError("the snapshot ended too early")
             yield data
@@ -364,7 +364,7 @@ def _name_of(host: str) -> str:
 def _decoded(body: bytes, kind: type[Any]) -> Any:
     try:
         return msgspec.json.decode(body or b"{}", type=kind)
-    except (msgspec.DecodeError, RecursionError) as error:  # strangers may send 4000 brackets
+    except (msgspec.DecodeError, RecursionError) as error:  # unauthenticated clients may send 4000 brackets
         raise Refusal(400, f"the body of the request is wrong: {error}") from error
 
 

@@ -3,9 +3,9 @@
 Each connection has a trio task beside the event loop. The event loop lets other tasks run at least every 10 ms, and no
 answer here takes longer than a few milliseconds of work. h11 parses the requests.
 
-Strangers can reach this port, so everything has a limit: connections, sizes, and the time for a request. A new
-connection is never refused: an old one has to go, whatever it is doing. Otherwise strangers could keep health checks
-out, and a healthy member would be restarted. Who may see or do what:
+Unauthenticated clients can reach this port, so everything has a limit: connections, sizes, and the time for a request.
+A new connection is never refused: an old one has to go, whatever it is doing. Otherwise unauthenticated clients could
+keep health checks out, and a healthy member would be restarted. Who may see or do what:
 
     /livez /readyz /metrics    everybody who may connect. They contain no data of clients
     / and its files            the empty page
@@ -28,9 +28,9 @@ import h11
 import msgspec
 import trio
 
-from raftkv.clients.member import ServingMember
-from raftkv.member import clock
+from raftkv.frontend.frontend import Frontend
 from raftkv.net.listeners import OUT_OF_RESOURCES, OUT_OF_RESOURCES_WAIT_S
+from raftkv.runtime import clock
 from raftkv.settings import join_address
 from raftkv.web.console import Console, Refusal
 from raftkv.web.metrics import metrics_of
@@ -49,14 +49,15 @@ FILES: Final[Mapping[str, tuple[str, bytes]]] = {
 
 CONNECTIONS_MAX: Final = 64
 GRACE_MS: Final = 200
-"""A new connection keeps its place for so long, which is enough for a health check. Without this time, strangers who
-connect again at once would push it out before its request has arrived."""
+"""A new connection keeps its place for so long, which is enough for a health check. Without this time, unauthenticated
+clients who connect again at once would push it out before its request has arrived."""
 
 PACE_S: Final = 0.002
 """The pause between the further requests of all connections together. A connection's first request does not wait."""
 
 LOGGED_IN: Final = "logged in"
-"""The owner of all connections of the dashboard's users. Strangers behind the same proxy must not end their backups."""
+"""The owner of all connections of the dashboard's users. Unauthenticated clients behind the same proxy must not end
+their backups."""
 
 HEAD_BYTES_MAX: Final = 8 * 1024
 BODY_BYTES_MAX: Final = 4 * 1024
@@ -64,7 +65,8 @@ REQUEST_S: Final = 10.0
 """How long a request may take to arrive, and the pause between two requests of a connection."""
 
 METRICS_MS: Final = 1000
-"""The text of /metrics is made once in this time. It takes some milliseconds, and strangers may ask without a pause."""
+"""The text of /metrics is made once in this time. It takes some milliseconds, and unauthenticated clients may ask
+without a pause."""
 
 SEND_S: Final = 60.0
 """How long the other side may take nothing of the answer."""
@@ -197,9 +199,9 @@ class HttpServer(abc.ABC):
 class HttpPort(HttpServer):
     """The answers of a member that serves."""
 
-    def __init__(self, server: ServingMember, console: Console) -> None:
-        super().__init__(server.log)
-        self._server = server
+    def __init__(self, frontend: Frontend, console: Console) -> None:
+        super().__init__(frontend.log)
+        self._frontend = frontend
         self._console = console
         self._metrics = b""
         self._metrics_due_ms = 0
@@ -212,9 +214,9 @@ class HttpPort(HttpServer):
                 nursery.start_soon(self._accept, listener, nursery)
 
     def _newest_metrics(self) -> bytes:
-        now_ms = self._server.now_ms()
+        now_ms = self._frontend.now_ms()
         if now_ms >= self._metrics_due_ms:
-            self._metrics = metrics_of(self._server).encode()
+            self._metrics = metrics_of(self._frontend).encode()
             self._metrics_due_ms = now_ms + METRICS_MS
         return self._metrics
 
@@ -235,7 +237,7 @@ class HttpPort(HttpServer):
             return Answer(200, pieces, "application/octet-stream", (download,))
         if request.method not in ("GET", "HEAD"):
             return Answer(405, b"only GET and HEAD\n", headers=(("Allow", "GET, HEAD"),))
-        if path == "/readyz" and (problem := problem_of(self._server)):
+        if path == "/readyz" and (problem := problem_of(self._frontend)):
             return Answer(503, f"{problem}\n".encode())
         if path in ("/livez", "/readyz"):  # a member that hangs gives no answer
             return Answer(200, b"ok\n")
@@ -247,19 +249,19 @@ class HttpPort(HttpServer):
         return Answer(404, b"There is / (the dashboard), /metrics, /livez and /readyz.\n")
 
 
-def problem_of(server: ServingMember) -> str:
+def problem_of(frontend: Frontend) -> str:
     """Return why clients and the other members cannot count on this member now. Empty: they can, so a rolling update
     may stop the next member."""
-    status = server.replica.status()
-    if server.is_stopping:
+    status = frontend.replica.status()
+    if frontend.is_stopping:
         return "this member is stopping"
-    if not server.cluster_id:
+    if not frontend.cluster_id:
         return "this member belongs to no cluster yet"
     if status.leader_id is None:
         return "this member knows no leader"
     if not status.has_caught_up:
         return "this member has not caught up with the leader yet"
-    if server.is_joining or status.member_id in status.membership.joining:
+    if frontend.is_joining or status.member_id in status.membership.joining:
         return "this member is still joining"
     if status.member_id not in status.membership.members:
         return "this member does not belong to the cluster"

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from raftkv.clients.cluster_view import peers
-from raftkv.clients.commands.info import databases_of, fields_of, raftkv_version
-from raftkv.clients.member import ServingMember
+from raftkv.frontend.cluster_view import peers
+from raftkv.frontend.frontend import Frontend
+from raftkv.frontend.handlers.info import databases_of, fields_of, raftkv_version
 from raftkv.machine.meter import EVENTS, Durations
 
 LIMITS_S: Final = (
@@ -98,31 +98,31 @@ def _table(kind: str, text: str) -> Iterator[FromInfo]:
 FROM_INFO: Final = (*_table("gauge", _GAUGES), *_table("counter", _COUNTERS))
 
 
-def metrics_of(server: ServingMember) -> str:
+def metrics_of(frontend: Frontend) -> str:
     """Return the whole text."""
-    return "".join(f"{line}\n" for part in _parts(server) for line in part)
+    return "".join(f"{line}\n" for part in _parts(frontend) for line in part)
 
 
-def _parts(server: ServingMember) -> Iterator[Iterable[str]]:
-    fields = fields_of(server, "server", "clients", "memory", "persistence", "stats", "raft")
+def _parts(frontend: Frontend) -> Iterator[Iterable[str]]:
+    fields = fields_of(frontend, "server", "clients", "memory", "persistence", "stats", "raft")
     for metric in FROM_INFO:
         if metric.field in fields:
             yield _metric(metric.name, metric.kind, metric.about, [({}, float(str(fields[metric.field])))])
-    yield from _group(server)
-    yield from _commands(server)
+    yield from _group(frontend)
+    yield from _commands(frontend)
     for event, about in EVENTS.items():
-        yield _histogram(f"{event.replace('-', '_')}_duration_seconds", about, server.meter.events[event])
-    keys = databases_of(server)
+        yield _histogram(f"{event.replace('-', '_')}_duration_seconds", about, frontend.meter.events[event])
+    keys = databases_of(frontend)
     yield _metric("keys", "gauge", "Keys", [({"db": db}, float(each["keys"])) for db, each in keys.items()])
     expiring = [({"db": db}, float(each["expires"])) for db, each in keys.items()]
     yield _metric("keys_expiring", "gauge", "Keys with a time to live", expiring)
 
 
-def _group(server: ServingMember) -> Iterator[Iterable[str]]:
-    status, others = server.replica.status(), peers(server)
-    about = {"version": raftkv_version(), "member": status.member_id, "cluster_id": server.cluster_id}
+def _group(frontend: Frontend) -> Iterator[Iterable[str]]:
+    status, others = frontend.replica.status(), peers(frontend)
+    about = {"version": raftkv_version(), "member": status.member_id, "cluster_id": frontend.cluster_id}
     yield _metric("info", "gauge", "This member", [(about, 1)])
-    yield _metric("start_time_seconds", "gauge", "When this member started", [({}, server.started_date_ms / 1000)])
+    yield _metric("start_time_seconds", "gauge", "When this member started", [({}, frontend.started_date_ms / 1000)])
     yield _metric("has_leader", "gauge", "1 if this member knows a leader", [({}, status.leader_id is not None)])
     yield _metric("is_leader", "gauge", "1 if this member leads", [({}, status.role == "leader")])
     yield _metric("voters", "gauge", "Members with a vote", [({}, len(status.membership.all_voters))])
@@ -132,21 +132,21 @@ def _group(server: ServingMember) -> Iterator[Iterable[str]]:
     yield _metric("follower_lag_entries", "gauge", "Entries that a follower lacks. Only the leader tells", lags)
     offsets = [({"member": member}, offset_ms / 1000) for member, offset_ms in status.clock_offsets_ms.items()]
     yield _metric("clock_offset_seconds", "gauge", "How far a clock is ahead of the median of all clocks", offsets)
-    failed = server.replica.snapshots.last_failed
+    failed = frontend.replica.snapshots.last_failed
     yield _metric("snapshot_failed", "gauge", "1 if the newest snapshot failed", [({}, failed)])
     differing = [({"member": member}, 1.0) for member in status.differing]
     yield _metric("state_differs", "gauge", "Members whose state differs from that of a majority", differing)
 
 
-def _commands(server: ServingMember) -> Iterator[Iterable[str]]:
-    figures = {name: each for name, each in server.meter.commands.items() if name.isprintable()}
+def _commands(frontend: Frontend) -> Iterator[Iterable[str]]:
+    figures = {name: each for name, each in frontend.meter.commands.items() if name.isprintable()}
     calls = [({"command": name}, float(each.durations.count)) for name, each in figures.items()]
     yield _metric("commands_total", "counter", "Commands that this member has carried out for clients", calls)
     times = [({"command": name}, each.durations.total_ns / 1e9) for name, each in figures.items()]
     yield _metric("command_duration_seconds_total", "counter", "Processor time of these commands", times)
     failed = [({"command": name}, float(each.failed)) for name, each in figures.items() if each.failed]
     yield _metric("commands_failed_total", "counter", "Commands that got an error reply", failed)
-    errors = [({"kind": kind}, float(count)) for kind, count in server.meter.errors.items()]
+    errors = [({"kind": kind}, float(count)) for kind, count in frontend.meter.errors.items()]
     yield _metric("errors_total", "counter", "Error replies by their first word", errors)
 
 

@@ -1,4 +1,5 @@
-"""Limits for the bytes that a client or a member may send. They bound the memory that a stranger can take.
+"""Limits for the bytes that a client or a member may send. They bound the memory that an unauthenticated client can
+take.
 
 The limits for clients are those of Redis, so a client that Redis accepts is accepted here.
 """
@@ -17,7 +18,7 @@ BULK_BYTES_MAX: Final = 512 * MIB
 MULTIBULK_COUNT_MAX: Final = 2**31 - 1
 """The number of arguments of one command, its name included. Before Redis 7.0 it was a million."""
 
-WORD_BYTES: Final = 16
+ARG_BYTES: Final = 16
 """Each argument counts this much more than its length in the size of a command. That is more than its header takes in
 any format. It also limits a command to some millions of arguments."""
 
@@ -37,4 +38,4 @@ FRAME_BYTES_MAX: Final = 72 * MIB
 
 def command_bytes(argv: Sequence[bytes]) -> int:
     """Return the size of a command, as the limits count it."""
-    return sum(map(len, argv)) + WORD_BYTES * len(argv)
+    return sum(map(len, argv)) + ARG_BYTES * len(argv)

@@ -55,10 +55,10 @@ class Purpose(enum.IntEnum):
     """The purpose of a connection between two members."""
 
     LINK = 0
-    """All messages but `Pulse`."""
+    """All messages but `LivenessHeartbeat`."""
 
-    PULSES = 1
-    """Only `Pulse`, in both directions. So a pulse never waits behind a large frame."""
+    LIVENESS = 1
+    """Only `LivenessHeartbeat`, in both directions. So a liveness heartbeat never waits behind a large frame."""
 
 
 NONCE_BYTES: Final = 32
@@ -74,13 +74,15 @@ class Knock(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=24):
 
 
 class Challenge(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=25):
-    """The answer to `Knock`. A stranger never gets more than this, so it says nothing about this member."""
+    """The answer to `Knock`. An unauthenticated caller never gets more than this, so it says nothing about this
+    member."""
 
     nonce: Nonce
 
 
 class Proof(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=26):
-    """Proves that the sender knows the cluster's secret (`member/handshake.py`). Empty if the sender has no secret."""
+    """Proves that the sender knows the cluster's secret (`runtime/peers/handshake.py`). Empty if the sender has no
+    secret."""
 
     proof: Annotated[bytes, msgspec.Meta(max_length=32)]
 
@@ -95,7 +97,7 @@ class Hello(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=16):
     instance: a random number of the process. It tells a restarted member from a second connection of the same one.
     members: id -> peer address of all members, as the sender knows them. Members that disagree must not work together.
     machine_version: `StateMachine.version` of the sender's state machine.
-    skipped: index and term of the entries that the sender skips (`cluster/skipped_entries.py`).
+    skipped: index and term of the entries that the sender skips (`datadir/skipped_entries.py`).
     purpose: a `Purpose`.
     history: see `SystemState.history`.
     machine: see `StateMachine.same_everywhere`. Empty: the sender is older than this field.
@@ -138,7 +140,7 @@ class HelloReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=17)
     """Both as in `Hello`."""
 
 
-class Pulse(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=10):
+class LivenessHeartbeat(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=10):
     """A sign of life: the sender is alive in `term`, even if it is busy. `leads` tells whether it leads this term."""
 
     term: int
@@ -146,16 +148,16 @@ class Pulse(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=10):
 
 
 class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
-    """Commands that clients have sent to a follower, for the leader to carry out.
+    """Commands that clients have sent to a follower, for the leader to execute.
 
     request_id: a number of the sender, unique on this connection. The answer repeats it.
     kind: the `commands.command.Kind` of all these commands.
     resp3: whether to encode the replies for RESP3.
     commands: a READ without commands asks for the read index. The one reply has it in decimal digits.
     databases, system: as in `machine.interface.Batch`.
-    size_bytes: the size that the commands count in an entry. Commands that take long count more than their words.
-    life: names the sender in the entry of these writes (`machine.interface.Origin`). 0: the entry names nobody.
-    term, greeting: the greeting that these writes follow (`group/parts/greetings.py`).
+    size_bytes: the size that the commands count in an entry. Commands that take long count more than their arguments.
+    incarnation: names the sender in the entry of these writes (`machine.interface.Origin`). 0: the entry names nobody.
+    term, leader_sync: the leader sync that these writes follow (`group/forwarding/leader_sync.py`).
     wants_replies: whether the leader sends the replies. Otherwise the sender has them when it applies the entry.
     """
 
@@ -166,15 +168,15 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     databases: dict[int, int]
     system: bool = False
     size_bytes: int = 0
-    life: int = 0
+    incarnation: int = 0
     term: int = 0
-    greeting: int = 0
+    leader_sync: int = 0
     wants_replies: bool = True
 
 
 class ForwardReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=19):
-    """The commands were carried out. There is one encoded reply for each, in order. It is empty if the command was
-    put off (`group/put_off.py`).
+    """The commands were executed. There is one encoded reply for each, in order. It is empty if the command was
+    deferred (`group/deferral.py`).
 
     more: the next message has further replies, because all together would not fit into a frame.
     unfinished: `replies` has a piece of a single reply, and the next message has the next piece.
@@ -187,7 +189,7 @@ class ForwardReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=1
 
 
 class ForwardRefused(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=20):
-    """The commands were not carried out, and never will be. Ask `leader_id` instead, if it is known."""
+    """The commands were not executed, and never will be. Ask `leader_id` instead, if it is known."""
 
     request_id: int
     leader_id: int | None
@@ -197,7 +199,7 @@ class ForwardRefused(msgspec.Struct, array_like=True, frozen=True, gc=False, tag
 
 
 class ForwardUnknown(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=21):
-    """The commands may have been carried out, or may still be."""
+    """The commands may have been executed, or may still be."""
 
     request_id: int
     reason: str
@@ -207,7 +209,7 @@ class StateDigest(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=22
     """The hash of the sender's state after the entry (`term`, `index`), to compare the members (RAFT.VERIFY).
 
     digest: empty if the sender could not compute it.
-    version: see `group/parts/comparison.py`.
+    version: see `group/parts/consistency_check.py`.
     """
 
     term: int
@@ -237,10 +239,11 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
     sampled_ms: _Milliseconds = 0
 
 
-class Greeting(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=27):
-    """The sender leads `term`, and has forgotten what the receiver has asked for. See `group/parts/greetings.py`.
+class LeaderSync(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=27):
+    """The sender leads `term`, and has forgotten what the receiver has asked for. See
+    `group/forwarding/leader_sync.py`.
 
-    number: distinguishes the greetings of this leader. Later ones have higher numbers.
+    number: distinguishes the leader syncs of this leader. Later ones have higher numbers.
     index: the leader's newest entry.
     names_forwards: whether the entries of this leader name the writes that members have forwarded. Version 0.2.0 does
         not do so, and always sends the replies itself.
@@ -266,7 +269,7 @@ class NewWaiter(msgspec.Struct, array_like=True, frozen=True, gc=False):
 class WaitReport(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=28):
     """Which clients of the sender have begun to wait, and the tickets of those that have stopped.
 
-    term, number: the greeting that the sender has received last.
+    term, number: the leader sync that the sender has received last.
     """
 
     term: int
@@ -278,7 +281,7 @@ class WaitReport(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=28)
 class WaitsForgotten(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=29):
     """The leader has forgotten clients that have stopped waiting. Entries up to `index` may still serve them.
 
-    term, number: the greeting that the receiver has answered.
+    term, number: the leader sync that the receiver has answered.
     """
 
     term: int
@@ -290,7 +293,7 @@ class WaitsForgotten(msgspec.Struct, array_like=True, frozen=True, gc=False, tag
 class SubscriberCounts(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=31):
     """How many clients of the sender have subscribed to some names.
 
-    counts: (kind, name, number of clients). `clients/parts/publishing/subscriptions.py` has the kinds.
+    counts: (kind, name, number of clients). `frontend/parts/publishing/subscriptions.py` has the kinds.
     """
 
     counts: list[tuple[Annotated[int, msgspec.Meta(ge=0, le=2)], bytes, Annotated[int, msgspec.Meta(ge=0, le=2**31)]]]
@@ -308,7 +311,7 @@ class Publications(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=3
 class PublicationsDelivered(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=33):
     """The sender has sent messages of `Publications` on to its clients.
 
-    size_bytes: the size of these messages since the last time that it said so (`clients/parts/publishing/`).
+    size_bytes: the size of these messages since the last time that it said so (`frontend/parts/publishing/`).
     """
 
     size_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**53)]
@@ -373,7 +376,7 @@ class BackupPlan(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=41)
 
 PeerMessage = (
     RaftMessage
-    | Pulse
+    | LivenessHeartbeat
     | Knock
     | Challenge
     | Proof
@@ -385,7 +388,7 @@ PeerMessage = (
     | ForwardUnknown
     | StateDigest
     | Health
-    | Greeting
+    | LeaderSync
     | WaitReport
     | WaitsForgotten
     | SubscriberCounts
@@ -399,7 +402,7 @@ PeerMessage = (
 )
 
 FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publications, PublicationsDelivered})
-"""The messages that are not for the Raft group, but for `clients/parts/publishing/`."""
+"""The messages that are not for the Raft group, but for `frontend/parts/publishing/`."""
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final[msgspec.msgpack.Decoder[PeerMessage]] = msgspec.msgpack.Decoder(PeerMessage)

@@ -219,13 +219,13 @@ def _append_entries(out: ReplyBuffer, items: Iterable[Any], resp3: bool) -> None
         weight_left -= 2 + count
         extend((b"*2", _NEXT_BULK_HEADERS[len(text)], text))
         out.append(_NEXT_ARRAY_HEADERS[count] if count <= _SMALL_MAX else b"\r\n*%d" % count)
-        for word in fields:
-            size = len(word)
+        for arg in fields:
+            size = len(arg)
             if size <= _SMALL_MAX:
-                extend((_NEXT_BULK_HEADERS[size], word))
+                extend((_NEXT_BULK_HEADERS[size], arg))
             else:
                 weight_left -= size // WEIGHT_BYTES
-                extend((b"\r\n$%d\r\n" % size, word))
+                extend((b"\r\n$%d\r\n" % size, arg))
         out.append(_CRLF)
         if weight_left < 0:
             raise HugeReply

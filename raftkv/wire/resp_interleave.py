@@ -1,6 +1,6 @@
 """Puts replies between the elements of an encoded array, without decoding the array.
 
-A transaction (EXEC) may have commands that the state machine carries out, and commands of the connection itself. The
+A transaction (EXEC) may have commands that the state machine executes, and commands of the connection itself. The
 leader sends the replies to the first kind as one encoded array. The member that has the client adds the others::
 
     array of the leader    *2  +OK       :7

@@ -44,13 +44,13 @@ from raftkv.compiled import has_compiled
 from raftkv.errors import ProtocolError
 from raftkv.wire.inline import split_arguments
 from raftkv.wire.limits import (
+    ARG_BYTES,
     BULK_BYTES_MAX,
     FRAME_BYTES_MAX,
     INLINE_BYTES_MAX,
     MULTIBULK_COUNT_MAX,
     UNAUTHENTICATED_BULK_BYTES_MAX,
     UNAUTHENTICATED_COUNT_MAX,
-    WORD_BYTES,
 )
 
 _WINDOW_BYTES: Final = 4096
@@ -105,7 +105,8 @@ def whole_commands(data: bytes) -> list[list[bytes]] | None:
 
 
 class TooLarge(list[bytes]):
-    """Takes the place of a command larger than `command_bytes_max`. Its one word is empty: no command has this name."""
+    """Takes the place of a command larger than `command_bytes_max`. Its one argument is empty: no command has this
+    name."""
 
     def __init__(self) -> None:
         super().__init__([b""])
@@ -114,7 +115,8 @@ class TooLarge(list[bytes]):
 class RequestParser:
     """Parses the bytes of one client. Call `feed` with new bytes, then `parse` until nothing is `pending`.
 
-    command_bytes_max: the size of the largest command that is kept. Each word counts WORD_BYTES more than its length.
+    command_bytes_max: the size of the largest command that is kept. Each argument counts WORD_BYTES more than its
+        length.
     """
 
     __slots__ = (
@@ -144,9 +146,10 @@ class RequestParser:
     def __init__(self, *, command_bytes_max: int = FRAME_BYTES_MAX) -> None:
         self._command_bytes_max = command_bytes_max
         # The fast way checks no limits. So it is used only if the limit allows every command that fits into a window.
-        self._fast = command_bytes_max >= _WINDOW_BYTES + _COUNT_FAST_MAX * WORD_BYTES
+        self._fast = command_bytes_max >= _WINDOW_BYTES + _COUNT_FAST_MAX * ARG_BYTES
         self.authenticated = True
-        """While this is False, the limits for strangers apply, and `parse` returns one command at a time."""
+        """While this is False, the limits for unauthenticated clients apply, and `parse` returns one command at a
+        time."""
 
         self.size_bytes = 0
         """The size in bytes of the commands that the last `parse` has returned."""
@@ -372,7 +375,7 @@ class RequestParser:
         if count > UNAUTHENTICATED_COUNT_MAX and not self.authenticated:
             raise ProtocolError("unauthenticated multibulk length")
         self._counts_left = max(count, 0)
-        self._room_bytes = self._command_bytes_max - self._counts_left * WORD_BYTES
+        self._room_bytes = self._command_bytes_max - self._counts_left * ARG_BYTES
         return True
 
     def _read_argument(self) -> bool:
@@ -448,7 +451,7 @@ def _parse_window(window: bytes, commands: list[list[bytes]]) -> int:
     """Append the complete commands at the beginning of `window` to `commands`. Returns the number of their bytes.
 
     Stops at the first command that is not in the usual form. Hot: the loop runs for each command. Commands of two
-    and three words have code of their own, which is twice as fast as the general code.
+    and three arguments have code of their own, which is twice as fast as the general code.
     """
     pieces = window.split(b"\r\n")
     headers, pieces_of = _BULK_HEADERS, _PIECES

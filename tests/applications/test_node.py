@@ -19,7 +19,7 @@ import pytest
 
 from tests.integration.cluster import Cluster, Member
 from tests.integration.test_verify import verify
-from tests.support.certificates import Authority, certificate_of
+from tests.support.certificates import CertificateAuthority, certificate_of
 from tests.support.node import install
 from tests.support.redis_server import start_redis_server
 from tests.support.waiting import wait_until
@@ -62,7 +62,7 @@ def fail_over(cluster: Cluster) -> None:
     cluster.wait_linked(PATIENCE_S)
 
 
-def carry_out(scripts: Path, name: str, *argv: object, **answers: Callable[[], object]) -> dict[str, Any]:
+def execute(scripts: Path, name: str, *argv: object, **answers: Callable[[], object]) -> dict[str, Any]:
     """Run a script. When it prints one of the words in `answers`, do what it asks for, and tell it. Return its account,
     which is its last line."""
     process = subprocess.Popen(
@@ -93,7 +93,7 @@ def carry_out(scripts: Path, name: str, *argv: object, **answers: Callable[[], o
 @pytest.mark.parametrize("own", [1, 0], ids=["follower", "leader"])
 def test_rate_limiter(scripts: Path, running: Cluster, members: list[Member], own: int) -> None:
     """Nobody may do more than is allowed, and every visit counts."""
-    account = carry_out(scripts, "rate_limiter.mjs", members[own].port, failover=lambda: fail_over(running))
+    account = execute(scripts, "rate_limiter.mjs", members[own].port, failover=lambda: fail_over(running))
     assert own == 0 or not account["errors"]
     *complete, _last = account["visitors"]
     assert len(complete) >= 2
@@ -104,15 +104,15 @@ def test_rate_limiter(scripts: Path, running: Cluster, members: list[Member], ow
 
 
 def test_locks(scripts: Path, running: Cluster, members: list[Member]) -> None:
-    account = carry_out(scripts, "redlock.mjs", ports_of(members), failover=lambda: fail_over(running))
+    account = execute(scripts, "redlock.mjs", ports_of(members), failover=lambda: fail_over(running))
     assert account["wrong"] == 0
     assert account["taken"] >= 80
 
 
 @pytest.mark.parametrize("own", [1, 0], ids=["follower", "leader"])
 def test_jobs(scripts: Path, running: Cluster, members: list[Member], own: int) -> None:
-    """Every job that was added is carried out, and has its result."""
-    account = carry_out(scripts, "bullmq.mjs", members[own].port, failover=lambda: fail_over(running))
+    """Every job that was added is executed, and has its result."""
+    account = execute(scripts, "bullmq.mjs", members[own].port, failover=lambda: fail_over(running))
     assert account["missing"] == []
     assert account["failed"] == 0
     assert own == 0 or (account["errors"], account["twice"]) == ({}, 0)
@@ -121,10 +121,10 @@ def test_jobs(scripts: Path, running: Cluster, members: list[Member], own: int) 
 def test_scripts_of_bullmq(scripts: Path, members: list[Member]) -> None:
     """They do the same as on a real redis-server."""
     with start_redis_server() as port:
-        expected = carry_out(scripts, "bullmq_scripts.mjs", port)
+        expected = execute(scripts, "bullmq_scripts.mjs", port)
     assert len(expected["used"]) > 40
     for member in members[:2]:
-        assert carry_out(scripts, "bullmq_scripts.mjs", member.port) == expected
+        assert execute(scripts, "bullmq_scripts.mjs", member.port) == expected
     assert verify(members[0])["equal"]
 
 
@@ -135,8 +135,8 @@ def test_messages_between_servers(
 ) -> None:
     sender, receiver = {"another": (1, 2), "sender": (0, 1), "receiver": (1, 0)}[dies]
     ports = members[sender].port, members[receiver].port
-    account = carry_out(scripts, "socket_io.mjs", adapter, *ports, failover=lambda: fail_over(running))
-    if dies != "sender":  # ioredis repeats a command that was under way when its connection ended
+    account = execute(scripts, "socket_io.mjs", adapter, *ports, failover=lambda: fail_over(running))
+    if dies != "sender":  # ioredis repeats a command that was in flight when its connection ended
         assert account["inOrder"]
         assert account["twice"] == 0
     if dies == "another":
@@ -146,13 +146,13 @@ def test_messages_between_servers(
 
 def test_tls(scripts: Path, tmp_path: Path) -> None:
     """No client loses its connection when the members get other certificates, and no write in a failover."""
-    authority = Authority(tmp_path)
-    flags = authority.flags("optional", tls_auth_clients="optional")
+    ca = CertificateAuthority(tmp_path)
+    flags = ca.flags("optional", tls_auth_clients="optional")
     argv = [word for name, value in flags.items() for word in (f"--{name.replace('_', '-')}", value)]
     with Cluster(tmp_path, 3, *argv) as cluster:
 
         def exchange(name: str, tell: Callable[[Member], object]) -> None:
-            authority.issue("member", name)
+            ca.issue("member", name)
             for member in cluster:
                 tell(member)
                 wait_until(
@@ -161,16 +161,16 @@ def test_tls(scripts: Path, tmp_path: Path) -> None:
 
         def set_again(member: Member) -> None:
             with member.client() as client:
-                client("CONFIG", "SET", "tls-cert-file", authority.member_file)
+                client("CONFIG", "SET", "tls-cert-file", ca.member_file)
 
         def exchange_certificates() -> None:
             exchange("by-signal.example", lambda member: os.kill(member.pid, signal.SIGHUP))
             exchange("by-command.example", set_again)
             exchange("by-itself.example", lambda member: None)  # after a minute at most
 
-        account = carry_out(
+        account = execute(
             scripts,
-            *("tls.mjs", ports_of(cluster), authority.ca_file, authority.client_file),
+            *("tls.mjs", ports_of(cluster), ca.ca_file, ca.client_file),
             certificates=exchange_certificates,
             failover=lambda: fail_over(cluster),
         )

@@ -1,4 +1,4 @@
-"""Task queues: every task that was added is carried out, although the leader dies.
+"""Task queues: every task that was added is executed, although the leader dies.
 
 The worker runs in a process of its own, and writes the numbers of the tasks into a file. So the account does not depend
 on raftkv.
@@ -42,13 +42,13 @@ DONE = "DONE"
 """This environment variable of a worker names its file."""
 
 
-def carry_out(number: int) -> None:
+def execute(number: int) -> None:
     with Path(os.environ[DONE]).open("a") as file:
         file.write(f"{number}\n")
 
 
-async def carry_out_in_arq(context: object, number: int) -> None:
-    carry_out(number)
+async def execute_in_arq(context: object, number: int) -> None:
+    execute(number)
 
 
 class Queue:
@@ -87,7 +87,7 @@ class OfCelery(Queue):
         super().__init__(port, is_own)
         app = Celery("jobs", broker=self.url, backend=self.url)
         app.conf.broker_transport_options = self.options
-        self.app, self.task = app, app.task(carry_out, name="carry_out")
+        self.app, self.task = app, app.task(execute, name="carry_out")
 
     def add(self, number: int) -> object:
         return self.task.delay(number)
@@ -103,7 +103,7 @@ class OfRq(Queue):
         self.queue = rq.Queue("jobs", connection=self.connection)
 
     def add(self, number: int) -> object:
-        return self.queue.enqueue(carry_out, number)
+        return self.queue.enqueue(execute, number)
 
     def work(self) -> None:
         rq.Worker([self.queue], connection=self.connection).work()
@@ -116,7 +116,7 @@ class OfHuey(Queue):
     def __init__(self, port: int, is_own: bool) -> None:
         super().__init__(port, is_own)
         self.huey = RedisHuey("jobs", port=port, blocking=self.blocking)
-        self.task = self.huey.task()(carry_out)
+        self.task = self.huey.task()(execute)
 
     def add(self, number: int) -> object:
         return self.task(number)
@@ -136,7 +136,7 @@ class OfDramatiq(Queue):
     def __init__(self, port: int, is_own: bool) -> None:
         super().__init__(port, is_own)
         self.broker = RedisBroker(port=port, **self.options)
-        self.actor = dramatiq.actor(carry_out, broker=self.broker)
+        self.actor = dramatiq.actor(execute, broker=self.broker)
 
     def add(self, number: int) -> object:
         return self.actor.send(number)
@@ -147,7 +147,7 @@ class OfDramatiq(Queue):
 
 
 class OfArq(Queue):
-    repeated_at_most = 10  # what the worker carries out at the same time
+    repeated_at_most = 10  # what the worker executes at the same time
     recovery = {"job_timeout": 1}  # arq locks the job that it is taking for this time and 10 s
 
     def __init__(self, port: int, is_own: bool) -> None:
@@ -168,7 +168,7 @@ class OfArq(Queue):
         self.runner.close()
 
     def work(self) -> None:
-        task = arq.func(carry_out_in_arq, name="carry_out")
+        task = arq.func(execute_in_arq, name="carry_out")
         arq.Worker([task], redis_settings=self.settings, **self.options).run()
 
 
@@ -180,7 +180,7 @@ class OfTaskiq(Queue):
         super().__init__(port, is_own)
         # Without this consumer_id, tasks are lost that were added before the first worker began.
         self.broker = RedisStreamBroker(self.url, consumer_id="0", **self.options)
-        self.task = self.broker.task("carry_out")(carry_out)
+        self.task = self.broker.task("carry_out")(execute)
         self.runner = asyncio.Runner()
 
     def add(self, number: int) -> object:
@@ -270,7 +270,7 @@ def worker(name: str, failover: Failover, tmp_path: Path) -> Iterator[Worker]:
     worker.end()
 
 
-def test_all_tasks_are_carried_out(
+def test_all_tasks_are_executed(
     name: str, failover: Failover, worker: Worker, report: Callable[[object], None]
 ) -> None:
     queue = QUEUES[name](failover.port, failover.is_own)

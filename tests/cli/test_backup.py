@@ -13,7 +13,7 @@ from raftkv.cli.commands import app
 from raftkv.client import blocking
 from raftkv.errors import NotDone, StorageCorrupt, YourFault
 from tests.cli.fake_member import GONE, HELLO, in_turn, member, status
-from tests.cluster.directories import add_snapshot
+from tests.datadir.directories import add_snapshot
 
 LEADS = status(1, leader=1, commit=7, applied=7)
 

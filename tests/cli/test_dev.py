@@ -24,8 +24,8 @@ from raftkv.cli.local_cluster import LocalCluster, LocalMember, summary_of
 from raftkv.cli.status import Status
 from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Lost, NotSent
-from raftkv.cluster.origin import origin_from_settings, store
 from raftkv.config import load
+from raftkv.datadir.origin import origin_from_settings, store
 from raftkv.errors import RaftkvError, YourFault
 from raftkv.storage.directory import Owner, store_identity
 from raftkv.storage.files import Files

@@ -12,7 +12,7 @@ from typer.testing import CliRunner, Result
 from raftkv.cli import member_asking
 from raftkv.cli.commands import app
 from raftkv.cli.member import progress
-from raftkv.cli.member_asking import carry_out
+from raftkv.cli.member_asking import execute
 from raftkv.cli.status import Status
 from raftkv.client import blocking
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown
@@ -70,7 +70,7 @@ def test_what_cannot_be_is_exit_code_2(arguments: list[str]) -> None:
 
 
 def ask(at: str, tell: Callable[[Status], None] = lambda _status: None) -> object:
-    return carry_out(["RAFT.NODE", "REMOVE", "2"], at, "", tell)
+    return execute(["RAFT.NODE", "REMOVE", "2"], at, "", tell)
 
 
 def test_an_answer_that_says_to_try_again_is_obeyed() -> None:

@@ -9,9 +9,9 @@ from typer.testing import CliRunner
 
 from raftkv.cli import password
 from raftkv.cli.commands import app
-from raftkv.cluster import origin
+from raftkv.datadir import origin
 from raftkv.errors import YourFault
-from raftkv.member.passwords import fits
+from raftkv.runtime.passwords import fits
 from raftkv.storage.files import Files
 
 

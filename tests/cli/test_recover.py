@@ -12,13 +12,13 @@ from typer.testing import CliRunner, Result
 
 from raftkv.cli import recover as recover_module
 from raftkv.cli.commands import app
-from raftkv.cluster import origin
-from raftkv.cluster.origin import ClusterOrigin
-from raftkv.cluster.skip_entry import SkipOperation
+from raftkv.datadir import origin
+from raftkv.datadir.origin import ClusterOrigin
+from raftkv.datadir.skip_entry import SkipOperation
 from raftkv.errors import NotDone, YourFault
 from raftkv.raft.messages import HardState
 from raftkv.storage.files import Files
-from tests.cluster.directories import CLUSTER, THREE, add_log, no_ops, open_log
+from tests.datadir.directories import CLUSTER, THREE, add_log, no_ops, open_log
 
 OWN = "1=h1:8001"
 
@@ -148,7 +148,7 @@ def test_a_full_disk_changes_nothing(directory: Path, monkeypatch: pytest.Monkey
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(SkipOperation, "carry_out", full)
+    monkeypatch.setattr(SkipOperation, "execute", full)
     result = skip(directory, 2, "--yes")
     assert isinstance(result.exception, NotDone)
     assert "No space left on device" in str(result.exception)

@@ -13,7 +13,7 @@ from raftkv.client import client as client_module
 from raftkv.client import session as session_module
 from raftkv.commands.replies import Error
 from raftkv.errors import CommandError, NoAnswer, NoLeaderFound, NotDone, OutcomeUnknown, Overloaded, RaftkvError
-from raftkv.machine.interface import PUT_OFF
+from raftkv.machine.interface import DEFERRED
 from tests.client.fake import CLOSE, SILENCE, FakeCluster, in_turn
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, let_run_until, wait_until
@@ -191,8 +191,8 @@ async def test_a_session_whose_outcome_is_unknown_is_opened_again(one: FakeClust
 
 
 @pytest.mark.parametrize("text", ["BUSY the lock is taken", "TRYAGAIN later"])
-async def test_a_script_that_returns_its_own_error_was_carried_out(one: FakeCluster, text: str) -> None:
-    one.members[0].answer = in_turn(CLUSTERDOWN, PUT_OFF, Error(text), b"twice")
+async def test_a_script_that_returns_its_own_error_was_executed(one: FakeCluster, text: str) -> None:
+    one.members[0].answer = in_turn(CLUSTERDOWN, DEFERRED, Error(text), b"twice")
     async with raftkv.connect(one.addresses) as client:
         with pytest.raises(CommandError, match=text):
             await client.call("EVAL", "...", 0)

@@ -7,15 +7,15 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raftkv.clients.command_table import LOCAL_COMMANDS
 from raftkv.commands import documentation
+from raftkv.frontend.command_table import LOCAL_COMMANDS
 from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.redis.registry import COMMANDS
 
 
 def test_commands_and_blocks_belong_together() -> None:
     tables = (COMMANDS, LOCAL_COMMANDS, SYSTEM_COMMANDS)
-    names = {each.name for table in tables for row in table.values() for each in (row, *row.subcommands)}
+    names = {each.name for table in tables for spec in table.values() for each in (spec, *spec.subcommands)}
     assert names == documentation.blocks().keys(), "each command has a block in raftkv/commands/docs/"
     assert all(documentation.facts(name)["since"] for name in names)
 
@@ -26,8 +26,8 @@ def test_every_file_is_read() -> None:
 
 
 def test_documentation_that_is_given_wins() -> None:
-    row = msgspec.structs.replace(COMMANDS[b"get"], summary="My own")
-    assert (row.summary, row.complexity) == ("My own", "O(1)")
+    spec = msgspec.structs.replace(COMMANDS[b"get"], summary="My own")
+    assert (spec.summary, spec.complexity) == ("My own", "O(1)")
 
 
 @pytest.mark.parametrize("syntax", ["key [a b]", "key [NX", "(a b", "a) b", "a | b", "... key"])

@@ -3,7 +3,7 @@
 member = Alone(machine)           starts, becomes leader and applies its first entry
 member.write(b"SET", b"a")        returns the reply, or None while the reply is held back
 member.restart(other_machine)     starts again with the same log and snapshots
-member.do_job()                   carries out the oldest job with snapshot files. Until then, the job waits
+member.do_job()                   executes the oldest job with snapshot files. Until then, the job waits
 """
 
 from __future__ import annotations
@@ -122,14 +122,14 @@ class Alone:
             replica.apply()
 
     def do_job(self) -> str:
-        """Carry out the oldest job, and return its kind."""
+        """Execute the oldest job, and return its kind."""
         job = self.jobs.popleft()
-        self.replica.snapshots.on_job_done(job, *job.carry_out())
+        self.replica.snapshots.on_job_done(job, *job.execute())
         self.run()
         return job.what
 
     def do_jobs(self) -> list[str]:
-        """Carry out all waiting jobs, and those that follow from them. Return their kinds."""
+        """Execute all waiting jobs, and those that follow from them. Return their kinds."""
         done = []
         while self.jobs:
             done.append(self.do_job())

@@ -232,7 +232,7 @@ def test_a_new_leader_first_finds_out_who_answers(cluster: Cluster) -> None:
     assert "Start member 1 first" in reply.text
 
 
-def test_requests_that_arrive_together_are_carried_out_one_by_one(cluster: Cluster) -> None:
+def test_requests_that_arrive_together_are_executed_one_by_one(cluster: Cluster) -> None:
     responders = [ask(cluster, line) for line in ("RAFT.NODE DEMOTE 3", "RAFT.NODE ADD 2 127.0.0.1:9002")]
     promoted, moved = Catch(), Catch()
     for responder, line in ((promoted, b"RAFT.NODE PROMOTE 3"), (moved, b"RAFT.NODE ADD 3 127.0.0.1:9003")):

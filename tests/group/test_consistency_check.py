@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.group.parts.comparison import PARTS_PER_TICK
+from raftkv.group.parts.consistency_check import PARTS_PER_TICK
 from raftkv.group.replica import Replica
 from raftkv.redis import snapshot
 from raftkv.redis.machine import RedisMachine
@@ -90,7 +90,7 @@ def test_a_member_that_takes_a_snapshot_is_busy(three: Cluster, client: Client) 
     replica = three.replicas[2]
     replica.snapshots.request(replica.applied)
     replica.apply()
-    assert replica.snapshots.taker.under_way
+    assert replica.snapshots.taker.in_flight
     begin(three, client)
     assert verdicts(three, client) == {1: "equal", 2: "busy", 3: "equal"}
 
@@ -118,7 +118,7 @@ def test_writes_go_on_while_states_are_hashed(three: Cluster, client: Client, mo
         three.event_loop._pass(0.0)
         for member, replica in three.replicas.items():
             three._turn(member, replica)
-            seen += replica.comparison.hasher.under_way is not None
+            seen += replica.consistency.hasher.in_flight is not None
         three.event_loop.send_all()
     assert seen > 50, "hashing must take many turns, otherwise this test shows nothing"
     three.advance(300)
@@ -136,8 +136,8 @@ def test_hashing_takes_only_a_part_of_the_members_time(
     hurried = three.replicas[2]
     hurried.snapshots.request(hurried.applied)
     three.advance(10)
-    assert [bool(replica.comparison.hasher.under_way) for replica in three.replicas.values()] == [True, False, True]
-    assert hurried.snapshots.taker.under_way, "the snapshot waits for the end of hashing, so member 2 hurries"
+    assert [bool(replica.consistency.hasher.in_flight) for replica in three.replicas.values()] == [True, False, True]
+    assert hurried.snapshots.taker.in_flight, "the snapshot waits for the end of hashing, so member 2 hurries"
     while client.is_silent:
         three.advance(10)
     assert three.now_ms - began_ms >= 100 / PARTS_PER_TICK * 10
@@ -221,15 +221,15 @@ def test_a_restart_does_not_hash_the_state_of_old_marks(three: Cluster, client: 
         again.on_link_up(peer)
     three.advance(200)
     assert (again.node.term, again.applied) == (old.node.term, three.replicas[1].applied)
-    assert not again.comparison.hasher.under_way
-    assert not hasattr(again.comparison.hasher, "_parts"), "hashing never began"
+    assert not again.consistency.hasher.in_flight
+    assert not hasattr(again.consistency.hasher, "_parts"), "hashing never began"
 
 
 def test_hashing_ends_when_the_state_is_replaced(three: Cluster) -> None:
     replica = three.replicas[3]
-    assert replica.comparison.hasher.begin(1, 7) is None
-    assert replica.comparison.hasher.abandon() == StateDigest(1, 7, b"")
-    assert replica.comparison.hasher.abandon() is None
+    assert replica.consistency.hasher.begin(1, 7) is None
+    assert replica.consistency.hasher.abandon() == StateDigest(1, 7, b"")
+    assert replica.consistency.hasher.abandon() is None
     assert not replica.system_machine.sessions._walks
     assert isinstance(replica.machine, RedisMachine)
     assert all(database.old_contents is None for database in replica.machine.keyspace.databases), (
@@ -247,7 +247,7 @@ def test_two_clients_can_ask_at_the_same_time(three: Cluster, client: Client) ->
 def test_the_check_repeats_by_itself_when_an_interval_is_set() -> None:
     cluster = Cluster(voters=3, raft_verify_interval_s="1")
     heard: list[Any] = []
-    cluster.replicas[1].comparison.check.tell = heard.append
+    cluster.replicas[1].consistency.check.tell = heard.append
     cluster.advance(3500)
     assert [verdict.differing for verdict in heard] == [[], [], []]
     cluster.close()

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.errors import MachineTooOld
-from raftkv.group.parts.contained_exceptions import COMPARISON_INTERVAL_MS
+from raftkv.group.parts.contained_exceptions import CHECK_INTERVAL_MS
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.machine.interface import Batch, Context
@@ -52,7 +52,7 @@ def test_a_repeated_failing_command_does_not_keep_the_members_busy(member: Alone
         member.write(b"GETDEL", b"a")
         member.advance(10)
     assert marks(member) == 1
-    member.advance(COMPARISON_INTERVAL_MS)
+    member.advance(CHECK_INTERVAL_MS)
     assert marks(member) == 2
 
 
@@ -66,7 +66,7 @@ def test_a_system_command_that_raises_is_contained_too(member: Alone, monkeypatc
     assert isinstance(replies[1], Error)
 
 
-# ---- the entry that ends a life of the member
+# ---- the entry that ends an incarnation of the member
 
 
 def test_the_replica_knows_which_entry_it_is_applying(member: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -106,8 +106,8 @@ def test_a_skipped_entry_still_moves_the_time(member: Alone) -> None:
 
 
 def test_a_snapshot_that_raises_is_abandoned(member: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
-    """If it ended the life, the snapshot would be due again in the next life, and every member would fail again and
-    again."""
+    """If it ended the incarnation, the snapshot would be due again in the next incarnation, and every member would fail
+    again and again."""
 
     def later(self: RedisMachine) -> Iterator[bytes]:
         yield b"first"

@@ -24,7 +24,7 @@ def _answers_by_name() -> None:
     raise AssertionError
 
 
-def rows(**kinds: Kind) -> dict[bytes, Command]:
+def specs(**kinds: Kind) -> dict[bytes, Command]:
     made = [Command(name=name, arity=-1, kind=kind, handler=_answers_by_name) for name, kind in kinds.items()]
     return command_table(made)
 
@@ -37,7 +37,7 @@ class RecordingMachine(StateMachine):
     def __init__(self) -> None:
         self.asked: list[Any] = []
         self.words: list[bytes] = []
-        self.commands = rows(put=Kind.WRITE, last=Kind.READ, odd=Kind.READ, late=Kind.WRITE)
+        self.commands = specs(put=Kind.WRITE, last=Kind.READ, odd=Kind.READ, late=Kind.WRITE)
 
     def init(self) -> None:
         self.asked.append("init")
@@ -170,7 +170,7 @@ def test_a_command_that_the_machine_refuses_is_answered_at_once_and_not_logged()
     assert member.replica.node.log.last_index == before
 
 
-def test_other_commands_of_the_pipeline_are_carried_out() -> None:
+def test_other_commands_of_the_pipeline_are_executed() -> None:
     machine = Picky()
     member = Alone(machine)
     sent = member.send(Kind.WRITE, [b"PUT", b"a"], [b"PUT", b"no"], [b"LAST"], [b"PUT", b"b"])
@@ -207,7 +207,7 @@ def test_a_restart_gives_the_same_state() -> None:
     assert again.state_hash() == first.state_hash()
 
 
-def test_an_exception_in_a_write_ends_the_life_at_this_entry() -> None:
+def test_an_exception_in_a_write_ends_the_incarnation_at_this_entry() -> None:
     class Bad(RecordingMachine):
         def write(self, context: Context, position: int, argv: list[bytes]) -> Reply:
             raise ZeroDivisionError("bad")
@@ -508,11 +508,11 @@ def test_held_replies_are_released_when_the_member_closes() -> None:
 
 
 def test_the_new_leader_gets_the_effects_of_handle_system_write() -> None:
-    class Greeting(RecordingMachine):
+    class LeaderSync(RecordingMachine):
         def handle_system_write(self, kind: str, content: Any, context: Context) -> None:
             context.add_effect(0, Effect(name="elected"))
 
-    assert names(Alone(Greeting())) == [("1.0", ())]
+    assert names(Alone(LeaderSync())) == [("1.0", ())]
 
 
 def test_a_durable_effect_refuses_arguments_that_cannot_be_stored() -> None:

@@ -68,7 +68,7 @@ def test_if_all_commands_are_refused_the_leader_says_so(three: Cluster, client: 
 
 
 def test_a_new_leader_keeps_the_writes_of_a_member_with_version_0_2_0(three: Cluster) -> None:
-    """Such a member follows no greeting, and would not send them again."""
+    """Such a member follows no leader sync, and would not send them again."""
     leader, answered = three.replicas[3], three.noted(2, ForwardReply)
     leader.trigger_election()
     while not leader.leads:

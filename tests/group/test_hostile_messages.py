@@ -90,7 +90,7 @@ MESSAGES: dict[type, st.SearchStrategy[Any]] = {
     raft.SnapshotChunk: st.builds(raft.SnapshotChunk, number, number, number, number, number, st.binary(max_size=9)),
     raft.SnapshotReply: st.builds(raft.SnapshotReply, number, number, number, st.booleans()),
     raft.TimeoutNow: st.builds(raft.TimeoutNow, number),
-    peer.Pulse: st.just(peer.Pulse(1, leads=True)),
+    peer.LivenessHeartbeat: st.just(peer.LivenessHeartbeat(1, leads=True)),
     peer.Knock: st.just(peer.Knock(1, 2, b"n" * 32)),
     peer.Challenge: st.just(peer.Challenge(b"n" * 32)),
     peer.Proof: st.just(peer.Proof(b"")),
@@ -110,7 +110,7 @@ MESSAGES: dict[type, st.SearchStrategy[Any]] = {
     peer.UsersKnown: st.builds(peer.UsersKnown, st.integers(0, 2**63 - 1)),
     peer.BackupOffer: st.builds(peer.BackupOffer, number, st.integers(0, 2**53), st.text(max_size=3), st.booleans()),
     peer.BackupPlan: st.builds(peer.BackupPlan, number, number, st.integers(0, 2**53), st.text(max_size=3), number),
-    peer.Greeting: st.builds(peer.Greeting, u63, u63, u63, st.booleans()),
+    peer.LeaderSync: st.builds(peer.LeaderSync, u63, u63, u63, st.booleans()),
     peer.WaitReport: st.builds(
         peer.WaitReport,
         number,
@@ -129,7 +129,7 @@ def test_every_type_of_message_is_tested() -> None:
 
 @pytest.mark.parametrize("position", [-1, 1])
 def test_a_forward_cannot_choose_the_database_of_another_clients_command(position: int) -> None:
-    """Once, the commands of other clients were carried out in that database, if they came in the same turn."""
+    """Once, the commands of other clients were executed in that database, if they came in the same turn."""
     member = OneOfThree(Role.LEADER)
     with pytest.raises(ProtocolError, match="databases for others"):
         member.tell(FAULTY, peer.Forward(1, 0, False, [[b"SET", b"a", b"1"]], {position: 5}))

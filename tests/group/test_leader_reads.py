@@ -1,4 +1,4 @@
-"""The leader looks up the answers to reads while their read round is still under way. Each request must get its own
+"""The leader looks up the answers to reads while their read round is still in flight. Each request must get its own
 answers."""
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from raftkv.group.parts.comparison import DIGEST_VERSION, MajorityCheck, StateDifference
+from raftkv.group.parts.consistency_check import DIGEST_VERSION, MajorityCheck, StateDifference
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.digests import sum_bytes
 from raftkv.machine.interface import Context

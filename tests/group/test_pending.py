@@ -8,11 +8,11 @@ from types import SimpleNamespace
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
-from raftkv.group.forwarding import Forwarder
+from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.request import Request, RequestBatch, apart
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.machine import RedisMachine
-from raftkv.wire.peer import Greeting
+from raftkv.wire.peer import LeaderSync
 from tests.group.alone import Alone, Catch, Together
 
 
@@ -89,7 +89,7 @@ def test_a_request_without_room_goes_alone_after_others_have_overtaken_it_once()
     assert taken(batch) == [70]
 
 
-def test_a_short_write_is_carried_out_before_long_ones() -> None:
+def test_a_short_write_is_executed_before_long_ones() -> None:
     lone = Alone(RedisMachine())
     writes = [Catch() for _ in range(4)]
     for responder, size_bytes in zip(writes, (5_000_000, 5_000_000, 5_000_000, 10), strict=True):
@@ -103,7 +103,7 @@ def test_a_short_write_is_carried_out_before_long_ones() -> None:
 def test_long_requests_go_to_the_leader_apart_from_short_ones() -> None:
     """The leader takes the commands of one message for one request. With a long one among them, all would wait."""
     requests = [request(1, size_bytes=size_bytes) for size_bytes in (10, 100_000, 20, 200_000)]
-    leader = SimpleNamespace(leader_id=2, greeting=Greeting(1, 1, 1))
+    leader = SimpleNamespace(leader_id=2, leader_sync=LeaderSync(1, 1, 1))
     messages = Forwarder(Random(1), 1000).forward(requests, leader, 0, 1_000_000, wants_replies=True)
     assert [message.size_bytes for message in messages] == [30, 300_000]
 

@@ -28,7 +28,7 @@ def test_scripts_publish_in_order_and_always_get_0_subscribers() -> None:
 
 @pytest.mark.parametrize("version", [10, 11])
 def test_scripts_of_all_releases_know_spublish(version: int) -> None:
-    """All members must carry out a script in the same way during a rolling upgrade."""
+    """All members must execute a script in the same way during a rolling upgrade."""
     context = Context(index=1, term=1, time_ms=1, seed=1, version=version)
     script = b"local reply = redis.pcall('SPUBLISH', 'a', 'b') return reply == 0 and 0 or string.sub(reply.err, 5)"
     assert RedisMachine().handle_write(context, [[b"EVAL", script, b"0"]]) == [0]

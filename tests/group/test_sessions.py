@@ -312,8 +312,8 @@ class Witness(StateMachine):
     version = 3
 
     def __init__(self) -> None:
-        row = Command(name="w", arity=-1, kind=Kind.WRITE, handler=lambda: None)
-        self.commands = {b"w": row, b"W": row}
+        spec = Command(name="w", arity=-1, kind=Kind.WRITE, handler=lambda: None)
+        self.commands = {b"w": spec, b"W": spec}
         self.seen: list[tuple[list[bytes], dict[int, int], int, bool, float]] = []
 
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
@@ -383,7 +383,7 @@ def test_a_member_with_an_older_machine_than_the_cluster_stops() -> None:
         old.restore(iter(list(log.system_machine.snapshot())))
 
 
-# ---- a twin: a second implementation of the rules, as simple as possible
+# ---- a model: a second implementation of the rules, as simple as possible
 
 
 class Twin:
@@ -410,8 +410,8 @@ class Twin:
 
 @settings(max_examples=200, derandomize=True, database=None)
 @given(replies_max=st.integers(1, 4), seqs=st.lists(st.integers(1, 9), max_size=30), restored_at=st.integers(0, 30))
-def test_sessions_behave_as_their_twin(replies_max: int, seqs: list[int], restored_at: int) -> None:
-    log, twin = Log(replies_max=replies_max), Twin(replies_max)
+def test_sessions_behave_as_their_model(replies_max: int, seqs: list[int], restored_at: int) -> None:
+    log, model = Log(replies_max=replies_max), Twin(replies_max)
     session = log("RAFT.SESSION OPEN")
     applied_for: dict[int, int] = {}
     for position, seq in enumerate(seqs):
@@ -420,10 +420,10 @@ def test_sessions_behave_as_their_twin(replies_max: int, seqs: list[int], restor
             restored.restore(iter(list(log.system_machine.snapshot())))
             assert restored.digest() == log.system_machine.digest()
             log.system_machine = restored
-        before = twin.counter
-        expected = log(f"RAFT.ONCE {session} {seq} INCR c"), twin.once(seq)
+        before = model.counter
+        expected = log(f"RAFT.ONCE {session} {seq} INCR c"), model.once(seq)
         assert expected[0] == expected[1]
-        applied_for[seq] = applied_for.get(seq, 0) + twin.counter - before
+        applied_for[seq] = applied_for.get(seq, 0) + model.counter - before
     assert all(times <= 1 for times in applied_for.values())
 
 

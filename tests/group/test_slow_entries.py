@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raftkv.group.applier import REPLAYED_BYTES_PER_S, REST
-from raftkv.group.parts.timeouts import DEAF_MS_MIN
+from raftkv.group.parts.timeouts import STALL_MS_MIN
 from raftkv.group.replica import Replica
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.membership import Membership
@@ -71,13 +71,13 @@ def test_a_member_listens_between_slow_entries(member: Busy) -> None:
 
 def test_a_member_without_a_leader_rests_after_an_entry_of_seconds(member: Busy) -> None:
     """The handshake of two members takes several steps. If each had to wait for an entry, it would take too long."""
-    member.restart_as_one_of_three(entry_ms=DEAF_MS_MIN)
+    member.restart_as_one_of_three(entry_ms=STALL_MS_MIN)
     assert not member.replica.apply()
     applied = member.replica.applied
-    member.advance(REST * DEAF_MS_MIN)
+    member.advance(REST * STALL_MS_MIN)
     assert member.replica.applied == applied
     for _ in range(20):
-        member.advance((1 + REST) * DEAF_MS_MIN)
+        member.advance((1 + REST) * STALL_MS_MIN)
     assert member.replica.applied == member.replica.node.log.commit
 
 

@@ -169,7 +169,7 @@ def test_a_caller_can_ask_for_the_outcome_of_its_snapshot() -> None:
     snapshots = member.replica.snapshots
     first = request(member)
     assert snapshots.outcome_of(first) is None
-    second = request(member)  # the first snapshot is still under way, and its state may be older than this request
+    second = request(member)  # the first snapshot is still in progress, and its state may be older than this request
     while snapshots.outcome_of(first) is None:
         member.do_job()
     assert snapshots.outcome_of(first) == member.replica.applied
@@ -230,7 +230,7 @@ def test_old_snapshots_left_by_a_killed_process_are_removed_at_the_next_start() 
     group = Alone(RedisMachine(), snapshots=SnapshotSettings(keep=2)).replica.group
     snapshots = Snapshots(group, store, "")
     [job] = snapshots.take_jobs()
-    job.carry_out()
+    job.execute()
     assert [info.meta.index for info in store.list()] == [4, 3]
 
 
@@ -472,7 +472,7 @@ class Receiver:
         self.receiver.on_chunk(chunk, self.now_ms)
 
     def do_jobs(self, failing: str = "", error: OSError | StorageCorrupt | None = None) -> None:
-        """Carry out all jobs. The first job of the kind `failing` fails with `error`."""
+        """Execute all jobs. The first job of the kind `failing` fails with `error`."""
         while self.receiver.jobs:
             job = self.receiver.jobs.pop(0)
             if job.what == failing:

@@ -27,8 +27,8 @@ class Newer(RegisterMachine):
     def __init__(self) -> None:
         super().__init__()
         for name, kind, handler in (("clear", Kind.WRITE, _clear), ("size", Kind.READ, _size)):
-            row = Command(name=name, arity=1, kind=kind, handler=handler, version=2)
-            self.commands = {**self.commands, name.encode(): row, name.upper().encode(): row}
+            spec = Command(name=name, arity=1, kind=kind, handler=handler, version=2)
+            self.commands = {**self.commands, name.encode(): spec, name.upper().encode(): spec}
 
 
 def _clear(machine: Newer, argv: list[bytes]) -> Reply:
@@ -93,8 +93,8 @@ def test_a_follower_that_answers_reads_itself_refuses_newer_commands() -> None:
 
 
 def test_a_leader_with_older_software_gets_no_newer_commands() -> None:
-    """It would let them into the log, because it takes them for wrong commands. Only the newer members would carry them
-    out."""
+    """It would let them into the log, because it takes them for wrong commands. Only the newer members would execute
+    them."""
     three = Cluster(voters=3, at=2, machine_class=f"{__name__}:Newer")
     leader = three.replicas[1]
     leader.machine.commands, leader.admission.versions._newest = RegisterMachine().commands, 1

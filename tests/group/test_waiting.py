@@ -124,7 +124,7 @@ def test_an_impossible_report_costs_the_link(begun: list[NewWaiter]) -> None:
     member = OneOfThree(Role.LEADER)
     member.third_agrees()
     member.advance(10)
-    number = member.replica._queue._greeter._numbers[2]
+    number = member.replica._queue._sync_sender._numbers[2]
     with pytest.raises(ProtocolError):
         member.tell(2, WaitReport(1, number, begun, []))
     member.replica.on_link_down(2)

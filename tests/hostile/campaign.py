@@ -23,8 +23,8 @@ from typing import Any, Final, NamedTuple, Self
 
 import hiredis
 
-from raftkv.clients.command_table import LOCAL_COMMANDS
 from raftkv.commands.command import Command, Kind
+from raftkv.frontend.command_table import LOCAL_COMMANDS
 from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.redis.registry import COMMANDS
 from tests.hostile import rushes
@@ -47,11 +47,11 @@ RUSH_S_MAX: Final = 300.0
 """The same for each command of a rush, which has to wait for the commands of many others."""
 
 
-def rows() -> list[Command]:
+def specs() -> list[Command]:
     """Return every command and subcommand that any client may send at any time."""
-    table = {row.name: row for row in (*COMMANDS.values(), *SYSTEM_COMMANDS.values(), *LOCAL_COMMANDS.values())}
-    every = [each for row in table.values() for each in (row.subcommands or (row,))]
-    return [row for row in every if not {row.name, row.name.partition("|")[0]} & MEANT_TO_DISTURB]
+    table = {spec.name: spec for spec in (*COMMANDS.values(), *SYSTEM_COMMANDS.values(), *LOCAL_COMMANDS.values())}
+    every = [each for spec in table.values() for each in (spec.subcommands or (spec,))]
+    return [spec for spec in every if not {spec.name, spec.name.partition("|")[0]} & MEANT_TO_DISTURB]
 
 
 class Input(NamedTuple):
@@ -77,12 +77,12 @@ class Input(NamedTuple):
 
 
 def inputs(chance: Random, count: int) -> Iterator[Input]:
-    """Make commands from each row in turn. `chance` draws their arguments and the way to send them."""
-    extremes, table = Extremes(chance), rows()
+    """Make commands from each spec in turn. `chance` draws their arguments and the way to send them."""
+    extremes, table = Extremes(chance), specs()
     for number in range(count):
-        row = table[number % len(table)]
-        modes = ["alone", "behind a write", "in MULTI"] + (["in RAFT.ONCE"] if row.kind is Kind.WRITE else [])
-        yield Input(chance.choice(modes), extremes.argv(row))
+        spec = table[number % len(table)]
+        modes = ["alone", "behind a write", "in MULTI"] + (["in RAFT.ONCE"] if spec.kind is Kind.WRITE else [])
+        yield Input(chance.choice(modes), extremes.argv(spec))
 
 
 class Bystander(threading.Thread):

@@ -1,12 +1,12 @@
 """Absurd but well-formed commands, made from the command table.
 
-A row's `arguments` (the shape of COMMAND DOCS) say what a command takes. `Extremes` follows them, and puts the worst
+A spec's `arguments` (the shape of COMMAND DOCS) say what a command takes. `Extremes` follows them, and puts the worst
 values that fit into each place: integers at the limits of 64 bits, huge counts, options repeated a thousand times, the
-same key again and again, patterns full of stars. So a new command is covered as soon as it has a row::
+same key again and again, patterns full of stars. So a new command is covered as soon as it has a spec::
 
     extremes = Extremes(Random(seed))
     for argv in PREPARATION: ...            # keys of every type, which the commands then work on
-    argv = extremes.argv(row)
+    argv = extremes.argv(spec)
 """
 
 from __future__ import annotations
@@ -116,48 +116,48 @@ class Extremes:
         self._chance = chance
         self._reps = reps
 
-    def argv(self, row: Command) -> Argv:
-        """A command line for `row`, or for one of its subcommands. Mostly its syntax is right."""
-        if row.subcommands:
-            return self.argv(self._chance.choice(row.subcommands))
-        words = [word.encode() for word in row.name.split("|")]
-        words += self._some(row, row.arguments)
-        while not row.takes(len(words)) and len(words) < abs(row.arity):
+    def argv(self, spec: Command) -> Argv:
+        """A command line for `spec`, or for one of its subcommands. Mostly its syntax is right."""
+        if spec.subcommands:
+            return self.argv(self._chance.choice(spec.subcommands))
+        words = [word.encode() for word in spec.name.split("|")]
+        words += self._some(spec, spec.arguments)
+        while not spec.takes(len(words)) and len(words) < abs(spec.arity):
             words.append(self._chance.choice(STRINGS))
         return words
 
-    def _some(self, row: Command, arguments: Sequence[Any]) -> Argv:
+    def _some(self, spec: Command, arguments: Sequence[Any]) -> Argv:
         words: Argv = []
         count_at = None
         for argument in arguments:
             if argument["name"] == "numkeys":
                 count_at = len(words)
-            given = self._one(row, argument)
+            given = self._one(spec, argument)
             if argument["type"] == "key" and count_at is not None and self._chance.random() < 0.9:
                 words[count_at] = b"%d" % len(given)
             words += given
         return words
 
-    def _one(self, row: Command, argument: Any) -> Argv:
+    def _one(self, spec: Command, argument: Any) -> Argv:
         flags, chance = argument.get("flags", ()), self._chance
         if "optional" in flags and chance.random() < 0.4:
             return []
         token = [argument["token"].encode()] if argument.get("token") else []
         repeated = chance.choice(self._reps) if "multiple" in flags else 1
         if "optional" in flags and chance.random() < 0.1:  # no option may be given twice, so clients do
-            return [word for _ in range(chance.choice(self._reps)) for word in (*token, *self._value(row, argument))]
+            return [word for _ in range(chance.choice(self._reps)) for word in (*token, *self._value(spec, argument))]
         if "multiple_token" in flags:
-            return [word for _ in range(repeated) for word in (*token, *self._value(row, argument))]
-        return [*token, *(word for _ in range(repeated) for word in self._value(row, argument))]
+            return [word for _ in range(repeated) for word in (*token, *self._value(spec, argument))]
+        return [*token, *(word for _ in range(repeated) for word in self._value(spec, argument))]
 
-    def _value(self, row: Command, argument: Any) -> Argv:
+    def _value(self, spec: Command, argument: Any) -> Argv:
         type_, chance = argument["type"], self._chance
         if type_ == "pure-token":
             return []
         if type_ == "oneof":
-            return self._one(row, chance.choice(argument["arguments"]))
+            return self._one(spec, chance.choice(argument["arguments"]))
         if type_ == "block":
-            return self._some(row, argument["arguments"])
+            return self._some(spec, argument["arguments"])
         if type_ == "key":
-            return [chance.choice(KEYS.get(row.group, ALL_KEYS) if chance.random() < 0.9 else ALL_KEYS)]
+            return [chance.choice(KEYS.get(spec.group, ALL_KEYS) if chance.random() < 0.9 else ALL_KEYS)]
         return [chance.choice(_VALUES[type_])]

@@ -1,6 +1,6 @@
 """Search for commands that take long on large data: ``python -m tests.hostile.large_data --seed 1 --seconds 200``.
 
-Every member carries out every write, and does so again at each restart. So each command counts its work in steps, and
+Every member executes every write, and does so again at each restart. So each command counts its work in steps, and
 scripts and transactions have a limit (`raftkv/redis/engine/limits.py`). A command that counts too few steps is a
 danger: a client repeats it until the limit is reached, and all members are busy for minutes.
 
@@ -25,7 +25,7 @@ from typing import Final
 from raftkv.commands.command import Command
 from raftkv.commands.replies import Error
 from raftkv.machine.internal_commands import exec_command
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 from tests.hostile.extremes import Argv, Extremes
 from tests.redis_machine.casework import MachineClient
 
@@ -66,7 +66,7 @@ def preparation() -> Iterator[Argv]:
 
 
 def seconds_for(client: MachineClient, argv: Argv) -> tuple[float, bool]:
-    """Carry out a command in a copy of this process. Return the time of the processor, at most GIVEN_UP_S, and
+    """Execute a command in a copy of this process. Return the time of the processor, at most GIVEN_UP_S, and
     whether the reply was an error."""
     reading, writing = os.pipe()
     child = os.fork()
@@ -83,10 +83,10 @@ def seconds_for(client: MachineClient, argv: Argv) -> tuple[float, bool]:
     return seconds, failed > 0
 
 
-def drawn(client: MachineClient, extremes: Extremes, row: Command) -> Argv | None:
+def drawn(client: MachineClient, extremes: Extremes, spec: Command) -> Argv | None:
     """Return a short line for a command that is no error. Return None if there is none among the first ones."""
     for _ in range(DRAWN_MAX):
-        argv = extremes.argv(row)
+        argv = extremes.argv(spec)
         if sum(map(len, argv)) <= LINE_BYTES_MAX and not seconds_for(client, argv)[1]:
             return argv
     return None
@@ -104,10 +104,10 @@ def main() -> int:
     gc.freeze()  # otherwise each copy of the process would copy all data
     extremes, found = Extremes(chance, (1, 1, 2, 3, 40)), []
     end_s = time.monotonic() + options.seconds
-    for row in cycle(chance.sample(ROWS, len(ROWS))):
+    for spec in cycle(chance.sample(SPECS, len(SPECS))):
         if time.monotonic() > end_s:
             break
-        line = drawn(client, extremes, row)
+        line = drawn(client, extremes, spec)
         if line is None:
             continue
         for way, repeated in (

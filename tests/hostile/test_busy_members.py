@@ -1,4 +1,5 @@
-"""A busy member is not a dead member. While its event loop computes, the leader sends pulses and stays leader."""
+"""A busy member is not a dead member. While its event loop computes, the leader sends liveness heartbeats and stays
+leader."""
 
 from __future__ import annotations
 
@@ -67,8 +68,9 @@ def term_of(member: Member) -> int:
 
 @pytest.mark.parametrize("command", ["CONSIDER", "COMPUTE"])
 def test_a_command_of_two_seconds_costs_no_election_and_no_error(tmp_path: Path, command: str) -> None:
-    """The leader alone is busy: with a read, or with a write that the other members carry out faster. Before there were
-    pulses, they elected another leader meanwhile. SORT ... STORE and SUNIONSTORE of 150,000 elements caused this, too.
+    """The leader alone is busy: with a read, or with a write that the other members execute faster. Before there were
+    liveness heartbeats, they elected another leader meanwhile. SORT ... STORE and SUNIONSTORE of 150,000 elements
+    caused this, too.
     """
     with Cluster(tmp_path, 3, *SLOW) as cluster:
         leader = cluster.wait_leader()
@@ -101,7 +103,8 @@ def test_a_leader_that_hangs_is_replaced_after_the_setting(tmp_path: Path) -> No
 
 
 def test_a_stopped_leader_is_replaced_at_once(tmp_path: Path) -> None:
-    """A stopped process sends no pulses, so the setting for hanging members, here a minute, does not matter."""
+    """A stopped process sends no liveness heartbeats, so the setting for hanging members, here a minute, does not
+    matter."""
     with Cluster(tmp_path, 3, *SLOW, "--raft-stall-ms-max", "60000") as cluster:
         old = cluster.wait_leader()
         old.pause()

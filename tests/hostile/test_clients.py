@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.clients.access import DENIED
+from raftkv.frontend.access import DENIED
 from raftkv.wire.resp_encode import encode
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
 from tests.support.redis_server import encode_command
@@ -172,10 +172,10 @@ def _is_served(client: Client) -> bool:
 def test_a_client_that_does_not_log_in_is_closed(tmp_path: Path) -> None:
     with Cluster(tmp_path, 1, "--client-requirepass", "s3cret") as cluster:
         [member] = cluster
-        with member.client() as known, member.client() as stranger:
+        with member.client() as known, member.client() as unauthenticated:
             assert known("AUTH", "s3cret") == b"OK"
             assert known("CONFIG", "SET", "client-login-timeout-ms", 300) == b"OK"
-            assert stranger.sock.recv(1) == b""
+            assert unauthenticated.sock.recv(1) == b""
             assert known("PING") == b"PONG"
 
 

@@ -13,11 +13,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from raftkv.cluster import secret
-from raftkv.member.clock import new_secret
+from raftkv.datadir import secret
 from raftkv.raft import messages as raft
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry, EntryKind
+from raftkv.runtime.clock import new_secret
 from raftkv.settings import Settings
 from raftkv.storage.directory import load_identity, owner_of
 from raftkv.storage.files import Files

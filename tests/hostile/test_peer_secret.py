@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.cluster import secret
-from raftkv.cluster.secret import Secret
-from raftkv.member.clock import new_secret
+from raftkv.datadir import secret
+from raftkv.datadir.secret import Secret
+from raftkv.runtime.clock import new_secret
 from raftkv.storage.files import Files
 from tests.integration.caller import Caller
 from tests.integration.cluster import Cluster

@@ -12,21 +12,21 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.clients.commands.info import raftkv_version
-from tests.hostile.test_strangers import CHALLENGE_BYTES, HELLO, KNOCK, NONCE, PROOF, message
-from tests.hostile.test_tls_strangers import client_hello
+from raftkv.frontend.handlers.info import raftkv_version
+from tests.acl.compare_users import TABLE
+from tests.hostile.test_unauthenticated import CHALLENGE_BYTES, HELLO, KNOCK, NONCE, PROOF, message
+from tests.hostile.test_unauthenticated_tls import client_hello
 from tests.integration.cluster import Cluster, Member, free_ports
-from tests.integration.conftest import authority
-from tests.support.certificates import Authority
+from tests.integration.conftest import ca
+from tests.support.certificates import CertificateAuthority
 from tests.support.redis_server import encode_command
-from tests.users.compare_users import TABLE
 
-__all__ = ["authority"]
+__all__ = ["ca"]
 
 pytestmark = pytest.mark.processes
 
 INTERNAL = ("limited", "onbehalf", "raft.sessionkey", "raft.users")
-COMMANDS = sorted({*(row.name for row in TABLE.values()), *INTERNAL} - {"auth", "quit"})
+COMMANDS = sorted({*(spec.name for spec in TABLE.values()), *INTERNAL} - {"auth", "quit"})
 WEB = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
 GARBAGE = b"\0\xffSSH-2.0-x\r\n\r\n" * 5
 LOGIN_MS = 1500
@@ -34,7 +34,7 @@ PASSWORD = "correct-horse"
 
 
 class Target:
-    """One member, and what strangers must not learn of it."""
+    """One member, and what unauthenticated clients must not learn of it."""
 
     def __init__(self, directory: Path, *argv: str) -> None:
         [self.http_port] = free_ports(1)
@@ -69,8 +69,8 @@ def plain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
 
 
 @pytest.fixture(scope="module")
-def encrypted(authority: Authority, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
-    flags = authority.flags("required", tls_members="required")
+def encrypted(ca: CertificateAuthority, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
+    flags = ca.flags("required", tls_members="required")
     argv = [word for name, value in flags.items() for word in (f"--{name.replace('_', '-')}", value)]
     target = Target(tmp_path_factory.mktemp("encrypted"), *argv)
     with target.cluster:
@@ -126,31 +126,33 @@ def test_the_peer_port_tells_nothing(plain: Target) -> None:
     assert plain.told(challenge) == set()
 
 
-def test_with_tls_a_stranger_sees_only_the_certificate(encrypted: Target, authority: Authority) -> None:
-    member, stranger = encrypted.member, authority.client_context(has_certificate=False)
+def test_with_tls_a_unauthenticated_sees_only_the_certificate(encrypted: Target, ca: CertificateAuthority) -> None:
+    member, unauthenticated = encrypted.member, ca.client_context(has_certificate=False)
     for said in (WEB, GARBAGE, b"PING\r\n"):
         assert b"only clients with TLS" in hear(member.port, said)
         assert hear(member.peer_port, said) == b""
     for port in (member.port, member.peer_port):
         assert hear(port, b"") == b""
-        assert hear(port, b"PING\r\n" + message(KNOCK, 2, 1, NONCE), stranger) == b""
+        assert hear(port, b"PING\r\n" + message(KNOCK, 2, 1, NONCE), unauthenticated) == b""
     with pytest.raises(ssl.SSLError), socket.create_connection(("127.0.0.1", member.port), timeout=15) as sock:
-        ssl.create_default_context().wrap_socket(sock, server_hostname="localhost")  # it knows no such authority
+        ssl.create_default_context().wrap_socket(sock, server_hostname="localhost")  # it knows no such CA
 
 
-def test_a_certificate_that_does_not_fit_opens_no_port(encrypted: Target, authority: Authority, tmp_path: Path) -> None:
+def test_a_certificate_that_does_not_fit_opens_no_port(
+    encrypted: Target, ca: CertificateAuthority, tmp_path: Path
+) -> None:
     """Somebody has a certificate, but not that of member 2."""
-    other, ended = Authority(tmp_path), datetime(2020, 1, 1, tzinfo=UTC)
+    other, ended = CertificateAuthority(tmp_path), datetime(2020, 1, 1, tzinfo=UTC)
     files = {
-        "right": authority.issue("right", "member-2.raftkv"),
-        "ended": authority.issue("ended", "member-2.raftkv", ends=ended),
+        "right": ca.issue("right", "member-2.raftkv"),
+        "ended": ca.issue("ended", "member-2.raftkv", ends=ended),
         "of another authority": other.issue("other", "member-2.raftkv"),
-        "of member 3": authority.issue("third", "member-3.raftkv"),
-        "of a client": authority.client_file,
+        "of member 3": ca.issue("third", "member-3.raftkv"),
+        "of a client": ca.client_file,
     }
     served, proven = set(), set()
     for name, file in files.items():
-        context = ssl.create_default_context(cafile=authority.ca_file)
+        context = ssl.create_default_context(cafile=ca.ca_file)
         context.load_cert_chain(file)
         if hear(encrypted.member.port, b"QUIT\r\n", context):
             served.add(name)
@@ -171,7 +173,7 @@ def test_the_http_port_tells_how_the_member_is(plain: Target) -> None:
     assert get("/api/state").startswith(b"HTTP/1.1 401 ")
 
 
-def test_a_thousand_strangers_cause_few_log_lines(plain: Target) -> None:
+def test_a_thousand_unauthenticated_clients_cause_few_log_lines(plain: Target) -> None:
     member = plain.member
     before = len(member.log_text().splitlines())
     for number in range(200):

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.settings import SETTINGS
-from tests.clients.test_every_setting import OF_MACHINE, values_of
+from tests.frontend.test_every_setting import OF_MACHINE, values_of
 from tests.hostile.extremes import PREPARATION
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
 from tests.integration.test_verify import fill, wait_verdicts

@@ -1,4 +1,4 @@
-"""A caller at a member's peer port. It is either a stranger, or it has the secret and behaves badly."""
+"""A caller at a member's peer port. It is either an unauthenticated caller, or it has the secret and behaves badly."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Any, Self
 
 import msgspec
 
-from raftkv.cluster import secret
-from raftkv.cluster.origin import cluster_id
-from raftkv.member.clock import new_secret
+from raftkv.datadir import secret
+from raftkv.datadir.origin import cluster_id
+from raftkv.runtime.clock import new_secret
 from raftkv.settings import Settings
 from raftkv.wire.peer import (
     PROTOCOL_VERSION,

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.cluster import Cluster, Member
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 
 
 @pytest.fixture(scope="session")
@@ -32,16 +32,16 @@ def cluster(shared_members: Cluster) -> Cluster:
 
 
 @pytest.fixture(scope="session")
-def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
+def ca(tmp_path_factory: pytest.TempPathFactory) -> CertificateAuthority:
     """Signs the certificates of `redirecting` and its clients."""
-    return Authority(tmp_path_factory.mktemp("authority"))
+    return CertificateAuthority(tmp_path_factory.mktemp("authority"))
 
 
 @pytest.fixture(scope="module")
-def redirecting(authority: Authority, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def redirecting(ca: CertificateAuthority, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Like `cluster`, but the followers redirect clients to the leader, as in Redis Cluster. Clients may use TLS, with
     or without a certificate."""
-    flags = {"client_routing": "redirect", **authority.flags("optional", tls_auth_clients="optional")}
+    flags = {"client_routing": "redirect", **ca.flags("optional", tls_auth_clients="optional")}
     argv = [word for name, value in flags.items() for word in (f"--{name.replace('_', '-')}", value)]
     with Cluster(tmp_path_factory.mktemp("redirecting"), 3, *argv) as cluster:
         cluster.wait_leader()

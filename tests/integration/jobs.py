@@ -73,7 +73,7 @@ class Worker(threading.Thread):
         self._next = first
         self._client: Client | None = None
         self.unknown = 0
-        """How many commands ended without anybody knowing whether they were carried out."""
+        """How many commands ended without anybody knowing whether they were executed."""
 
     def run(self) -> None:
         self.work()
@@ -83,7 +83,7 @@ class Worker(threading.Thread):
     def work(self) -> None: ...
 
     def ask(self, *command: object) -> tuple[bool, Any]:
-        """Return (whether the reply is certain, the reply). An error says that the command was not carried out."""
+        """Return (whether the reply is certain, the reply). An error says that the command was not executed."""
         [answer] = self.ask_all([command])
         return answer
 

@@ -18,7 +18,7 @@ import threading
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftkv.group.parts.users import Users
+from raftkv.group.parts.users import UserChanges
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.storage.files import Files
 from raftkv.storage.snapshots import SnapshotFiles, _Receiver
@@ -78,7 +78,7 @@ INSTALLING = {
     "the writing of a chunk": Step(_Receiver, "write", _any),
     "the verification": _job("verify"),
     "the rename of a received one": TAKING["the rename of a snapshot"],
-    "the restoring of the state": Step(Users, "on_restored", _any),
+    "the restoring of the state": Step(UserChanges, "on_restored", _any),
     "the base behind it": CUTTING["the base in the log"],
 }
 STEPS = TAKING | CUTTING | PRUNING | INSTALLING

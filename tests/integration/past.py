@@ -2,7 +2,7 @@
 
 Clients write at all members, while leaders and the member that writes the archive are killed. Each transaction also
 appends its number and the date of its log entry to a journal. So the journal of the living cluster tells which commands
-belong to a moment, and a model carries them out. Each restored cluster has to equal the model.
+belong to a moment, and a model executes them. Each restored cluster has to equal the model.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def command(number: int) -> tuple[str, ...]:
     )
 
 
-def carry_out(model: dict[str, Any], name: str, key: str, *words: str) -> None:
+def execute(model: dict[str, Any], name: str, key: str, *words: str) -> None:
     if name == "SET":
         model[key] = words[0]
     elif name == "INCRBY":
@@ -156,7 +156,7 @@ def run(directory: Path, seconds: float, moments: int) -> str:
     # Each moment is at the very date of an entry, or a millisecond before one. There a wrong comparison shows.
     for date_ms in sorted(random.choice(journal[1:])[1] - number % 2 for number in range(moments)):
         while done < len(journal) and journal[done][1] <= date_ms:
-            carry_out(model, *command(journal[done][0]))
+            execute(model, *command(journal[done][0]))
             done += 1
         with restored(directory / "restored", archive, "--until", f"@{date_ms / 1000:.3f}") as client:
             assert (client("LLEN", "journal"), content(client)) == (done, model), f"at {date_ms}"

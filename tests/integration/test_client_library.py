@@ -1,4 +1,4 @@
-"""The client library with real members. Leaders are killed under load. No write is lost or carried out twice."""
+"""The client library with real members. Leaders are killed under load. No write is lost or executed twice."""
 
 from __future__ import annotations
 

@@ -140,7 +140,7 @@ def resident_kb(member: Member) -> int:
 
 
 def test_unknown_commands_and_wrong_arguments(member: Member, bystander: Client) -> None:
-    """An error reply closes no connection, and the rest of the pipeline is carried out."""
+    """An error reply closes no connection, and the rest of the pipeline is executed."""
     with member.client() as client:
         for argv in (["NOSUCH", "x"], ["GET"], ["SET", "a"], ["PING"]):
             client.send(*argv)

@@ -1,4 +1,4 @@
-"""Effects with real processes. If a leader is killed before it has carried out an effect, the next leader does so, with
+"""Effects with real processes. If a leader is killed before it has executed an effect, the next leader does so, with
 the same id."""
 
 from __future__ import annotations

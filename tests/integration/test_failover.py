@@ -1,6 +1,6 @@
 """The leader dies, hangs, or is cut off, and clients of the other members notice nothing but a pause.
 
-The clients never repeat a command. They send writes whose effect would show if a command was carried out twice, or not
+The clients never repeat a command. They send writes whose effect would show if a command was executed twice, or not
 at all. `TEST_FAILOVERS=30` makes a longer run.
 """
 

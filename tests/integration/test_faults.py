@@ -219,7 +219,7 @@ def test_even_split_commits_nothing(tmp_path: Path) -> None:
             assert client("SET", "after", "1") == b"OK"
             assert client("GET", "before") == b"1"
             for member in cluster:
-                # A write that was certainly refused must never be carried out.
+                # A write that was certainly refused must never be executed.
                 assert client("GET", f"split:{member.id}") is None or "UNKNOWN" in answers[member.id - 1]
 
 

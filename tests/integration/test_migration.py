@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.migration.rdb_file import Library, RdbFile
+from raftkv.migration.rdb_file import RdbFile, RdbLibrary
 from tests.integration.cluster import Client, Cluster, wait_until
 from tests.integration.move import begin, finish, writing
 from tests.migration.content import SHORT_LIVED_S, assert_equal, content, fill
@@ -67,7 +67,7 @@ def test_redis_cli_copies_the_functions_alone(tmp_path: Path) -> None:
         command = ["redis-cli", "-p", str(cluster.wait_leader().port), "--functions-rdb", str(tmp_path / "f.rdb")]
         subprocess.run(command, check=True, capture_output=True, timeout=100)
     with RdbFile(str(tmp_path / "f.rdb")) as functions:
-        assert [type(record) for record in functions.records()] == [Library]
+        assert [type(record) for record in functions.records()] == [RdbLibrary]
 
 
 OTHER_FILES = {
@@ -105,7 +105,7 @@ def test_append_only_files(tmp_path: Path) -> None:
 
 
 def test_a_running_redis_is_followed_while_everything_dies(tmp_path: Path) -> None:
-    """The connection, the leader and the import itself die in turn. Each INCR is carried out once."""
+    """The connection, the leader and the import itself die in turn. Each INCR is executed once."""
     with start_redis_server() as port, Client(port) as redis, Cluster(tmp_path) as cluster:
         fill(redis, KEYS // 10)
         leader = cluster.wait_leader()

@@ -17,7 +17,7 @@ from typing import Any, Self
 import pytest
 
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.node import install
 
 SCRIPTS = Path(__file__).parent / "node"
@@ -143,11 +143,11 @@ def test_plain_clients_come_back_to_a_member_that_died(scripts: Path, cluster: C
 
 @pytest.mark.parametrize("with_tls", [False, True], ids=["plain", "tls"])
 def test_clients_that_know_more_go_over_to_the_next_leader(
-    scripts: Path, redirecting: Cluster, authority: Authority, with_tls: bool
+    scripts: Path, redirecting: Cluster, ca: CertificateAuthority, with_tls: bool
 ) -> None:
     leader = redirecting.wait_leader()
     kinds = ("node-redis-cluster", "node-redis-sentinel", "ioredis-cluster", "ioredis-sentinel")
-    files = (authority.ca_file, authority.client_file) if with_tls else ()
+    files = (ca.ca_file, ca.client_file) if with_tls else ()
     with Running(scripts, kinds, redirecting, leader, *files) as running:
         running.wait_progress()
         leader.kill()

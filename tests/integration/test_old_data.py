@@ -52,7 +52,7 @@ def started(directory: Path, *argv: str) -> Member:
 
 
 def assert_has_everything(client: Client, old: Path) -> None:
-    """The replies of exactly-once sessions are part of the old data. Their commands are not carried out again."""
+    """The replies of exactly-once sessions are part of the old data. Their commands are not executed again."""
     assert read_keys(client) == read_at_that_time(client, old)
     for argv, reply in read_json(old)["replies"]:
         assert answer(client, [word.encode("latin-1") for word in argv]) == reply, argv

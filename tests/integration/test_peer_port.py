@@ -1,4 +1,4 @@
-"""Bad input at the peer port: from strangers, from wrong members, and from a member that was accepted.
+"""Bad input at the peer port: from unauthenticated callers, from wrong members, and from a member that was accepted.
 
 The sender loses its connection. Nobody else is affected: the same member leads in the same term, and the log names the
 reason once.
@@ -64,7 +64,7 @@ def undisturbed(cluster: Cluster) -> Iterator[None]:
     assert (after["role"], after["term"]) == ("leader", before["term"])
 
 
-# ---- strangers
+# ---- unauthenticated callers
 
 
 @pytest.mark.parametrize(
@@ -195,7 +195,7 @@ def test_two_members_that_dial_each_other_keep_one_connection(cluster: Cluster) 
     high.kill()
     with socket.create_server(("127.0.0.1", high.peer_port)) as server:
         server.settimeout(15)
-        while True:  # the others dial, too, and so do the connections for pulses
+        while True:  # the others dial, too, and so do the connections for liveness heartbeats
             sock, _ = server.accept()
             dialled = Caller(low, sock)
             greeting = dialled.answer()

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.cluster.data_directory import JOINING, begin_joining
 from raftkv.config import with_values
+from raftkv.datadir.data_directory import JOINING, begin_joining
 from raftkv.storage.files import Files
 from tests.integration.cluster import Cluster, Member, free_ports, wait_until
 

@@ -206,7 +206,7 @@ def test_asyncio(member: Member, protocol: int) -> None:
 
 
 def test_retries_over_the_death_of_the_leader(cluster: Cluster, follower: Member, leader: Member) -> None:
-    """A client with retries uses a follower. It continues when the leader changes. A SET may be carried out twice,
+    """A client with retries uses a follower. It continues when the leader changes. A SET may be executed twice,
     because redis-py cannot know better. If the outcome is unknown, the application gets an error and must
     decide."""
     retry = Retry(ExponentialBackoff(cap=0.5, base=0.02), retries=30)

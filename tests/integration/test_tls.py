@@ -13,15 +13,15 @@ import pytest
 import redis
 
 from tests.integration.cluster import Cluster, Member, wait_until
-from tests.support.certificates import Authority, certificate_of
+from tests.support.certificates import CertificateAuthority, certificate_of
 
 pytestmark = [pytest.mark.processes, pytest.mark.redis]
 
 
-def flags_of(authority: Authority, with_certificate: bool) -> list[str]:
+def flags_of(ca: CertificateAuthority, with_certificate: bool) -> list[str]:
     """The flags of Redis's own tools."""
-    own = ["--cert", authority.client_file, "--key", authority.client_file] if with_certificate else []
-    return ["--tls", "--cacert", authority.ca_file, *own]
+    own = ["--cert", ca.client_file, "--key", ca.client_file] if with_certificate else []
+    return ["--tls", "--cacert", ca.ca_file, *own]
 
 
 def run(*argv: str) -> str:
@@ -31,8 +31,8 @@ def run(*argv: str) -> str:
 
 
 @pytest.mark.parametrize("with_certificate", [False, True])
-def test_tools_of_redis(redirecting: Cluster, authority: Authority, with_certificate: bool) -> None:
-    flags = flags_of(authority, with_certificate)
+def test_tools_of_redis(redirecting: Cluster, ca: CertificateAuthority, with_certificate: bool) -> None:
+    flags = flags_of(ca, with_certificate)
     for member in redirecting:
         # -c: a follower sends the client to the leader, which has TLS at the port that clients are told.
         assert run("redis-cli", "-c", "-p", str(member.port), *flags, "set", "a", "1") == "OK\n"
@@ -42,21 +42,21 @@ def test_tools_of_redis(redirecting: Cluster, authority: Authority, with_certifi
     )
 
 
-def connect(member: Member, authority: Authority) -> redis.Redis:
-    return redis.Redis(port=member.port, ssl=True, ssl_ca_certs=authority.ca_file, ssl_certfile=authority.client_file)
+def connect(member: Member, ca: CertificateAuthority) -> redis.Redis:
+    return redis.Redis(port=member.port, ssl=True, ssl_ca_certs=ca.ca_file, ssl_certfile=ca.client_file)
 
 
-def test_every_member_serves_the_tools_and_redis_py_in_a_failover(authority: Authority, tmp_path: Path) -> None:
+def test_every_member_serves_the_tools_and_redis_py_in_a_failover(ca: CertificateAuthority, tmp_path: Path) -> None:
     """With and without a certificate. Their commands wait for the next leader."""
-    settings = authority.flags("optional", tls_auth_clients="optional")
+    settings = ca.flags("optional", tls_auth_clients="optional")
     argv = [word for name, value in settings.items() for word in (f"--{name.replace('_', '-')}", value)]
     with Cluster(tmp_path, 3, *argv) as cluster, ThreadPoolExecutor() as threads:
 
         def work(member: Member, with_certificate: bool) -> None:
-            flags = ["-p", str(member.port), *flags_of(authority, with_certificate)]
+            flags = ["-p", str(member.port), *flags_of(ca, with_certificate)]
             key = f"{member.id} {with_certificate}"
-            own = authority.client_file if with_certificate else None
-            with redis.Redis(port=member.port, ssl=True, ssl_ca_certs=authority.ca_file, ssl_certfile=own) as client:
+            own = ca.client_file if with_certificate else None
+            with redis.Redis(port=member.port, ssl=True, ssl_ca_certs=ca.ca_file, ssl_certfile=own) as client:
                 client.set(key, "1")
                 assert run("redis-cli", *flags, "append", key, "2") == "2\n"
                 assert client.get(key) == b"12"
@@ -77,9 +77,9 @@ def test_every_member_serves_the_tools_and_redis_py_in_a_failover(authority: Aut
             done.result()
 
 
-def test_large_values_and_subscribers(redirecting: Cluster, authority: Authority) -> None:
+def test_large_values_and_subscribers(redirecting: Cluster, ca: CertificateAuthority) -> None:
     leader = redirecting.wait_leader()
-    with connect(leader, authority) as client, client.pubsub() as subscriber:
+    with connect(leader, ca) as client, client.pubsub() as subscriber:
         subscriber.subscribe("news")
         value = bytes(range(256)) * 40_000
         client.set("large", value)
@@ -90,17 +90,17 @@ def test_large_values_and_subscribers(redirecting: Cluster, authority: Authority
         assert messages[1]["data"] == value
 
 
-def test_certificates_change_under_load(redirecting: Cluster, authority: Authority) -> None:
+def test_certificates_change_under_load(redirecting: Cluster, ca: CertificateAuthority) -> None:
     """Connections stay, new ones see the new certificate, and nobody notices anything else."""
     leader = redirecting.wait_leader()
     stop, failures, counts = threading.Event(), [], []
 
     def work(number: int) -> None:
         try:
-            with connect(leader, authority) as client:
+            with connect(leader, ca) as client:
                 while not stop.is_set():
                     client.incr(f"load{number}")
-                    with connect(leader, authority) as newcomer:
+                    with connect(leader, ca) as newcomer:
                         newcomer.ping()
                 counts.append(int(client.get(f"load{number}") or 0))
         except Exception as error:
@@ -111,7 +111,7 @@ def test_certificates_change_under_load(redirecting: Cluster, authority: Authori
         thread.start()
     try:
         for name in ("first.example", "second.example", "third.example"):
-            authority.issue("member", name)
+            ca.issue("member", name)
             os.kill(leader.pid, signal.SIGHUP)
             wait_until("the new certificate is in force", lambda name=name: name in certificate_of(leader.port))
     finally:

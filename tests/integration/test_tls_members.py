@@ -12,23 +12,23 @@ import pytest
 import raftkv
 from raftkv.wire.peer import Knock, Proof, encode_frame
 from tests.integration.cluster import Cluster, Member, free_ports, wait_until
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 
 pytestmark = pytest.mark.processes
 
 
-def variables(authority: Authority, member: Member, members: str) -> dict[str, str]:
-    certificate = authority.issue(f"member{member.id}", f"member-{member.id}.raftkv")
-    files = {"RAFTKV_TLS_CERT_FILE": certificate, "RAFTKV_TLS_CA_CERT_FILE": authority.ca_file}
+def variables(ca: CertificateAuthority, member: Member, members: str) -> dict[str, str]:
+    certificate = ca.issue(f"member{member.id}", f"member-{member.id}.raftkv")
+    files = {"RAFTKV_TLS_CERT_FILE": certificate, "RAFTKV_TLS_CA_CERT_FILE": ca.ca_file}
     return {"RAFTKV_TLS_MEMBERS": members} | files
 
 
-def test_a_running_cluster_changes_to_tls(authority: Authority, tmp_path: Path) -> None:
+def test_a_running_cluster_changes_to_tls(ca: CertificateAuthority, tmp_path: Path) -> None:
     """Two members can use TLS already when the cluster begins. The third one gets it, and then insists on it."""
     cluster = Cluster(tmp_path)
     first, *others = cluster
     for member in others:
-        member.env = variables(authority, member, "optional")
+        member.env = variables(ca, member, "optional")
     with cluster:
         cluster.wait_linked()
         cluster.wait_leader()
@@ -36,12 +36,12 @@ def test_a_running_cluster_changes_to_tls(authority: Authority, tmp_path: Path) 
         first.kill()
         with cluster.wait_leader(others).client() as client:
             assert client("SET", "a", "1") == b"OK"
-        first.env = variables(authority, first, "required")
+        first.env = variables(ca, first, "required")
         first.start()
         cluster.wait_linked()
         with first.client() as client:
             assert client("GET", "a") == b"1"
-        _check_strangers(authority, first)
+        _check_unauthenticated_clients(ca, first)
 
 
 def is_closed(sock: socket.socket) -> bool:
@@ -53,13 +53,13 @@ def is_closed(sock: socket.socket) -> bool:
         return True
 
 
-def _check_strangers(authority: Authority, member: Member) -> None:
-    """A client has a certificate of the same authority. That does not make it a member."""
+def _check_unauthenticated_clients(ca: CertificateAuthority, member: Member) -> None:
+    """A client has a certificate of the same CA. That does not make it a member."""
     knock = encode_frame(Knock(2, member.id, bytes(32)))
     with socket.create_connection(("127.0.0.1", member.peer_port), timeout=10) as plain:
         plain.sendall(knock)
         assert is_closed(plain)
-    context = authority.client_context()
+    context = ca.client_context()
     with (
         socket.create_connection(("127.0.0.1", member.peer_port), timeout=10) as sock,
         context.wrap_socket(sock, server_hostname="localhost") as client,
@@ -74,7 +74,7 @@ def _check_strangers(authority: Authority, member: Member) -> None:
 
 
 @pytest.mark.parametrize("newest", ["TLSv1.2", "TLSv1.3"])
-def test_everything_of_raftkv_works_with_tls(authority: Authority, tmp_path: Path, newest: str) -> None:
+def test_everything_of_raftkv_works_with_tls(ca: CertificateAuthority, tmp_path: Path, newest: str) -> None:
     """A member joins, the command line asks and makes a backup, and the client library writes. Nobody has a secret.
 
     newest: the newest version of TLS that the members' machines allow."""
@@ -85,11 +85,11 @@ def test_everything_of_raftkv_works_with_tls(authority: Authority, tmp_path: Pat
     peer_port, client_port = free_ports(2)
     second = Member(2, client_port, peer_port, tmp_path / "second", ["--join", f"127.0.0.1:{first.port}"])
     for member in (first, second):
-        member.env = variables(authority, member, "required") | {
+        member.env = variables(ca, member, "required") | {
             "RAFTKV_TLS_CLIENTS": "required",
             "OPENSSL_CONF": str(openssl_file),
         }
-    tls = ["--tls", "--cacert", authority.ca_file, "--cert", authority.client_file]
+    tls = ["--tls", "--cacert", ca.ca_file, "--cert", ca.client_file]
     command = [sys.executable, "-m", "raftkv", *tls]
     try:
         first.start()
@@ -101,7 +101,7 @@ def test_everything_of_raftkv_works_with_tls(authority: Authority, tmp_path: Pat
             return done.stdout if done.returncode == 0 and done.stdout.count("voter") == 2 else None
 
         wait_until("the second member has joined", listed)
-        with raftkv.connect_sync([at], tls=authority.client_context()) as client:
+        with raftkv.connect_sync([at], tls=ca.client_context()) as client:
             assert client.call("SET", "a", "1") == b"OK"
             assert client.leader == f"127.0.0.1:{first.port}"
         backup = subprocess.run([*command, "backup", at, str(tmp_path / "backup")], capture_output=True, check=False)

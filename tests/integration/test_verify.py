@@ -33,7 +33,7 @@ def verify(member: Member) -> dict[str, Any]:
 
 def wait_verdicts(member: Member, words: set[str]) -> dict[str, Any]:
     """Wait until the members' verdicts are exactly `words`. A member that is not connected yet gives no verdict. If a
-    comparison is already running, its result is returned."""
+    consistency check is already running, its result is returned."""
 
     def found() -> dict[str, Any] | None:
         last = verify(member)

@@ -1,7 +1,7 @@
 """Clients that write all the time and remember the replies. Afterwards the replies are compared with the data.
 
 Each writer has its own keys, and every value names its writer. So the comparison finds a reply that went to the wrong
-client, a lost write, and a write that was carried out twice. After an UNKNOWN reply or a broken connection, the value
+client, a lost write, and a write that was executed twice. After an UNKNOWN reply or a broken connection, the value
 may be there or not.
 """
 

@@ -41,7 +41,7 @@ def apply(machine: RedisMachine, *commands: list[bytes]) -> tuple[list[Reply], C
     return machine.handle_write(context, list(commands)), context
 
 
-def test_the_other_commands_of_the_entry_are_carried_out() -> None:
+def test_the_other_commands_of_the_entry_are_executed() -> None:
     machine = RedisMachine()
     replies, context = apply(machine, [b"SET", b"a", b"1"], [b"GETEX", b"value"], [b"GET", b"half"], [b"INCR", b"a"])
     assert replies == [OK, Error(INTERNAL), b"done", 2]
@@ -65,7 +65,7 @@ def test_what_may_come_to_one_member_alone_is_no_reply(what: bytes) -> None:
 
 
 def test_a_read_leaves_it_to_who_asks() -> None:
-    """That one says that nothing was carried out."""
+    """That one says that nothing was executed."""
     machine = RedisMachine()
     assert RedisMachine.commands[b"GET"].kind is Kind.READ
     apply(machine, [b"SET", b"a", b"1"])

@@ -35,8 +35,8 @@ class Client:
 
     def __call__(self, line: str) -> Reply:
         words = line.encode().split()
-        row = self.machine.commands.get(words[0].lower())
-        if row is not None and row.kind is not Kind.WRITE:
+        spec = self.machine.commands.get(words[0].lower())
+        if spec is not None and spec.kind is not Kind.WRITE:
             return self.machine.handle_read(ReadContext(self.time_ms), [words])[0]
         return self.entry(words)[0]
 
@@ -104,7 +104,7 @@ def test_text_that_is_no_utf8_is_refused(client: Client) -> None:
     assert client.entry([b"INCR", b"\xff"]) == [Error("ERR value is not valid UTF-8")]
 
 
-def test_a_write_is_not_carried_out_as_a_read(client: Client) -> None:
+def test_a_write_is_not_executed_as_a_read(client: Client) -> None:
     [reply] = client.machine.handle_read(ReadContext(1), [[b"INCR", b"a"]])
     assert reply == Error("ERR 'incr' writes and must go through the log")
 
@@ -200,26 +200,26 @@ def test_the_code_of_a_refusal(text: str, answered: str) -> None:
 # ---- what the class says is the command table
 
 
-def test_rows_come_from_the_signature() -> None:
-    rows = {row.name: row for row in Counter.commands.values()}
-    assert rows["incr"].arity == -2
-    assert rows["incr"].summary == "Add to a counter and return its new value"
-    assert rows["incr"].flags == ("write",)
-    assert rows["all"].arity == 1
-    assert rows["get"].kind is Kind.READ
-    assert rows["dirty.get"].kind is Kind.DIRTY
-    assert rows["drop"].keys == (1, -1, 1)
-    assert rows["item.put"].keys == (1, 1, 1)
-    assert rows["item.put"].version == 2
-    assert [argument["name"] for argument in rows["item.put"].arguments] == ["key", "text", "tries", "quiet"]
-    assert rows["item.put"].arguments[3] == {
+def test_specs_come_from_the_signature() -> None:
+    specs = {spec.name: spec for spec in Counter.commands.values()}
+    assert specs["incr"].arity == -2
+    assert specs["incr"].summary == "Add to a counter and return its new value"
+    assert specs["incr"].flags == ("write",)
+    assert specs["all"].arity == 1
+    assert specs["get"].kind is Kind.READ
+    assert specs["dirty.get"].kind is Kind.DIRTY
+    assert specs["drop"].keys == (1, -1, 1)
+    assert specs["item.put"].keys == (1, 1, 1)
+    assert specs["item.put"].version == 2
+    assert [argument["name"] for argument in specs["item.put"].arguments] == ["key", "text", "tries", "quiet"]
+    assert specs["item.put"].arguments[3] == {
         "name": "quiet",
         "type": "pure-token",
         "token": "QUIET",
         "flags": ["optional"],
     }
     assert set(Counter.commands) == {
-        word for row in rows.values() for word in (row.name.encode(), row.name.upper().encode())
+        word for spec in specs.values() for word in (spec.name.encode(), spec.name.upper().encode())
     }
 
 

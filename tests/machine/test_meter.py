@@ -38,7 +38,7 @@ def bench() -> Bench:
     return Bench()
 
 
-def test_commands_that_are_carried_out_together_share_the_time(bench: Bench) -> None:
+def test_commands_that_are_executed_together_share_the_time(bench: Bench) -> None:
     bench.run(300, "GET a", "GET b", "get c")
     bench.run(100, "SET a 1", "GET a")
     assert bench.figures() == {"get": (4, 350), "set": (1, 50)}
@@ -108,7 +108,7 @@ def test_slow_commands_are_told(bench: Bench) -> None:
     assert bench.slow == [([b"GET", b"a"], 1000), (long_one.encode().split(), 1500)]
 
 
-def test_names_that_strangers_make_up_take_no_memory(bench: Bench) -> None:
+def test_names_that_unauthenticated_clients_make_up_take_no_memory(bench: Bench) -> None:
     for number in range(2**5):
         spelled = "".join(letter.upper() if number >> place & 1 else letter for place, letter in enumerate("hello"))
         bench.run(1, f"{spelled} 3")
@@ -123,7 +123,7 @@ def test_names_that_strangers_make_up_take_no_memory(bench: Bench) -> None:
     assert bench.meter.errors[OTHER_ERRORS] == 1000 - ERROR_KINDS_MAX + 1
 
 
-def test_spellings_that_strangers_make_up_take_no_time(bench: Bench) -> None:
+def test_spellings_that_unauthenticated_clients_make_up_take_no_time(bench: Bench) -> None:
     """A log entry may have ten thousand commands. Each may have a spelling of its own."""
     looks = 0
 
@@ -139,7 +139,7 @@ def test_spellings_that_strangers_make_up_take_no_time(bench: Bench) -> None:
     assert looks < 10 * len(names)
 
 
-def test_error_codes_that_strangers_make_up(bench: Bench) -> None:
+def test_error_codes_that_unauthenticated_clients_make_up(bench: Bench) -> None:
     """INFO and /metrics show them. As in Redis, a long one counts as ERR."""
     for text in ("X" * 1000 + " x", "A\r\nrole:x y", "\udcff x", "a:b x", "alone"):
         bench.meter.count_error(Error(text))

@@ -28,5 +28,5 @@ def test_answers_every_argv() -> None:
 
 
 def test_kinds() -> None:
-    kinds = {name: row.kind for name, row in RegisterMachine().commands.items() if name.islower()}
+    kinds = {name: spec.kind for name, spec in RegisterMachine().commands.items() if name.islower()}
     assert kinds == {b"set": Kind.WRITE, b"get": Kind.READ, b"dirtyget": Kind.DIRTY}

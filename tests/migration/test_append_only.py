@@ -12,7 +12,7 @@ import trio
 from raftkv.errors import YourFault
 from raftkv.migration import append_only
 from raftkv.migration.append_only import check, files_at
-from raftkv.migration.applying import Applier
+from raftkv.migration.applying import ImportWriter
 from raftkv.migration.carrier import Carrier, Position
 from raftkv.migration.rdb_file import BESIDE, Key
 from tests.migration.files import key, rdb
@@ -36,11 +36,11 @@ class Imported:
 
     def __init__(self, path: Path) -> None:
         self.files, self.carrier = check(files_at(path), lambda _: None), MachineCarrier()
-        self.applier = Applier(cast(Carrier, self.carrier), Position(source="x"))
+        self.applier = ImportWriter(cast(Carrier, self.carrier), Position(source="x"))
         trio.run(self._run)
 
     async def _run(self) -> None:
-        await self.files.carry_out(self.applier, "x", lambda _: None)
+        await self.files.execute(self.applier, "x", lambda _: None)
         await self.applier.finish()
 
     def get(self, *names: str, database: int = 0) -> object:
@@ -78,7 +78,7 @@ def test_manifests_as_people_save_them(tmp_path: Path) -> None:
 @pytest.mark.parametrize("has_copy", ["yes", "no"])
 def test_the_folder_of_a_real_server(tmp_path: Path, has_copy: str) -> None:
     options = ("--appendonly", "yes", "--aof-use-rdb-preamble", has_copy, "--aof-timestamp-enabled", "yes")
-    options += ("--appendfsync", "always")  # otherwise Redis may put off the last write for two seconds
+    options += ("--appendfsync", "always")  # otherwise Redis may defer the last write for two seconds
     with start_redis_server("--dir", str(tmp_path), *options) as port, RespConnection(port) as redis:
         for line in ("SET a 1", "SELECT 3", "RPUSH l 1 2", "PEXPIRE l 100000", "BGREWRITEAOF"):
             redis.call(*line.encode().split())

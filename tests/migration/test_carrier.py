@@ -1,4 +1,4 @@
-"""The carrier with a member that loses replies, or carries transactions out late. Each INCR counts once."""
+"""The carrier with a member that loses replies, or executes transactions late. Each INCR counts once."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import trio
 from raftkv.client.connection import background_tasks
 from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.migration import carrier as carrier_module
-from raftkv.migration.carrier import STATE_KEY, UNANSWERED, Carrier, Position, Step
+from raftkv.migration.carrier import STATE_KEY, UNANSWERED, Carrier, ImportCommand, Position
 from tests.cli.fake_member import encode
 
 POSITION = Position(offset=1)
@@ -23,9 +23,9 @@ POSITION = Position(offset=1)
 class Member:
     """Knows a few commands. `faults` has one item for each EXEC that is to go wrong:
 
-    "lost"    the transaction is carried out, but the connection ends before the reply
-    "late"    the connection ends, and the transaction is carried out later, before the next one
-    "never"   the connection ends, and nothing is carried out
+    "lost"    the transaction is executed, but the connection ends before the reply
+    "late"    the connection ends, and the transaction is executed later, before the next one
+    "never"   the connection ends, and nothing is executed
     """
 
     def __init__(self, *faults: str) -> None:
@@ -112,8 +112,8 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(carrier_module, "PAUSE_S", 0.001)
 
 
-def steps(*lines: str, database: int = 0) -> list[Step]:
-    return [Step(database, line.encode().split(), POSITION) for line in lines]
+def steps(*lines: str, database: int = 0) -> list[ImportCommand]:
+    return [ImportCommand(database, line.encode().split(), POSITION) for line in lines]
 
 
 @pytest.mark.parametrize("faults", ["lost", "late", "never", "late lost", "never late late never"])

@@ -1,4 +1,4 @@
-"""Carry out the commands of a source, without a source: its bytes are given to a `Follower`."""
+"""Execute the commands of a source, without a source: its bytes are given to a `Follower`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from raftkv.migration.source import PART_BYTES, Copy, ReplicaLink, SourceAddress
 from tests.migration.files import key, rdb, store
 from tests.migration.test_loading import MachineCarrier
 from tests.redis_machine.rdb.made import payload, string
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.redis_server import encode_command
 
 NOW_MS = 1_800_000_000_000
@@ -115,7 +115,7 @@ def test_databases_and_positions() -> None:
 
 
 def test_commands_that_arrive_in_pieces() -> None:
-    """A transaction is carried out as a whole."""
+    """A transaction is executed as a whole."""
     followed = Followed()
     followed.send("INCR a", "INCR a", cut=3)
     assert followed("GET", "a") == b"1"
@@ -276,7 +276,7 @@ def test_the_cluster_may_want_tls(tmp_path: Any, monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr("raftkv.migration.carrier.open_connection", connect)
     monkeypatch.setenv("RAFTKV_TLS_CLIENTS", "required")
-    monkeypatch.setenv("RAFTKV_TLS_CA_CERT_FILE", Authority(tmp_path).ca_file)
+    monkeypatch.setenv("RAFTKV_TLS_CA_CERT_FILE", CertificateAuthority(tmp_path).ca_file)
     with pytest.raises(YourFault, match="enough"):
         trio.run(run)
     assert [(address, type(tls)) for address, tls in used] == [("127.0.0.1:7001", ssl.SSLContext)]
@@ -303,7 +303,7 @@ def test_commands_right_behind_a_copy(tmp_path: Any) -> None:
     assert followed("GET", "a") == b"1"
 
 
-def test_a_source_that_restarts_while_its_commands_are_carried_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_source_that_restarts_while_its_commands_are_executed(monkeypatch: pytest.MonkeyPatch) -> None:
     """The commands still belong to its old history. Otherwise nobody would see that the new one has other data."""
     followed = Followed()
     carry = followed.carrier.carry

@@ -1,4 +1,4 @@
-"""Load RDB files into a machine. A stand-in for the cluster carries out each command at once."""
+"""Load RDB files into a machine. A stand-in for the cluster executes each command at once."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import trio
 from raftkv.commands.replies import Error
 from raftkv.errors import CommandError, YourFault
 from raftkv.migration import values
-from raftkv.migration.carrier import Carrier, Position, Step
+from raftkv.migration.carrier import Carrier, ImportCommand, Position
 from raftkv.migration.loading import EXISTS, EXPIRED, Loader, Report, delete_half
 from raftkv.migration.rdb_file import RdbFile
 from tests.migration.files import key, rdb, store
@@ -33,9 +33,9 @@ class MachineCarrier:
 
     def __init__(self) -> None:
         self.client = MachineClient()
-        self.steps: list[Step] = []
+        self.steps: list[ImportCommand] = []
 
-    async def carry(self, steps: Sequence[Step]) -> list[Any]:
+    async def carry(self, steps: Sequence[ImportCommand]) -> list[Any]:
         self.steps += steps
         return [self.call(step.database, *step.words) for step in steps]
 

@@ -1,4 +1,4 @@
-"""Follow real redis-servers. A stand-in for the cluster carries out each command at once."""
+"""Follow real redis-servers. A stand-in for the cluster executes each command at once."""
 
 from __future__ import annotations
 
@@ -93,10 +93,10 @@ async def test_writes_behind_the_copy_come_into_the_right_database(tmp_path: Pat
 async def test_keys_are_copied_again_if_a_command_was_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """At the end, the cluster has them as the source does."""
     carrier = MachineCarrier()
-    carry_out = carrier.call
+    execute = carrier.call
 
     def refuse_some(database: int, *words: Any) -> Any:
-        return CommandError("ERR unknown command") if words[0] == b"LPUSH" else carry_out(database, *words)
+        return CommandError("ERR unknown command") if words[0] == b"LPUSH" else execute(database, *words)
 
     monkeypatch.setattr(carrier, "call", refuse_some)
     names = ("list", "copied", "moved", "gone", "lasting")

@@ -13,9 +13,9 @@ import trio
 
 import raftkv
 from raftkv.client import client as client_module
-from raftkv.member import joining
 from raftkv.net import dialling
 from raftkv.net.dialling import open_tcp_stream, time_limit
+from raftkv.runtime import joining
 from raftkv.server.embed import local_members
 from raftkv.settings import split_address
 from tests.support.ports import free_ports

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 import trio
 
-from raftkv.member.logs import library_log
 from raftkv.net.listeners import accept_clients
+from raftkv.runtime.logs import library_log
 from tests.support.waiting import let_run_until
 
 

@@ -10,21 +10,21 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftkv.member.pulse_thread import PulseThread
 from raftkv.net.tls import TlsSocket
+from raftkv.runtime.peers.liveness_thread import LivenessThread
 from raftkv.settings import RaftSection
-from raftkv.wire.peer import Pulse
-from tests.support.certificates import Authority
+from raftkv.wire.peer import LivenessHeartbeat
+from tests.support.certificates import CertificateAuthority
 
 
 class Pair:
     """Two ends of a connection over TCP in one thread, with the handshake done."""
 
-    def __init__(self, authority: Authority, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> None:
+    def __init__(self, ca: CertificateAuthority, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> None:
         server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        server.load_cert_chain(authority.member_file)
+        server.load_cert_chain(ca.member_file)
         server.num_tickets = 0
-        client = authority.client_context()
+        client = ca.client_context()
         client.check_hostname = False
         client.maximum_version = version
         with socket.create_server(("127.0.0.1", 0)) as listening:
@@ -57,13 +57,13 @@ class Pair:
 
 
 @pytest.fixture(scope="module")
-def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
-    return Authority(tmp_path_factory.mktemp("authority"))
+def ca(tmp_path_factory: pytest.TempPathFactory) -> CertificateAuthority:
+    return CertificateAuthority(tmp_path_factory.mktemp("authority"))
 
 
 @pytest.fixture(params=[ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], ids=["1.2", "1.3"])
-def pair(authority: Authority, request: pytest.FixtureRequest) -> Iterator[Pair]:
-    pair = Pair(authority, request.param)
+def pair(ca: CertificateAuthority, request: pytest.FixtureRequest) -> Iterator[Pair]:
+    pair = Pair(ca, request.param)
     yield pair
     pair.close()
 
@@ -153,15 +153,15 @@ def test_records_without_data_end_the_connection(pair: Pair, monkeypatch: pytest
         pair.receive(pair.near, 100_000)
 
 
-def test_pulses_of_members_are_encrypted(pair: Pair) -> None:
-    """The event loop and the pulse thread take turns on this connection."""
-    ends = [PulseThread(RaftSection(), lambda: Pulse(7, True), lambda: 0) for _ in range(2)]
+def test_liveness_of_members_are_encrypted(pair: Pair) -> None:
+    """The event loop and the liveness thread take turns on this connection."""
+    ends = [LivenessThread(RaftSection(), lambda: LivenessHeartbeat(7, True), lambda: 0) for _ in range(2)]
     ends[0].add(2, 22, pair.near)
     ends[1].add(1, 11, pair.far)
     for now_ms in range(0, 1000, 100):
         for end in ends:
             end.beat(now_ms)
-    heard = [(pulse.peer_id, pulse.instance, pulse.term) for end in ends for pulse in end.heard]
+    heard = [(liveness.peer_id, liveness.instance, liveness.term) for end in ends for liveness in end.heard]
     for end in ends:
         end.stop()
     assert heard == [(2, 22, 7), (1, 11, 7)]

@@ -230,10 +230,10 @@ class Cluster:
     # ---- inputs to one node; each is one turn
 
     def turn(self, member_id: int, act: Callable[[Node], object]) -> object:
-        """Give the node some inputs and carry out its output."""
+        """Give the node some inputs and execute its output."""
         member = self.members[member_id]
         result = act(member.node)
-        self._carry_out(member)
+        self._execute(member)
         self.observer.after_step(member)
         return result
 
@@ -302,7 +302,7 @@ class Cluster:
             member.synced_sequence = sequence
             self.turn(member_id, lambda node: node.on_synced(sequence))
 
-    def _carry_out(self, member: Member) -> None:
+    def _execute(self, member: Member) -> None:
         while True:
             self._receive_snapshots(member)
             output = member.node.take_output()
@@ -384,20 +384,20 @@ class Cluster:
         for _ in range(len(queue) if count is None else min(count, len(queue))):
             queue.popleft()
 
-    def sever(self, sender: int, receiver: int, *, lose_under_way: bool = True) -> None:
+    def sever(self, sender: int, receiver: int, *, lose_in_flight: bool = True) -> None:
         """Deliver nothing more from sender to receiver. Messages that are already on their way are lost, unless
-        `lose_under_way` is False."""
+        `lose_in_flight` is False."""
         self.severed.add((sender, receiver))
-        if lose_under_way:
+        if lose_in_flight:
             self.queues[sender, receiver].clear()
 
-    def partition(self, *groups: Iterable[int], lose_under_way: bool = True) -> None:
+    def partition(self, *groups: Iterable[int], lose_in_flight: bool = True) -> None:
         """Only members of the same group can reach each other. A member in no group is alone."""
         self.severed.clear()
         together = {(a, b) for group in map(list, groups) for a in group for b in group}
         for pair in self.queues:
             if pair not in together:
-                self.sever(*pair, lose_under_way=lose_under_way)
+                self.sever(*pair, lose_in_flight=lose_in_flight)
 
     def isolate(self, *member_ids: int) -> None:
         """Each of these members is alone, the others stay together."""

@@ -327,9 +327,9 @@ def vouches_for_what_a_snapshot_replaced(patch: pytest.MonkeyPatch) -> None:
     """Entries that a snapshot has replaced count as durable because of their old writes (the ABA problem)."""
 
     def reset_to_snapshot(self: Node, index: int, term: int, membership: Membership) -> None:
-        under_way, self._unsynced = self._unsynced, deque()
+        in_flight, self._unsynced = self._unsynced, deque()
         begin_behind_properly(self, index, term, membership)
-        self._unsynced = under_way
+        self._unsynced = in_flight
 
     begin_behind_properly = Node.reset_to_snapshot
     patch.setattr(Node, "reset_to_snapshot", reset_to_snapshot)

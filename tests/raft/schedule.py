@@ -177,17 +177,17 @@ class Schedule:
 
     def cut(self) -> None:
         numbers = self.random.sample(self.numbers, len(self.numbers))
-        lose_under_way = self.random.random() < 0.5
+        lose_in_flight = self.random.random() < 0.5
         if self.random.random() < 0.3:
-            self.cluster.sever(*numbers[:2], lose_under_way=lose_under_way)  # one way only
+            self.cluster.sever(*numbers[:2], lose_in_flight=lose_in_flight)  # one way only
         else:
             at = self.random.randrange(1, len(numbers))
-            self.cluster.partition(numbers[:at], numbers[at:], lose_under_way=lose_under_way)
+            self.cluster.partition(numbers[:at], numbers[at:], lose_in_flight=lose_in_flight)
 
     def isolate_leader(self) -> None:
         """Nobody can hear the leader any more. Messages that are already on their way may still arrive."""
         for leader in self.cluster.leaders():
-            self.cluster.partition([n for n in self.numbers if n != leader], lose_under_way=self.random.random() < 0.3)
+            self.cluster.partition([n for n in self.numbers if n != leader], lose_in_flight=self.random.random() < 0.3)
 
     def heal(self) -> None:
         self.cluster.heal()

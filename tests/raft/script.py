@@ -1,4 +1,4 @@
-"""Carries out the scripts of `scripts/*.txt`: stories about a few members, with a trace of what happens.
+"""Executes the scripts of `scripts/*.txt`: stories about a few members, with a trace of what happens.
 
 A line that begins with ``>`` is a command. The lines after it are its output. They end at a blank line, a comment
 (``#``) or the next command. The commands are::
@@ -155,7 +155,7 @@ def spell(member: Member) -> str:
 
 
 class Script:
-    """Carries out one command after the other on a cluster. Each `do_` method returns the output of its command."""
+    """Executes one command after the other on a cluster. Each `do_` method returns the output of its command."""
 
     def __init__(self) -> None:
         self.trace = Trace()
@@ -234,7 +234,7 @@ class Script:
         self.cluster.partition(*self._groups(words))
 
     def do_split(self, *words: str) -> None:
-        self.cluster.partition(*self._groups(words), lose_under_way=False)
+        self.cluster.partition(*self._groups(words), lose_in_flight=False)
 
     @staticmethod
     def _groups(words: Iterable[str]) -> list[list[int]]:
@@ -286,7 +286,7 @@ class Script:
                 self.say(f"{member.id}: {spell(member)}")
 
 
-def carry_out(text: str) -> str:
+def execute(text: str) -> str:
     """Return the script with the present output of its commands in place of the written one."""
     script, lines = Script(), []
     printed_before = False  # whether this line can belong to the old output of the last command

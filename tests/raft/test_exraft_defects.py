@@ -334,7 +334,7 @@ def test_a_new_leaders_link_reset_does_not_send_the_whole_log_again() -> None:
     assert first.prev_index >= 1_000
 
 
-def test_a_stream_of_reads_does_not_put_off_the_search_for_lost_appends() -> None:
+def test_a_stream_of_reads_does_not_deferred_the_search_for_lost_appends() -> None:
     """This bug was in raftkv. The leader notices lost messages with its heartbeats. Each read round counted as such a
     heartbeat."""
     cluster = elected()

@@ -1,4 +1,4 @@
-"""The log is compared with a simple twin: a list of all entries, and the positions as numbers.
+"""The log is compared with a simple model: a list of all entries, and the positions as numbers.
 
 Hypothesis changes both in the same way: it appends, cuts, syncs, commits, removes old entries and restarts. The stored
 part of the log is the part that was synced.
@@ -155,7 +155,7 @@ class LogBesideTwin(RuleBasedStateMachine):
         with pytest.raises(BrokenInvariant):
             self.log.append(entry(len(self.entries) + 1, self.last_term - 1))
 
-    # ---- comparisons with the twin
+    # ---- comparisons with the model
 
     @invariant()
     def positions_are_equal_and_in_order(self) -> None:

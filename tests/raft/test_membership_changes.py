@@ -173,7 +173,7 @@ def test_a_member_outside_of_an_uncommitted_configuration_can_still_be_elected()
 # ---- which changes are allowed, and when
 
 
-def test_no_change_while_one_is_under_way() -> None:
+def test_no_change_while_one_is_in_flight() -> None:
     cluster = elected(spares=2)
     cluster.change(1, Membership((1, 2, 3, 4)))
     with pytest.raises(UnstableConfig):

@@ -67,7 +67,7 @@ def test_agreed_is_0_if_more_members_are_needed_than_there_are(values: list[int]
 IDS = st.frozensets(st.integers(1, 7), min_size=1, max_size=5)
 
 
-def twin_is_enough(membership: Membership, who: frozenset[int], min_majority: int) -> bool:
+def model_is_enough(membership: Membership, who: frozenset[int], min_majority: int) -> bool:
     """The definition: more than half of the voters, and at least `min_majority`. If there are outgoing voters, the same
     must hold for them."""
     voter_sets = [set(membership.voters)] + ([set(membership.outgoing)] if membership.outgoing else [])
@@ -82,7 +82,7 @@ def test_a_decision_needs_a_majority_of_both_voter_sets(
 ) -> None:
     """Each member in `who` must come to the same result. Learners and unknown members (8 and 9) do not count."""
     membership = Membership(tuple(sorted(voters)), tuple(sorted(outgoing)), learners=(8,))
-    expected = twin_is_enough(membership, who, min_majority)
+    expected = model_is_enough(membership, who, min_majority)
     for me in who:
         assert are_enough(voter_sets_of(membership, me, min_majority), who - {me}) is expected
 
@@ -95,9 +95,9 @@ def test_joint_majorities_meet_those_of_the_old_and_of_the_new_voters(
     joint = Membership(tuple(sorted(new)), tuple(sorted(old)))
     everybody = sorted(old | new)
     groups = [frozenset(g) for size in range(len(everybody) + 1) for g in combinations(everybody, size)]
-    enough = [group for group in groups if twin_is_enough(joint, group, min_majority)]
+    enough = [group for group in groups if model_is_enough(joint, group, min_majority)]
     for single in (Membership(joint.voters), Membership(joint.outgoing)):
-        alone = [group for group in groups if twin_is_enough(single, group, min_majority)]
+        alone = [group for group in groups if model_is_enough(single, group, min_majority)]
         assert all(a & b for a in enough for b in alone)
 
 
@@ -124,6 +124,6 @@ def test_committed_entries_are_on_a_majority_of_both_voter_sets(
     expected = [
         index
         for index in range(1, 6)
-        if twin_is_enough(node.membership, frozenset(member for member in has if has[member] >= index), 0)
+        if model_is_enough(node.membership, frozenset(member for member in has if has[member] >= index), 0)
     ]
     assert node.log.commit == max(expected, default=1)

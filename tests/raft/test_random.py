@@ -180,7 +180,7 @@ def _isolated_leader_confirms_a_read() -> bool:
     cluster.begin_read_round(1)
     for number in (2, 3):
         cluster.deliver(1, number)
-    cluster.partition([2, 3], lose_under_way=False)
+    cluster.partition([2, 3], lose_in_flight=False)
     for number in (2, 3):
         cluster.tick(number, cluster.settings.election_timeout_ms_min)
     cluster.campaign(2)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.raft.script import carry_out
+from tests.raft.script import execute
 
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 
@@ -21,7 +21,7 @@ SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 @pytest.mark.parametrize("path", SCRIPTS, ids=[path.stem for path in SCRIPTS])
 def test_script(path: Path) -> None:
     expected = path.read_text()
-    printed = carry_out(expected)
+    printed = execute(expected)
     if os.environ.get("RAFTKV_REWRITE") == "1":
         path.write_text(printed)
     else:
@@ -34,4 +34,4 @@ def test_there_are_scripts() -> None:
 
 def test_wrong_output_is_noticed() -> None:
     script = "> new 3\n> campaign 1\n  1 is leader in term 7\n"
-    assert carry_out(script) == "> new 3\n> campaign 1\n  1 is pre-candidate in term 0\n"
+    assert execute(script) == "> new 3\n> campaign 1\n  1 is pre-candidate in term 0\n"

@@ -1,4 +1,4 @@
-"""Carry out random commands on small collections, and print everything that a client or another member could see.
+"""Execute random commands on small collections, and print everything that a client or another member could see.
 
     python -m tests.redis_machine.both_forms SEED
 
@@ -17,9 +17,9 @@ from raftkv.commands.command import Kind
 from raftkv.machine.interface import ReadContext, Waiter, changes_of
 from raftkv.machine.internal_commands import configure_command, exec_command, watch_command
 from raftkv.redis import snapshot
-from raftkv.redis.commands import costs
 from raftkv.redis.engine import database
 from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.handlers import costs
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import COMMANDS
 from raftkv.wire.resp_encode import encode_together
@@ -110,14 +110,14 @@ def run(chance: Random, entries: int) -> Iterator[str]:
             ]
         elif what < 0.25:
             entry.waiters = [Waiter(ticket, 0, command(chance, WAITING)) for ticket in range(3)]
-        if all((row := COMMANDS.get(argv[0])) and row.kind is Kind.READ for argv in commands):
+        if all((spec := COMMANDS.get(argv[0])) and spec.kind is Kind.READ for argv in commands):
             replies = machine.handle_read(ReadContext(time_ms, {}, 0), commands)
         else:
             replies = machine.handle_write(entry, commands)
         if 0.15 <= what < 0.17:
             watched.append((0, commands[0][1], replies[0]))
         assert not entry.exceptions, entry.exceptions
-        seen = machine.keyspace.budget.steps, entry.changed, entry.published, entry.removed
+        seen = machine.keyspace.budget.units, entry.changed, entry.published, entry.removed
         yield f"{commands!r:.300} {digest(replies)} {digest(map(list, entry.served))} {seen}"
 
         # A snapshot or a digest is read while the commands go on. The number of its empty parts has no meaning.

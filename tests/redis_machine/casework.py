@@ -104,8 +104,8 @@ class MachineClient:
 
     def call(self, *argv: bytes) -> Any:
         databases = {0: self.database} if self.database else {}
-        row = COMMANDS.get(argv[0].lower()) if argv else None
-        if row is not None and row.kind in (Kind.READ, Kind.DIRTY):
+        spec = COMMANDS.get(argv[0].lower()) if argv else None
+        if spec is not None and spec.kind in (Kind.READ, Kind.DIRTY):
             [reply] = self.machine.handle_read(ReadContext(self.time_ms, databases, self.date_ahead_ms), [list(argv)])
         else:
             self.index += 1

@@ -25,7 +25,7 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.rdb.payload import value_of
 from raftkv.redis.rdb.type_numbers import HASH, LIST_QUICKLIST_2, SET, SET_INTSET, STREAMS, ZSET_2, ZSET_LISTPACK
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 from raftkv.redis.types.stream import Stream
 from raftkv.redis.types.stream_producers import Producers
 from tests.redis_machine.lines import (
@@ -74,9 +74,9 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
 }
 _MODULES = {"string": strings, "hash": hashes, "set": sets, "list": lists, "sorted-set": zsets, "bitmap": bitmaps}
 _MODULES |= {"hyperloglog": hyperloglog, "geo": geo, "stream": streams, "scripting": scripting}
-for _row in ROWS:
-    if _row.name not in LINES and _row.kind is not Kind.DIRTY:
-        LINES[_row.name] = _MODULES.get(_row.group, generic).LINES[_row.name] = line_of_syntax(_row)
+for _spec in SPECS:
+    if _spec.name not in LINES and _spec.kind is not Kind.DIRTY:
+        LINES[_spec.name] = _MODULES.get(_spec.group, generic).LINES[_spec.name] = line_of_syntax(_spec)
 
 _GENERIC = st.one_of(
     [each for name, each in generic.LINES.items() if name not in generic.SELDOM] + [objects.LINES["object"]]

@@ -13,10 +13,10 @@ from itertools import chain, pairwise
 from typing import Any, Final
 
 from raftkv.commands.replies import Error
-from raftkv.redis.commands import hash_expiry
-from raftkv.redis.commands.arguments import EXPIRY_UNITS
 from raftkv.redis.differences import NEWER_ERRORS, NEWER_FIELDS, VALKEY_ERRORS, VALKEY_FIELD_ERRORS
 from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.handlers import hash_expiry
+from raftkv.redis.handlers.arguments import EXPIRY_UNITS
 from raftkv.redis.rdb.payload import FOOTER_BYTES, payload_of, value_of, with_footer
 from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES, HASH, HASH_LISTPACK, STREAMS, ZSET_LISTPACK
 from raftkv.redis.registry import COMMANDS
@@ -31,7 +31,7 @@ OPTIONS: Final = {"set-max-listpack-entries": "0"}
 
 _SLACK_MS: Final = 30_000
 _HASHES_IN_VALKEY: Final = ((b"listpackex", b"listpack"), (b"listpackex", b"hashtable"))
-_EXPIRING_FIELDS: Final = frozenset(row.name.encode() for row in hash_expiry.command.rows)
+_EXPIRING_FIELDS: Final = frozenset(row.name.encode() for row in hash_expiry.command.specs)
 _BAD_ARGUMENT: Final = ("ERR syntax error", "ERR value is not an integer")
 _BAD_TIME: Final = ("ERR invalid expire time", "ERR value is not an integer")
 

@@ -19,7 +19,7 @@ from raftkv.lua.engine import Engine
 from raftkv.lua.values import Runtime
 from raftkv.machine.internal_commands import exec_command
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 from raftkv.wire.resp_encode import encode_together
 from tests.hostile.extremes import PREPARATION, Extremes
 from tests.lua.programs import generate
@@ -147,9 +147,9 @@ def lines(chance: Random) -> Iterator[Argv]:
     for text in scripts(chance):
         yield [b"EVAL", text, b"1", b"key", b"argument"]
     yield from PREPARATION
-    extremes, rows = Extremes(chance, (1, 1, 2, 40)), [row for row in ROWS if row.kind is Kind.WRITE]
+    extremes, specs = Extremes(chance, (1, 1, 2, 40)), [spec for spec in SPECS if spec.kind is Kind.WRITE]
     for _ in range(ABSURD):
-        yield extremes.argv(chance.choice(rows))
+        yield extremes.argv(chance.choice(specs))
 
 
 def main(seed: int) -> None:

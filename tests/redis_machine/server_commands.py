@@ -16,9 +16,9 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-from raftkv.clients.commands.kill import FILTERS
 from raftkv.commands.replies import OK, Error, SetReply
-from raftkv.redis.registry import ROWS
+from raftkv.frontend.handlers.kill import FILTERS
+from raftkv.redis.registry import SPECS
 from tests.integration.cluster import Cluster
 from tests.redis_machine.newer_servers import error_texts
 from tests.redis_machine.words import Argv
@@ -55,7 +55,7 @@ WORDS: Final = {
     "metric": "key-count|KEY-COUNT|cpu-usec|x",
     "scan": "|MATCH *a*|MATCH {Qi}*|COUNT {number}|TYPE string|TYPE list|SLOT {slot}",
     "sha": "930269f31393d0be681588b6ab08dccee7d6bb67|930269F31393D0BE681588B6AB08DCCEE7D6BB67|e0e1|" + "0" * 40,
-    "newer": "|".join(row.name for row in ROWS if "7.2" <= row.since < "9" and row.since != "8.10.0"),
+    "newer": "|".join(spec.name for spec in SPECS if "7.2" <= spec.since < "9" and spec.since != "8.10.0"),
 }
 """Name -> its choices. The keys 06S and Qi are in the slots 0 and 1. The hash is that of the script `return(1)`."""
 
@@ -196,7 +196,7 @@ def _ask(side: RespConnection, argv: Argv) -> Any:
         case [b"ACL", b"DRYRUN"]:
             return reply == OK
         case [b"COMMAND", b"INFO"]:
-            return [row and [*map(_sorted, row[:7]), *map(_key_spec, row[8].items)] for row in reply]
+            return [spec and [*map(_sorted, spec[:7]), *map(_key_spec, spec[8].items)] for spec in reply]
     return reply
 
 
@@ -204,5 +204,5 @@ def _sorted(reply: Any) -> Any:
     return sorted(reply.items, key=repr) if isinstance(reply, SetReply) else reply
 
 
-def _key_spec(spec: dict[bytes, Any]) -> Any:
-    return {name: _sorted(each) for name, each in spec.items() if name != b"notes"}
+def _key_spec(found: dict[bytes, Any]) -> Any:
+    return {name: _sorted(each) for name, each in found.items() if name != b"notes"}

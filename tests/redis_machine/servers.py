@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, Self
 from raftkv.commands.numbers import parse_integer
 from raftkv.redis.math.partial_sort import LIKE_REDIS_MAX
 from raftkv.redis.rdb.type_numbers import HASH_LISTPACK_WITH_DATES, HASH_WITH_TIMES
-from raftkv.redis.registry import COMMANDS, ONLY_HERE, ROWS
+from raftkv.redis.registry import COMMANDS, ONLY_HERE, SPECS
 from tests.redis_machine.rdb.made import REFUSED
 from tests.support.redis_server import RespConnection
 
@@ -60,10 +60,10 @@ class Server(NamedTuple):
         kind = "valkey" if hello[b"server"] == b"valkey" else "redis7" if hello[b"version"] < b"7.2" else "redis8"
         theirs = {name: set(_their_words(about)) for name, about in docs.items()}
         missing: set[tuple[bytes, ...]] = set()
-        for row in ROWS:
-            name = row.name.encode()
+        for spec in SPECS:
+            name = spec.name.encode()
             if name in theirs:
-                missing |= {(name, word) for word, _ in _our_words(row) if word not in theirs[name]}
+                missing |= {(name, word) for word, _ in _our_words(spec) if word not in theirs[name]}
             else:
                 missing.add((name,))
         return cls(kind, frozenset(missing))
@@ -103,7 +103,7 @@ _ONLY: Final = {tuple(text.lower().encode().split()): kinds.split() for text, ki
 
 def _is_avoided(kind: str, argv: list[bytes]) -> bool:
     """Return whether a difference in NEWER_DIFFERENCES could leave a newer server with other data after this line."""
-    row = COMMANDS.get(argv[0].lower())
+    spec = COMMANDS.get(argv[0].lower())
     match [word.lower() for word in argv]:
         case [b"lindex", _, b"-9223372036854775808"]:
             return True
@@ -121,7 +121,7 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
             return kind == "valkey" and argv[3] in _DAMAGED
         case [b"hsetex", *_] if kind == "valkey":
             return not PAST.isdisjoint(pairwise(argv))
-        case words if kind == "valkey" and row is not None and row.group in ("sorted-set", "geo"):
+        case words if kind == "valkey" and spec is not None and spec.group in ("sorted-set", "geo"):
             has_odd_score = any(word.lstrip(b"(-").startswith((b"0x", b" ")) for word in words)
             return has_odd_score or any(word == b"limit" and text[:1] == b"-" for word, text in pairwise(words))
     return False
@@ -152,10 +152,10 @@ def _their_words(about: Mapping[bytes, Any]) -> Iterator[bytes]:
         yield from _their_words(subcommand)
 
 
-def _our_words(row: Any) -> Iterator[tuple[bytes, str]]:
+def _our_words(spec: Any) -> Iterator[tuple[bytes, str]]:
     """Yield the fixed words of a command, each with the version that added it."""
-    yield from _tokens(row.arguments, row.since)
-    for subcommand in row.subcommands:
+    yield from _tokens(spec.arguments, spec.since)
+    for subcommand in spec.subcommands:
         yield subcommand.name.partition("|")[2].encode(), subcommand.since
         yield from _our_words(subcommand)
 
@@ -172,12 +172,12 @@ REDIS_7: Final = Server(
     frozenset(
         {(name.encode(),) for name in ONLY_HERE}
         | {
-            (row.name.encode(), word)
-            for row in ROWS
-            if row.name not in ONLY_HERE
-            for word, since in _our_words(row)
+            (spec.name.encode(), word)
+            for spec in SPECS
+            if spec.name not in ONLY_HERE
+            for word, since in _our_words(spec)
             if since >= "7.2"
         }
     ),
 )
-"""Redis 7.0, which `make test` uses. Tests are chosen before a server runs, so this comes from raftkv's own rows."""
+"""Redis 7.0, which `make test` uses. Tests are chosen before a server runs, so this comes from raftkv's own specs."""

@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error
-from raftkv.redis.registry import COMMANDS, ROWS
+from raftkv.redis.registry import COMMANDS, SPECS
 from tests.redis_machine import (
     test_bitmaps,
     test_dumping,
@@ -81,18 +81,18 @@ def test_case(case: Case, port: int, protocol: int) -> None:
         run_on_connection(case, connection, protocol)
 
 
-def test_the_rows_say_what_redis_7_lacks(port: int) -> None:
+def test_the_specs_say_what_redis_7_lacks(port: int) -> None:
     assert Server.at(port) == REDIS_7, "a newer command needs `in_redis=False`, and a newer option its version"
 
 
 def test_the_keys_of_each_correct_line_are_found() -> None:
     """The rules of users let a line pass if its keys cannot be found. They rely on the command to refuse it."""
     for argv in (words(line) for case in CASES for line, reply in case.steps if not isinstance(reply, Error)):
-        row = COMMANDS.get(argv[0].lower())
-        if row is not None and row.name != "pfmerge":  # users/rights.py finds its key in another way
-            assert keys_of(row.meant(argv), argv) is not None, argv
+        spec = COMMANDS.get(argv[0].lower())
+        if spec is not None and spec.name != "pfmerge":  # acl/rights.py finds its key in another way
+            assert keys_of(spec.meant(argv), argv) is not None, argv
 
 
 def test_every_command_has_a_case() -> None:
     tried = {name for case in CASES for name in case.commands}
-    assert tried >= {row.name for row in ROWS}
+    assert tried >= {spec.name for spec in SPECS}

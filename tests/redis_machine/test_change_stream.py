@@ -1,4 +1,4 @@
-"""The stream of changes inside the machine. `tests/clients/test_change_stream.py` has the view of clients, and
+"""The stream of changes inside the machine. `tests/frontend/test_change_stream.py` has the view of clients, and
 `test_members_agree.py` compares members that record random commands.
 
 `python -m tests.redis_machine.test_change_stream 1000` compares more sequences with notifications.
@@ -13,12 +13,12 @@ from hypothesis import HealthCheck, Phase, given, seed, settings
 
 from raftkv.commands.replies import OK, Error
 from raftkv.machine.eviction import EvictionSettings
-from raftkv.machine.interface import PUT_OFF, changes_of
+from raftkv.machine.interface import DEFERRED, changes_of
 from raftkv.machine.internal_commands import configure_command, evict_command, exec_command, watch_command
 from raftkv.redis import notifications
 from raftkv.redis.change_stream import WHOLE_DATABASES
 from raftkv.redis.engine import database
-from raftkv.redis.engine.limits import ENTRY_STEPS_MAX
+from raftkv.redis.engine.limits import ENTRY_COST_MAX
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.casework import START_MS, MachineClient, context
 from tests.redis_machine.differential import sequences
@@ -87,9 +87,9 @@ def test_the_stream_has_the_events_of_notifications() -> None:
     assert compare_with_notifications(20) > 100
 
 
-def test_commands_behind_the_setting_are_put_off() -> None:
+def test_commands_behind_the_setting_are_deferred() -> None:
     machine = RedisMachine()
-    assert machine.handle_write(context(1), [[b"SET", b"a", b"1"], TURN_ON, [b"SET", b"b", b"1"]]) == [OK, OK, PUT_OFF]
+    assert machine.handle_write(context(1), [[b"SET", b"a", b"1"], TURN_ON, [b"SET", b"b", b"1"]]) == [OK, OK, DEFERRED]
     turn_off = configure_command({"notify_stream": b""})
     commands = [[b"SET", b"b", b"1"], evict_command({0: [b"a"]}, only_expiring=False), turn_off, [b"DEL", b"b"]]
     assert machine.handle_write(context(2), commands) == [OK, 1, OK, 1]
@@ -148,15 +148,15 @@ def test_the_stream_is_not_evicted(client: MachineClient) -> None:
 
 
 def test_entries_count_as_work(client: MachineClient) -> None:
-    long_key = b"k" * (256 * ENTRY_STEPS_MAX // 8)
+    long_key = b"k" * (256 * ENTRY_COST_MAX // 8)
     replies = client.machine.handle_write(context(2), [[b"INCR", long_key]] * 6)
-    assert replies == [1, 2, 3, 4, PUT_OFF, PUT_OFF]
+    assert replies == [1, 2, 3, 4, DEFERRED, DEFERRED]
 
 
 def test_entries_do_not_cut_a_transaction(client: MachineClient) -> None:
     client.call(*configure_command({"notify_stream": b"changes" + b" x*" * 32}))
     transaction = exec_command([[b"INCR", b"k" * 20_000_000], [b"SUNIONSTORE", b"a", b"b"]], {}, [])
-    assert client.machine.handle_write(context(9), [transaction, [b"INCR", b"a"]]) == [[1, 0], PUT_OFF]
+    assert client.machine.handle_write(context(9), [transaction, [b"INCR", b"a"]]) == [[1, 0], DEFERRED]
 
 
 def test_a_script_ends_when_its_entries_are_too_much_work(client: MachineClient) -> None:

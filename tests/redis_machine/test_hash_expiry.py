@@ -319,7 +319,7 @@ def test_a_long_reply_hides_ended_fields_and_later_changes(overdue: Client) -> N
 
 def test_passing_over_ended_fields_is_work(overdue: Client) -> None:
     budget = overdue.machine.keyspace.budget
-    budget.steps, budget.steps_max = 1, 100
+    budget.units, budget.units_max = 1, 100
     overdue.machine.keyspace.reading_budget = budget
     replies = overdue.machine.handle_write(context(overdue.index, overdue.time_ms), [words("HKEYS h")])
     assert replies == [COMMAND_TOO_LATE]

@@ -1,7 +1,7 @@
 """A command uses only the keys that the rules for users look at. Otherwise a user could read or change other keys.
 
-``python -m tests.redis_machine.test_keys_of_commands 1000000 7`` carries out a million random commands, made from seed
-7. redis-server 7.0 has three commands that fail here (`_overlooked` in `raftkv/users/rights.py`).
+``python -m tests.redis_machine.test_keys_of_commands 1000000 7`` executes a million random commands, made from seed
+7. redis-server 7.0 has three commands that fail here (`_overlooked` in `raftkv/acl/rights.py`).
 """
 
 from __future__ import annotations
@@ -10,13 +10,13 @@ import sys
 from random import Random
 from typing import Any, Final
 
+from raftkv.acl.rights import _option_for_other_keys, _overlooked
 from raftkv.commands.command import Command
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error
 from raftkv.machine.interface import Context
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.registry import ROWS
-from raftkv.users.rights import _option_for_other_keys, _overlooked
+from raftkv.redis.registry import SPECS
 
 FILLING: Final = """
     SET a 1 | SET get 5 | SET # hello | RPUSH l 1 2 3 | RPUSH by 3 1 2 | SADD s 1 2 3 | SADD limit a b | ZADD z 1 a 2 b
@@ -34,7 +34,10 @@ ANY_KEY: Final = frozenset({"keys", "scan", "randomkey", "flushall", "flushdb", 
 """These commands have no keys of their own. Only the rules for commands decide about them, as in Redis."""
 
 COMMANDS: Final = [
-    each for row in ROWS for each in row.subcommands or (row,) if row.name not in ANY_KEY and row.group != "scripting"
+    each
+    for spec in SPECS
+    for each in spec.subcommands or (spec,)
+    if spec.name not in ANY_KEY and spec.group != "scripting"
 ]
 
 
@@ -67,10 +70,10 @@ class Watched(dict[bytes, Any]):
 
 
 def random_command(random: Random) -> tuple[Command, list[bytes]]:
-    row = random.choice(COMMANDS)
-    name = row.name.encode().split(b"|")
-    more = max(0, abs(row.arity) - len(name)) + random.choice((0, 0, 1, 1, 2, 3, 4, 5, 6)) * (row.arity < 0)
-    return row, [*name, *(random.choice(KEYS if random.random() < 0.4 else WORDS) for _ in range(more))]
+    spec = random.choice(COMMANDS)
+    name = spec.name.encode().split(b"|")
+    more = max(0, abs(spec.arity) - len(name)) + random.choice((0, 0, 1, 1, 2, 3, 4, 5, 6)) * (spec.arity < 0)
+    return spec, [*name, *(random.choice(KEYS if random.random() < 0.4 else WORDS) for _ in range(more))]
 
 
 def find_way(rounds: int, seed: int) -> list[str]:
@@ -81,16 +84,16 @@ def find_way(rounds: int, seed: int) -> list[str]:
             machine = RedisMachine()
             filling = [line.encode().split() for line in FILLING.replace("\n", "|").split("|") if line.strip()]
             machine.handle_write(Context(index=1, term=1, time_ms=1, seed=1), filling)
-        row, argv = random_command(random)
+        spec, argv = random_command(random)
         database = machine.keyspace.databases[0]
         database.values = watched = Watched(database.values)
         context = Context(index=number + 2, term=1, time_ms=1, seed=number, version=machine.version)
         [reply] = machine.handle_write(context, [list(argv)])
         if isinstance(reply, Error) and not reply.text.startswith("WRONGTYPE"):
             continue
-        if row.name.startswith("sort") and _option_for_other_keys(argv):
+        if spec.name.startswith("sort") and _option_for_other_keys(argv):
             continue  # needs the right to read all keys
-        allowed = {*(key for key, _ in keys_of(row, argv) or ()), *_overlooked(row.name, argv)}
+        allowed = {*(key for key, _ in keys_of(spec, argv) or ()), *_overlooked(spec.name, argv)}
         if watched.used - allowed:
             found.append(f"{argv} uses {watched.used - allowed}")
     return found

@@ -21,12 +21,12 @@ from raftkv.commands import glob
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import NULL_ARRAY, OK, Error
 from raftkv.machine.internal_commands import configure_command, exec_command
-from raftkv.redis.commands import sort
 from raftkv.redis.engine import database, lazy_free, limits
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE, REPEATED_TOO_OFTEN, TRANSACTION_TOO_LONG
+from raftkv.redis.handlers import sort
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import listpack
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 from tests.hostile.extremes import MEMBERS, PREPARATION, Extremes
 from tests.redis_machine.casework import MachineClient, context
 from tests.redis_machine.rdb import made
@@ -92,18 +92,18 @@ def prepared() -> MachineClient:
 
 
 @pytest.mark.usefixtures("low_limits")
-@pytest.mark.parametrize("row", ROWS, ids=lambda row: row.name)
-def test_absurd_arguments_are_answered_with_bounded_work(row: Command) -> None:
-    extremes = Extremes(Random(zlib.crc32(row.name.encode())))
+@pytest.mark.parametrize("spec", SPECS, ids=lambda spec: spec.name)
+def test_absurd_arguments_are_answered_with_bounded_work(spec: Command) -> None:
+    extremes = Extremes(Random(zlib.crc32(spec.name.encode())))
     client = prepared()
     for _ in range(DRAWN):
-        argv = extremes.argv(row)
+        argv = extremes.argv(spec)
         try:
             reply, _ = lines_run(partial(client.call, *argv), LINES_MAX + LINES_PER_WORD * len(argv))
         except TooMuchWork:
             pytest.fail(f"{len(argv)} words, endless or nearly: {argv[:12]}")
         assert items(reply) <= REPLY_ITEMS_MAX + 2 * len(argv), argv[:12]
-        if row.kind is Kind.WRITE:
+        if spec.kind is Kind.WRITE:
             client = prepared()
 
 
@@ -221,7 +221,7 @@ def test_a_transaction_is_stopped_when_data_that_it_creates_makes_it_too_long() 
 
 @pytest.mark.usefixtures("low_limits")
 def test_reads_do_not_use_the_work_limit_of_writes() -> None:
-    """Only the member that replies carries out reads. If they counted, this member would refuse a write that the others
+    """Only the member that replies executes reads. If they counted, this member would refuse a write that the others
     accept."""
     commands = [[b"SORT_RO", b"{k}set", b"ALPHA"], [b"SUNIONSTORE", b"d", b"{k}set"], [b"GEOSEARCH", b"{k}geo"]] * 30
     hashes = set()
@@ -269,7 +269,7 @@ def test_copies_of_a_hash_in_a_transaction_count_as_work() -> None:
 )
 def test_long_replies_between_writes_count_as_work(write: str, read: str) -> None:
     """Each reply copies the changes since the first one. Once, a transaction with 50,000 such pairs took 100 GB of
-    memory. The writes are carried out all the same, because the other members do not know what was refused here."""
+    memory. The writes are executed all the same, because the other members do not know what was refused here."""
     pairs = [line.encode().split() for number in range(1000) for line in (write % number, read)]
     hashes = set()
     for wants_replies in (True, False):
@@ -297,7 +297,7 @@ def test_short_commands_that_take_much_memory_count_as_work() -> None:
 
     def spent(line: str) -> int:
         client.call(*line.encode().split())
-        return client.machine.keyspace.budget.steps
+        return client.machine.keyspace.budget.units
 
     for line in ("SETBIT {} 7 1", "SETRANGE {} 7 x", "BITFIELD {} SET u8 0 1"):
         assert (steps(line.format("short")), steps(line.format("long"))) == (0, 9)
@@ -316,7 +316,7 @@ def test_numbers_with_thousands_of_digits_count_as_work(line: str) -> None:
     """Once, a transaction with 100,000 such commands stopped all members for seven seconds."""
     client = MachineClient()
     client.call(*line.encode().split())
-    assert client.machine.keyspace.budget.steps == 4901 // 64
+    assert client.machine.keyspace.budget.units == 4901 // 64
 
 
 def test_compressed_libraries_count_as_work() -> None:
@@ -328,7 +328,7 @@ def test_compressed_libraries_count_as_work() -> None:
     reply = client.call(b"FUNCTION", b"RESTORE", made.payload(0xF5, library, b"\xf5", library))
     assert reply == Error("ERR Missing library metadata")
     translation = 1_000_000
-    assert client.machine.keyspace.budget.steps == size // limits.NEW_BYTES_IN_STEP + translation
+    assert client.machine.keyspace.budget.units == size // limits.NEW_BYTES_PER_UNIT + translation
 
 
 def test_a_payload_for_restore_ends_a_pipeline() -> None:
@@ -366,7 +366,7 @@ def test_flushall_counts_the_databases_as_work() -> None:
     """With 10,000 databases, each FLUSHALL takes nine milliseconds. A script or transaction had them without end."""
     client = MachineClient(RedisMachine(10_000))
     assert client.call(b"FLUSHALL") == OK
-    assert client.machine.steps_of([b"FLUSHALL"], 0) == client.machine.keyspace.budget.steps == 10_000
+    assert client.machine.steps_of([b"FLUSHALL"], 0) == client.machine.keyspace.budget.units == 10_000
     assert client.call(*exec_command([[b"FLUSHALL"]] * 201, {}, [])) == TRANSACTION_TOO_LONG
 
 
@@ -386,7 +386,7 @@ def test_a_long_range_of_a_stream_ends_a_pipeline() -> None:
 
 def test_members_with_bytes_and_with_a_rope_count_the_same() -> None:
     """A member that was restored from a snapshot has bytes where the others have a rope. Once, it counted fewer steps,
-    and could carry out a transaction that the others refused."""
+    and could execute a transaction that the others refused."""
     for line in ("SETRANGE k 7 x", "SETBIT k 7 0", "SETBIT k 140000 1", "SETBIT k 170000 1", "BITFIELD k SET u8 0 1"):
         roped, restored = MachineClient(), MachineClient()
         roped.call(b"SET", b"k", b"x" * 20_000)
@@ -396,13 +396,13 @@ def test_members_with_bytes_and_with_a_rope_count_the_same() -> None:
         for client in (roped, restored):
             ahead = client.machine.steps_of(line.encode().split(), 0)
             client.call(*line.encode().split())
-            counted.append((ahead, client.machine.keyspace.budget.steps))
+            counted.append((ahead, client.machine.keyspace.budget.units))
         assert counted[0] == counted[1], line
 
 
 def test_entries_of_version_1_have_no_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Such an entry was written before all members had limits. Its results must stay the same for ever."""
-    monkeypatch.setattr(limits, "REPEATED_STEPS_MAX", 10)
+    monkeypatch.setattr(limits, "REPEATED_COST_MAX", 10)
     monkeypatch.setattr(limits, "BATCH_STEPS_MAX", 10)
     machine = prepared().machine
     entry = context(1)
@@ -568,7 +568,7 @@ def test_a_script_cannot_search_long_names_without_end(call: str) -> None:
 def test_the_bytes_of_an_element_of_a_hyperloglog_count_as_work() -> None:
     client = MachineClient()
     client.call(b"PFADD", b"h", b"x" * 100_000)
-    assert client.machine.keyspace.budget.steps > 3000
+    assert client.machine.keyspace.budget.units > 3000
 
 
 # Many keys that expire

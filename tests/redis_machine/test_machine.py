@@ -14,7 +14,7 @@ from raftkv.commands.replies import OK, Error, Simple
 from raftkv.machine.interface import ReadContext
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 from tests.redis_machine.casework import START_MS, MachineClient, context
 
 WRONG_TYPE = Error("WRONGTYPE Operation against a key holding the wrong kind of value")
@@ -98,7 +98,7 @@ def test_commands_that_accept_any_type(client: MachineClient) -> None:
 
 def test_any_command_line_gets_a_reply() -> None:
     chance, machine = random.Random(3), RedisMachine()
-    names = [row.name.encode() for row in ROWS] + [b"", b"foo", b"\xff", b"SET\0"]
+    names = [spec.name.encode() for spec in SPECS] + [b"", b"foo", b"\xff", b"SET\0"]
     words = [
         b"a",
         b"b",

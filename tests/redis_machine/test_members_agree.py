@@ -89,7 +89,7 @@ class Leader:
                 self._append([configure_command({name: self._chance.choice([0, 2, 6, 600])})], {})
 
     def begin_stream(self, name: bytes) -> None:
-        """Record all changes. This entry must stay alone, because it puts off other commands."""
+        """Record all changes. This entry must stay alone, because it defers other commands."""
         self._append([configure_command({"notify_stream": name + b" *", "notify_stream_max_len": 150})], {})
         self._time_ms += 1
 
@@ -111,8 +111,8 @@ def apply(machine: RedisMachine, entries: list[Entry], first_index: int, *, want
         about.seed, about.wants_replies = entry.seed, wants_replies
         replies = machine.handle_write(about, entry.commands)
         assert not about.exceptions, (entry, about.exceptions)
-        steps = machine.keyspace.budget.steps
-        assert entry.steps.setdefault(index, steps) == steps, entry  # they decide which commands are put off
+        steps = machine.keyspace.budget.units
+        assert entry.steps.setdefault(index, steps) == steps, entry  # they decide which commands are deferred
     return replies
 
 

@@ -15,7 +15,7 @@ from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import Error, unknown_command
 from raftkv.machine.internal_commands import limited_command
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
-from raftkv.redis.registry import COMMANDS, ROWS
+from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.calls import NOT_ALLOWED, UNKNOWN, WRONG_ARITY
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, MachineClient, arity, context, error, words
 from tests.support.cluster import Cluster
@@ -71,14 +71,14 @@ OLD_LINES: Final = (
 """Correct lines in which the word of a new option means something else."""
 
 NEW_COMMANDS: Final = ["BLMOVEM l m LEFT LEFT 0"] + [
-    " ".join([row.name, *["1"] * (abs(row.arity) - 1)])
-    for row in ROWS
-    if row.version > SECOND_RELEASE and not row.wait_ms
+    " ".join([spec.name, *["1"] * (abs(spec.arity) - 1)])
+    for spec in SPECS
+    if spec.version > SECOND_RELEASE and not spec.wait_ms
 ]
 OLD_REPLIES: Final = NEW_OPTIONS | {line: unknown_command(words(line)) for line in NEW_COMMANDS}
 
 
-def carried_out(argv: list[bytes], version: int) -> tuple[Any, bool]:
+def executed(argv: list[bytes], version: int) -> tuple[Any, bool]:
     """Return the reply in an entry of this version, and whether the keys are as before."""
     client = MachineClient()
     for line in DATA:
@@ -93,15 +93,15 @@ def carried_out(argv: list[bytes], version: int) -> tuple[Any, bool]:
     return reply, keys() == before
 
 
-def test_each_row_with_new_options_has_a_line() -> None:
-    rows = {each.name for row in ROWS for each in (row, *row.subcommands) if each.new_options}
-    rows |= {each.name for row in ROWS for each in row.subcommands if each.version > SECOND_RELEASE}
-    assert rows <= {COMMANDS[argv[0]].meant(argv).name for argv in map(words, NEW_OPTIONS)}
+def test_each_spec_with_new_options_has_a_line() -> None:
+    specs = {each.name for spec in SPECS for each in (spec, *spec.subcommands) if each.new_options}
+    specs |= {each.name for spec in SPECS for each in spec.subcommands if each.version > SECOND_RELEASE}
+    assert specs <= {COMMANDS[argv[0]].meant(argv).name for argv in map(words, NEW_OPTIONS)}
 
 
 @pytest.mark.parametrize("line", OLD_REPLIES)
 def test_an_old_entry_gives_the_old_error(line: str) -> None:
-    assert carried_out(words(line), SECOND_RELEASE) == (OLD_REPLIES[line], True)
+    assert executed(words(line), SECOND_RELEASE) == (OLD_REPLIES[line], True)
 
 
 @pytest.mark.parametrize("line", OLD_REPLIES)
@@ -110,7 +110,7 @@ def test_a_script_in_an_old_entry_gets_the_old_error(line: str) -> None:
     if wanted == arity(words(line)[0].decode().lower()):
         wanted = WRONG_ARITY
     script = b"return redis.pcall(unpack(ARGV))"
-    assert carried_out([b"EVAL", script, b"0", *words(line)], SECOND_RELEASE) == (wanted, True)
+    assert executed([b"EVAL", script, b"0", *words(line)], SECOND_RELEASE) == (wanted, True)
 
 
 @pytest.mark.parametrize("line", ["'xread', 'maxcount', 1, 'streams', 's', 0", "'zrank', 'z', 'a', 'withscore'"])
@@ -118,19 +118,19 @@ def test_old_entries_find_no_keys_in_lines_with_new_options(line: str) -> None:
     """A script can store what the rules of its user say, so all members must say the same."""
     script = f"return tostring(redis.acl_check_cmd({line}))".encode()
     argv = limited_command(b"on ~other +@all", [b"EVAL", script, b"0"])
-    assert [carried_out(argv, version)[0] for version in (SECOND_RELEASE, NEWEST)] == [b"true", b"false"]
+    assert [executed(argv, version)[0] for version in (SECOND_RELEASE, NEWEST)] == [b"true", b"false"]
 
 
 def test_scripts_get_what_redis_7_4_has_only_in_new_entries() -> None:
     pop = [b"EVAL", b"return redis.pcall('bzpopmin', 'z', 0)", b"0"]
-    assert carried_out(pop, SECOND_RELEASE) == (NOT_ALLOWED, True)
-    assert carried_out(pop, NEWEST) == ([b"z", b"a", b"1"], False)
-    assert carried_out([b"EVAL", b"return redis.call('blpop', 'none', 0)", b"0"], NEWEST) == (None, True)
+    assert executed(pop, SECOND_RELEASE) == (NOT_ALLOWED, True)
+    assert executed(pop, NEWEST) == ([b"z", b"a", b"1"], False)
+    assert executed([b"EVAL", b"return redis.call('blpop', 'none', 0)", b"0"], NEWEST) == (None, True)
     script = b"""redis.call('xgroup', 'create', 'n', 'g', 0, 'mkstream')
         redis.call('xgroup', 'createconsumer', 'n', 'g', 'c')
         return cjson.encode({redis.call('xinfo', 'consumers', 'n', 'g'), redis.call('xinfo', 'stream', 'n', 'full')})"""
     for version in (SECOND_RELEASE, NEWEST):
-        shown, _ = carried_out([b"EVAL", script, b"0"], version)
+        shown, _ = executed([b"EVAL", script, b"0"], version)
         assert (b'"idle",0,"inactive",-1' in shown, b"active-time" in shown) == (version == NEWEST,) * 2
 
 

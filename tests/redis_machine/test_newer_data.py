@@ -238,8 +238,8 @@ def test_the_digest_of_a_long_edited_string_is_that_of_its_bytes_and_counts_as_w
     client = MachineClient()
     client.call(b"SETRANGE", b"k", b"1023999", b"x")
     digest = xxh3_64_hexdigest(bytes(1_023_999) + b"x").encode()
-    assert (client.call(b"DIGEST", b"k"), client.machine.keyspace.budget.steps) == (digest, 1000)
-    assert (client.call(b"SET", b"k", b"v", b"IFDEQ", digest), client.machine.keyspace.budget.steps) == (OK, 1000)
+    assert (client.call(b"DIGEST", b"k"), client.machine.keyspace.budget.units) == (digest, 1000)
+    assert (client.call(b"SET", b"k", b"v", b"IFDEQ", digest), client.machine.keyspace.budget.units) == (OK, 1000)
 
 
 def test_bitop_one_of_long_strings() -> None:
@@ -259,7 +259,7 @@ def test_moved_elements_count_as_work() -> None:
     client = MachineClient()
     client.call(b"RPUSH", b"l", *[b"x"] * 3000)
     client.call(*b"LMOVEM l l LEFT RIGHT COUNT 9000 BULK".split())
-    assert client.machine.keyspace.budget.steps == 1000
+    assert client.machine.keyspace.budget.units == 1000
 
 
 def test_a_polygon_with_many_corners_around_many_places_is_refused() -> None:

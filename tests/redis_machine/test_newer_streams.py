@@ -13,9 +13,9 @@ from raftkv.commands.refusals import NO_SUCH_KEY, WRONG_TYPE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, KeyedReplies
 from raftkv.machine.interface import Waiter
 from raftkv.machine.internal_commands import configure_command, exec_command
-from raftkv.redis.commands import costs, stream_reading, streams
-from raftkv.redis.commands.blocking import wait_of
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
+from raftkv.redis.handlers import costs, stream_reading, streams
+from raftkv.redis.handlers.blocking import wait_of
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.types import stream_groups
@@ -486,6 +486,6 @@ def test_counting_bytes_for_maxsize_is_work_and_has_a_limit(monkeypatch: pytest.
 
     def read_with(limit: str) -> tuple[int, int]:
         [(_, found)] = ask(client, f"XREAD {limit} 999999999 STREAMS s 0").items
-        return len(found), client.machine.keyspace.budget.steps // 1000
+        return len(found), client.machine.keyspace.budget.units // 1000
 
     assert (read_with("MAXSIZE"), read_with("MAXCOUNT")) == ((2, 8), (5, 0))

@@ -17,7 +17,7 @@ from raftkv.commands.replies import Push
 from raftkv.machine.interface import changes_of
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.notifications import EVENTS, normal_form
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 from tests.redis_machine.casework import context
 from tests.redis_machine.differential import FAMILIES, families
 from tests.redis_machine.newer_servers import same_events
@@ -46,14 +46,14 @@ class Listener:
         self._index = 0
 
     def from_raftkv(self, database: int, argv: Argv) -> list[Message]:
-        """Carry out the command on the machine, and return its messages."""
+        """Execute the command on the machine, and return its messages."""
         self._index += 1
         entry = context(self._index, self._now_ms, {0: database})
         self._machine.handle_write(entry, [argv])
         return _without_expired([(channel, text) for channel, text, _ in entry.published])
 
     def from_redis(self, database: int, argv: Argv) -> list[Message]:
-        """Carry out the command on redis-server, and return its messages."""
+        """Execute the command on redis-server, and return its messages."""
         self._writer.pipeline([[b"SELECT", b"%d" % database], argv, [b"PUBLISH", END, b""]])
         messages: list[Message] = []
         while True:
@@ -113,7 +113,7 @@ def redis_port() -> Iterator[int]:
 
 def test_every_writing_command_has_its_events() -> None:
     without = {"eval", "evalsha", "fcall", "script", "function", "flushdb", "flushall", "swapdb"}
-    writing = {row.name for row in ROWS if row.kind is Kind.WRITE}
+    writing = {spec.name for spec in SPECS if spec.kind is Kind.WRITE}
     assert writing - without == set(EVENTS), "add the group of the command to _LETTERS in raftkv/redis/notifications.py"
 
 

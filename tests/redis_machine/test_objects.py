@@ -122,7 +122,7 @@ def test_help_names_each_subcommand() -> None:
 GROWN = """
 import gc, sys
 from raftkv.redis.machine import RedisMachine
-from raftkv.member.memory import resident_bytes
+from raftkv.runtime.memory import resident_bytes
 from tests.redis_machine.casework import MachineClient, context
 
 machine = RedisMachine()

@@ -10,13 +10,15 @@ import pytest
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Simple
 from raftkv.redis.differences import OWN_WORDS
-from raftkv.redis.registry import COMMANDS, ONLY_HERE, ROWS
+from raftkv.redis.registry import COMMANDS, ONLY_HERE, SPECS
 from tests.support.redis_server import RespConnection, start_redis_server
 
 NEWER = "7.2"
 """What came with this version or later is not in the server of these tests."""
 
-SHARED = [each for row in ROWS if row.name not in ONLY_HERE for each in (row, *row.subcommands) if each.since < NEWER]
+SHARED = [
+    each for spec in SPECS if spec.name not in ONLY_HERE for each in (spec, *spec.subcommands) if each.since < NEWER
+]
 
 
 @pytest.fixture(scope="module")
@@ -51,40 +53,40 @@ def older(arguments: list[Any]) -> list[Any]:
 
 
 @pytest.mark.redis
-@pytest.mark.parametrize("row", SHARED, ids=lambda row: row.name)
-def test_info_equals_redis(row: Command, connection: RespConnection) -> None:
-    [info] = connection.call(b"COMMAND", b"INFO", row.name.encode())
+@pytest.mark.parametrize("spec", SHARED, ids=lambda spec: spec.name)
+def test_info_equals_redis(spec: Command, connection: RespConnection) -> None:
+    [info] = connection.call(b"COMMAND", b"INFO", spec.name.encode())
     assert info is not None, "Redis does not have this command: give its row `in_redis=False`"
     name, arity, flags, first, last, step, categories, tips, key_specs, _ = plain(info)
     if name in ("zrank", "zrevrank"):
         arity = -arity  # for WITHSCORE
-    assert (row.name, row.arity, list(row.flags)) == (name, arity, flags)
-    assert row.keys == (first, last, step)
-    assert list(row.categories) == categories
-    assert list(row.tips) == tips
-    assert plain(row.key_specs) == key_specs
+    assert (spec.name, spec.arity, list(spec.flags)) == (name, arity, flags)
+    assert spec.keys == (first, last, step)
+    assert list(spec.categories) == categories
+    assert list(spec.tips) == tips
+    assert plain(spec.key_specs) == key_specs
 
 
 @pytest.mark.redis
-@pytest.mark.parametrize("row", SHARED, ids=lambda row: row.name)
-def test_docs_equal_redis(row: Command, connection: RespConnection) -> None:
-    docs = plain(connection.call(b"COMMAND", b"DOCS", row.name.encode()))[row.name]
-    assert {each.name for each in row.subcommands if each.since < NEWER} <= set(docs.get("subcommands", ()))
-    assert (row.since, row.group) == (docs["since"], docs["group"])
+@pytest.mark.parametrize("spec", SHARED, ids=lambda spec: spec.name)
+def test_docs_equal_redis(spec: Command, connection: RespConnection) -> None:
+    docs = plain(connection.call(b"COMMAND", b"DOCS", spec.name.encode()))[spec.name]
+    assert {each.name for each in spec.subcommands if each.since < NEWER} <= set(docs.get("subcommands", ()))
+    assert (spec.since, spec.group) == (docs["since"], docs["group"])
     # Compared as text, because the order of fields matters too.
-    assert str(older(plain(row.arguments))) == str(docs.get("arguments", []))
-    history = [version for version, _ in row.history if version < NEWER]
+    assert str(older(plain(spec.arguments))) == str(docs.get("arguments", []))
+    history = [version for version, _ in spec.history if version < NEWER]
     assert history == [version for version, _ in docs.get("history", [])]
-    assert list(row.doc_flags) == docs.get("doc_flags", [])
-    assert row.deprecated_since == docs.get("deprecated_since", "")
+    assert list(spec.doc_flags) == docs.get("doc_flags", [])
+    assert spec.deprecated_since == docs.get("deprecated_since", "")
 
 
-def test_rows_are_complete_and_consistent() -> None:
-    assert len({row.name for row in ROWS}) == len(ROWS)
-    for row in ROWS:
-        assert COMMANDS[row.name.encode()] is COMMANDS[row.name.upper().encode()] is row
+def test_specs_are_complete_and_consistent() -> None:
+    assert len({spec.name for spec in SPECS}) == len(SPECS)
+    for spec in SPECS:
+        assert COMMANDS[spec.name.encode()] is COMMANDS[spec.name.upper().encode()] is spec
         # For scripts, Redis has no "write" flag, and XGROUP has its flags in its subcommands.
-        if row.group != "scripting" and not row.subcommands:
-            assert (row.kind is Kind.WRITE) == ("write" in row.flags)
-        assert row.summary
-        assert row.complexity
+        if spec.group != "scripting" and not spec.subcommands:
+            assert (spec.kind is Kind.WRITE) == ("write" in spec.flags)
+        assert spec.summary
+        assert spec.complexity

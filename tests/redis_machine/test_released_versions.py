@@ -3,14 +3,14 @@
 In a rolling upgrade, members are upgraded one by one. Suppose that the leader is upgraded first, and has a new
 command::
 
-    client --- NEWCOMMAND k ---> leader (new)    carries it out
+    client --- NEWCOMMAND k ---> leader (new)    executes it
                                  member (old)    answers "unknown command" and changes nothing
 
 Now the members have different states. So each command belongs to a version of the machine, and the leader refuses a
-command until all members have its version (`raftkv/group/system/versions.py`). A row has version 1 if it names no other
-one. So a new row without a version would cause exactly this fault.
+command until all members have its version (`raftkv/group/system/versions.py`). A spec has version 1 if it names no
+other one. So a new spec without a version would cause exactly this fault.
 
-The same holds for a restart, which carries out the old log again: an old entry must always lead to the same state.
+The same holds for a restart, which executes the old log again: an old entry must always lead to the same state.
 
 Each test fails with a sentence that says what to do.
 """
@@ -25,14 +25,14 @@ import pytest
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Error
-from raftkv.group.system.commands import ROWS as SYSTEM_ROWS
+from raftkv.group.system.commands import SPECS as SYSTEM_SPECS
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine import internal_commands
 from raftkv.machine.interface import Batch
-from raftkv.redis.commands.costs import Cost
 from raftkv.redis.engine import limits
+from raftkv.redis.handlers.costs import Cost
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.registry import COMMANDS, ROWS
+from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.runner import translation_steps
 from tests.redis_machine.casework import MachineClient, context
 from tests.redis_machine.rdb import made
@@ -107,23 +107,23 @@ STOP_ALL_MEMBERS: Final = (
 # Commands
 
 
-@pytest.mark.parametrize("row", ROWS, ids=lambda row: row.name)
-def test_a_new_command_has_a_new_version(row: Command) -> None:
-    if row.name not in PINNED:
-        assert RELEASED < row.version <= RedisMachine.version, (
-            f"The command {row.name!r} is new, and members of version {RELEASED} do not know it: their states would"
+@pytest.mark.parametrize("spec", SPECS, ids=lambda spec: spec.name)
+def test_a_new_command_has_a_new_version(spec: Command) -> None:
+    if spec.name not in PINNED:
+        assert RELEASED < spec.version <= RedisMachine.version, (
+            f"The command {spec.name!r} is new, and members of version {RELEASED} do not know it: their states would"
             f" differ. Give its row `version={RELEASED + 1}`, and raise NEWEST in raftkv/redis/engine/versions.py"
             " to that."
         )
         return
-    assert (row.version, row.kind) == PINNED[row.name], (
-        f"The command {row.name!r} was released with another version or kind, and older members treat it as they did"
+    assert (spec.version, spec.kind) == PINNED[spec.name], (
+        f"The command {spec.name!r} was released with another version or kind, and older members treat it as they did"
         " then: leave both as they were."
     )
 
 
 def test_no_released_command_was_removed() -> None:
-    gone = PINNED.keys() - {row.name for row in ROWS}
+    gone = PINNED.keys() - {spec.name for spec in SPECS}
     assert not gone, (
         f"Old logs may have the commands {sorted(gone)}: keep their rows, or an old log gives another state."
     )
@@ -139,8 +139,8 @@ def test_the_newest_version_is_listed_here() -> None:
 def test_system_commands_are_known_to_all_members() -> None:
     """The machine version does not protect raftkv's own commands, because they also serve other machines than that of
     Redis."""
-    names = {each.name for row in SYSTEM_ROWS for each in row.subcommands or (row,)}
-    internal = SystemMachine(RedisMachine())._handlers.keys() - {row.name.encode() for row in SYSTEM_ROWS}
+    names = {each.name for spec in SYSTEM_SPECS for each in spec.subcommands or (spec,)}
+    internal = SystemMachine(RedisMachine())._handlers.keys() - {spec.name.encode() for spec in SYSTEM_SPECS}
     assert (names, internal) == (SYSTEM_COMMANDS, INTERNAL_SYSTEM_COMMANDS), (
         "Older members do not have the same commands of raftkv itself, and their states would differ:"
         f" {STOP_ALL_MEMBERS}"
@@ -285,7 +285,7 @@ def test_older_entries_keep_the_steps_of_an_order() -> None:
         client = MachineClient()
         client.call(b"GEOADD", b"g", *(word for number in range(10) for word in (b"1", b"1", b"m%d" % number)))
         _reply_in(client, version, "GEOSEARCHSTORE d g FROMLONLAT 1 1 BYRADIUS 1 km ASC")
-        return client.machine.keyspace.budget.steps
+        return client.machine.keyspace.budget.units
 
     assert steps(1) == 8 * steps(10)
 
@@ -298,7 +298,7 @@ def test_older_entries_keep_the_steps_of_a_scan() -> None:
         choices = itertools.product([bytes(len(POLYNOMIAL)), POLYNOMIAL], repeat=10)
         client.call(b"SADD", b"s", *map(b"".join, choices))
         _reply_in(client, version, "SSCAN s 0 MATCH x")
-        return client.machine.keyspace.reading_budget.steps
+        return client.machine.keyspace.reading_budget.units
 
     assert steps(10) == steps(1) + 1024 - 10
 
@@ -324,7 +324,7 @@ def test_older_entries_keep_the_steps_of_loads() -> None:
         entry = context(1)
         entry.version = version
         client.machine.handle_write(entry, [[*argv]])
-        return client.machine.keyspace.budget.steps
+        return client.machine.keyspace.budget.units
 
     library = b"FUNCTION", b"LOAD", b"#!lua name=a\nwhile true do end"
     assert steps(10, *library) == translation_steps(library[2]) + 125_000
@@ -338,7 +338,7 @@ def test_older_entries_keep_the_steps_of_flushall() -> None:
     def steps(version: int) -> int:
         client = MachineClient()
         _reply_in(client, version, "FLUSHALL")
-        return client.machine.keyspace.budget.steps
+        return client.machine.keyspace.budget.units
 
     assert (steps(10), steps(11)) == (0, 16)
 

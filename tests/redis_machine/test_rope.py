@@ -15,7 +15,7 @@ import pytest
 from raftkv.commands.replies import Excerpt
 from raftkv.machine.digests import HASH_MODULUS
 from raftkv.redis import snapshot
-from raftkv.redis.commands import bitmaps, strings
+from raftkv.redis.handlers import bitmaps, strings
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.types import rope
 from raftkv.redis.types.rope import Rope, String, overwritten
@@ -133,7 +133,7 @@ def test_members_with_bytes_ropes_or_a_snapshot_agree(seed: int, monkeypatch: py
     roped, flat = MachineClient(), MachineClient()
     roped.call(b"RPUSH", b"list", *WORDS)
     flat.call(b"RPUSH", b"list", *WORDS)
-    under_way: Iterator[bytes] | None = None
+    in_flight: Iterator[bytes] | None = None
     slices: list[bytes] = []
     since: list[list[bytes]] = []
     for step in range(250):
@@ -145,14 +145,14 @@ def test_members_with_bytes_ropes_or_a_snapshot_agree(seed: int, monkeypatch: py
         if argv[0] != b"OBJECT":  # Redis says "raw" for more than 44 bytes, but the ropes of this test are shorter
             assert replies[0] == replies[1], (step, argv)
         since.append(argv)
-        if under_way is None:
+        if in_flight is None:
             expected, slices, since = flat.machine.state_hash(), [], []
-            under_way = roped.machine.snapshot()
-        piece = next(under_way, None)
+            in_flight = roped.machine.snapshot()
+        piece = next(in_flight, None)
         if piece is not None:
             slices.append(piece)
             continue
-        under_way = None
+        in_flight = None
         restored = MachineClient()
         restored.machine.restore(iter(slices))
         assert restored.machine.state_hash() == expected

@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from raftkv.clients.dispatcher import PIPELINE_STEPS_MAX
 from raftkv.commands.replies import OK, Error
+from raftkv.frontend.dispatcher import PIPELINE_COST_MAX
 from raftkv.machine.interface import Context, ReadContext
 from raftkv.machine.internal_commands import configure_command, exec_command
 from raftkv.redis.engine import script_store
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb.functions import libraries_payload
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 from raftkv.redis.scripting import calls, host
 from raftkv.redis.scripting.runner import translation_steps
 from tests.redis_machine.casework import START_MS, MachineClient, context
@@ -255,7 +255,7 @@ def test_all_commands_of_a_script_share_one_work_limit(client: Client) -> None:
     client.call(b"SADD", b"s", *(b"%d" % number for number in range(20_000)))
     reply = client.eval("for i = 1, 1000 do redis.call('sunionstore', 'd', 's', 's' .. i) end")
     assert "too much work" in reply.text
-    assert client.machine.keyspace.budget.steps > 900_000
+    assert client.machine.keyspace.budget.units > 900_000
     assert client.eval("return 1") == 1
 
 
@@ -272,7 +272,7 @@ def test_an_unexpected_exception_costs_one_script(client: Client, monkeypatch: p
         raise ZeroDivisionError
 
     client.call(b"RPUSH", b"l", b"0")
-    monkeypatch.setattr("raftkv.redis.commands.strings.Database.put", fail)
+    monkeypatch.setattr("raftkv.redis.handlers.strings.Database.put", fail)
     budget = client.machine.keyspace.budget
     reply = client.eval("redis.call('rpush', 'l', 1) pcall(redis.call, 'append', 'a', 1) redis.call('rpush', 'l', 2)")
     monkeypatch.undo()
@@ -327,12 +327,12 @@ def test_scripts_that_have_never_run_go_alone(client: Client) -> None:
         [b"FCALL", b"LOADED", b"0"],
     ]
     for words in [*scripts, [b"FUNCTION", b"LOAD", library], [b"function", b"restore", libraries_payload([library])]]:
-        assert client.machine.steps_of(words, 0) > PIPELINE_STEPS_MAX
+        assert client.machine.steps_of(words, 0) > PIPELINE_COST_MAX
     for words in scripts:
         client.call(*words)
         assert client.machine.steps_of(words, 0) == 0
     client.call(b"FUNCTION", b"LOAD", b"REPLACE", library.replace(b"end", b"while true do end end"))
-    assert client.machine.steps_of(scripts[-1], 0) > PIPELINE_STEPS_MAX
+    assert client.machine.steps_of(scripts[-1], 0) > PIPELINE_COST_MAX
 
 
 def test_a_script_that_was_long_once_may_be_long_again(client: Client) -> None:
@@ -362,7 +362,7 @@ def test_translating_a_script_counts_as_work_even_in_reads(client: Client) -> No
     work = []
     for _ in range(2):
         assert client.machine.handle_read(ReadContext(START_MS), [asked]) == [b"new"]
-        work.append(client.machine.keyspace.budget.steps)
+        work.append(client.machine.keyspace.budget.units)
     assert work == [translation_steps(asked[1]) + work[1], work[1]]
 
 
@@ -374,7 +374,7 @@ def test_slow_commands_count_as_more_work(client: Client) -> None:
         client.call(b"DEL", b"a")
         client.eval(text)
     assert [client.machine.steps_of([b"EVALSHA", sha(text), b"0"], 0) >= 300 for text in (quick, slow)] == [False, True]
-    assert {row.name for row in ROWS} >= calls.DRAWS
+    assert {spec.name for spec in SPECS} >= calls.DRAWS
 
 
 # Scripts in reads, transactions and databases

@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 from raftkv.commands.replies import OK, Error, KeyedReplies, LazyItems, Reply, stream_id_text
 from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import configure_command
-from raftkv.redis.commands import costs, stream_delivery, stream_groups
-from raftkv.redis.commands.stream_ids import parse_id
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import LISTED_MAX
+from raftkv.redis.handlers import costs, stream_delivery, stream_groups
+from raftkv.redis.handlers.stream_ids import parse_id
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import streams as rdb_streams
 from raftkv.redis.rdb import type_numbers

@@ -1,4 +1,4 @@
-"""Transactions inside the machine: what EXEC carries out, and which changes of watched keys make it fail.
+"""Transactions inside the machine: what EXEC executes, and which changes of watched keys make it fail.
 
 Watches are part of the state: snapshots contain them, a replay restores them, their number is limited, and they end by
 log time.
@@ -44,7 +44,7 @@ def client() -> Client:
     return Client()
 
 
-# How EXEC carries out commands
+# How EXEC executes commands
 
 
 def test_commands_run_in_order_and_errors_are_elements(client: Client) -> None:

@@ -87,7 +87,7 @@ def test_a_lazy_reply_equals_a_complete_one(
     walked = client.call(*line.split())
     assert is_lazy(walked)
     for module in ("sets", "hashes", "lists", "zset_ranges"):
-        monkeypatch.setattr(f"raftkv.redis.commands.{module}.LISTED_MAX", 1 << 30)
+        monkeypatch.setattr(f"raftkv.redis.handlers.{module}.LISTED_MAX", 1 << 30)
     listed = client.call(*line.split())
     assert not is_lazy(listed)
     expected = listed if b"RAND" not in line else walked

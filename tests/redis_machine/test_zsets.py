@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Pairs, Simple
-from raftkv.redis.commands.zset_ranges import name_range
 from raftkv.redis.engine import lazy_free
 from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.handlers.zset_ranges import name_range
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.math.double import parse_double, parse_limit
 from raftkv.redis.types.sorted_set import SortedSet

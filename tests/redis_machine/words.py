@@ -63,12 +63,12 @@ def line(name: str, *parts: Any) -> st.SearchStrategy[Argv]:
     return st.tuples(*strategies).map(lambda drawn: [name.encode(), *_flat(drawn)])
 
 
-def line_of_syntax(row: Command) -> st.SearchStrategy[Argv]:
+def line_of_syntax(spec: Command) -> st.SearchStrategy[Argv]:
     """Return a strategy for the lines that the documented syntax of a command allows."""
-    if row.subcommands:
-        return st.one_of([line_of_syntax(each) for each in row.subcommands if not each.name.endswith("|help")])
-    name, _, word = row.name.partition("|")
-    return line(name, word.encode().split(), *map(_argument, row.arguments))
+    if spec.subcommands:
+        return st.one_of([line_of_syntax(each) for each in spec.subcommands if not each.name.endswith("|help")])
+    name, _, word = spec.name.partition("|")
+    return line(name, word.encode().split(), *map(_argument, spec.arguments))
 
 
 def _argument(argument: Mapping[str, Any]) -> st.SearchStrategy[Argv]:

@@ -22,7 +22,6 @@ import trio.testing
 
 import raftkv
 from raftkv import config
-from raftkv.clients.calls import decode
 from raftkv.errors import (
     CommandError,
     ConfigError,
@@ -40,8 +39,9 @@ from raftkv.errors import (
     UnstableLeader,
     YourFault,
 )
+from raftkv.frontend.calls import decode
 from raftkv.machine.register import RegisterMachine
-from raftkv.member.driver import Driver
+from raftkv.runtime.driver import Driver
 from raftkv.storage.wal import Wal
 from tests.integration.cluster import Client
 from tests.support.machines import Recorder, Words
@@ -77,7 +77,7 @@ def opened(tmp_path: Path) -> Callable[..., Any]:
 # ---- commands
 
 
-async def test_a_write_is_carried_out_and_read(opened: Callable[..., Any]) -> None:
+async def test_a_write_is_executed_and_read(opened: Callable[..., Any]) -> None:
     async with opened() as server:
         assert await server.write("PUT", "a", 1) == b"OK"
         assert await server.read("TAKE", "a") == b"1"
@@ -279,7 +279,7 @@ async def test_a_triggered_election_begins_a_new_term(opened: Callable[..., Any]
         assert await server.read("TAKE", "a") == b"1"
 
 
-async def test_adding_a_member_and_removing_a_stranger_returns_at_once(opened: Callable[..., Any]) -> None:
+async def test_adding_a_member_and_removing_a_unauthenticated_returns_at_once(opened: Callable[..., Any]) -> None:
     async with opened() as server:
         await server.write("PUT", "a", 1)
         await server.add_server(1, server.members[1])
@@ -531,7 +531,7 @@ async def test_the_reason_of_a_stop_is_told_to_the_machine_and_logged(
         assert sum(reason in record.getMessage() for record in caplog.records) == lines
 
 
-async def test_stop_answers_what_is_under_way(opened: Callable[..., Any]) -> None:
+async def test_stop_answers_what_is_in_flight(opened: Callable[..., Any]) -> None:
     replies = []
 
     async def write(server: Any, number: int) -> None:

@@ -10,7 +10,7 @@ import pytest
 import raftkv
 from raftkv.errors import ConfigError, StorageFailed
 from tests.integration.cluster import Cluster
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 
 SMALL = {"storage.fsync": "off", "storage.segment_bytes": 65536}
 
@@ -22,7 +22,7 @@ async def start(data: Path, **settings: object) -> None:
 
 async def test_exposed_files_are_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     data, users, audit = tmp_path / "data", tmp_path / "users.acl", tmp_path / "audit.log"
-    settings = {name.replace("_", ".", 1): value for name, value in Authority(tmp_path).flags().items()}
+    settings = {name.replace("_", ".", 1): value for name, value in CertificateAuthority(tmp_path).flags().items()}
     settings |= {"client.users_file": str(users), "audit.file": str(audit)}
     data.mkdir()
     users.write_text("user default on nopass\n")

@@ -45,7 +45,7 @@ def opened(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> Callable[..., An
 async def wait_for_restart(server: raftkv.EmbeddedServer, count: int = 1) -> None:
     """Wait until the member runs again."""
     while server._supervisor.restarts < count or server._supervisor.member is None:
-        await server._supervisor.life_changed.wait()
+        await server._supervisor.incarnation_changed.wait()
 
 
 # ---- the policy
@@ -118,7 +118,7 @@ async def test_the_reason_is_logged(opened: Callable[..., Any], caplog: pytest.L
     assert "member_restarts" in restarts
 
 
-async def test_connections_end_with_the_life_and_the_port_stays(opened: Callable[..., Any]) -> None:
+async def test_connections_end_with_the_incarnation_and_the_port_stays(opened: Callable[..., Any]) -> None:
     async with opened(partial(Words, Recorder(booms=1))) as server:
 
         def client() -> Any:
@@ -141,10 +141,10 @@ async def test_calls_between_two_lives_are_certainly_not_done(
         with pytest.raises(ServerStopped, match="being started again"):
             await server.write("PUT", "a", 1)
         assert server.leader() is None
-        # Leaving the body now must not wait for the next life.
+        # Leaving the body now must not wait for the next incarnation.
 
 
-async def test_a_leader_is_awaited_into_the_next_life(opened: Callable[..., Any]) -> None:
+async def test_a_leader_is_awaited_into_the_next_incarnation(opened: Callable[..., Any]) -> None:
     async with opened(partial(Words, Recorder(booms=1))) as server:
         with pytest.raises(OutcomeUnknown):
             await server.write("BOOM")
@@ -231,7 +231,7 @@ async def test_a_failed_disk_is_not_tried_again(opened: Callable[..., Any], monk
     assert recorder.calls["made"] == 1
 
 
-async def test_a_broken_invariant_is_not_trusted_to_the_next_life(opened: Callable[..., Any]) -> None:
+async def test_a_broken_invariant_is_not_trusted_to_the_next_incarnation(opened: Callable[..., Any]) -> None:
     class Broken(Words):
         def handle_write(self, context: Any, commands: Any) -> Any:
             raise BrokenInvariant("two and two are five")

@@ -18,18 +18,18 @@ import pytest
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.group import log_time, state
 from raftkv.group.applier import Applier
-from raftkv.group.forwarding import Forwarder
+from raftkv.group.forwarding.forwarder import Forwarder
+from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
+from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.log_time import LogTime, LowerBound
 from raftkv.group.outbound import Outbound
-from raftkv.group.part import Group
-from raftkv.group.parts.greetings import Greeted, Greeter
+from raftkv.group.part import ReplicaContext
 from raftkv.group.parts.health import HealthExchange
 from raftkv.group.parts.members import Goal, Members, _MembershipChange
 from raftkv.group.parts.waiting.clients import WaitingClients
 from raftkv.group.parts.waiting.queue import _Client
 from raftkv.group.proposer import Proposal, Proposals, Proposer
 from raftkv.group.reads import FollowerReads
-from raftkv.group.remote_replies import RemoteResponder
 from raftkv.group.replica import Replica, Turn
 from raftkv.group.request import Request, RequestBatch
 from raftkv.group.settings import GroupSettings, SnapshotSettings
@@ -58,7 +58,7 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotStore
 from raftkv.testing.simulator import simulation
 from raftkv.testing.simulator.scenario import Scenario, draw_scenario
-from raftkv.wire.peer import PROTOCOL_VERSION, Greeting, PeerMessage
+from raftkv.wire.peer import PROTOCOL_VERSION, LeaderSync, PeerMessage
 from tests.raft.mutants import counts_learners
 
 Mutant = Callable[[pytest.MonkeyPatch], None]
@@ -418,14 +418,14 @@ def reads_without_a_round(patch: pytest.MonkeyPatch) -> None:
 
 
 def repeats_forwarded_writes(patch: pytest.MonkeyPatch) -> None:
-    """When a link breaks, forwarded writes are sent again at once, although they may have been carried out."""
+    """When a link breaks, forwarded writes are sent again at once, although they may have been executed."""
     on_link_down = Replica.on_link_down
 
     def hasty(self: Replica, peer: int) -> None:
         on_link_down(self, peer)
-        lost = [number for number, each in self._router.forwarder.under_way.items() if each.leader_id == peer]
+        lost = [number for number, each in self._router.forwarder.in_flight.items() if each.leader_id == peer]
         self.group.pending.requeue(
-            [request for at in lost for request in self._router.forwarder.under_way.pop(at).requests]
+            [request for at in lost for request in self._router.forwarder.in_flight.pop(at).requests]
         )
 
     patch.setattr(Replica, "on_link_down", hasty)
@@ -444,7 +444,7 @@ def answers_on_any_link(patch: pytest.MonkeyPatch) -> None:
 
 
 def takes_lost_leadership_for_lost_writes(patch: pytest.MonkeyPatch) -> None:
-    """A deposed leader says at once that its pending writes were not carried out."""
+    """A deposed leader says at once that its pending writes were not executed."""
     on_tick = Replica.on_tick
 
     def hasty(self: Replica, now_ms: int) -> None:
@@ -772,7 +772,7 @@ def takes_skipped_writes_for_lost(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Proposer, "on_restored", hasty)
 
 
-def cuts_what_a_snapshot_under_way_needs(patch: pytest.MonkeyPatch) -> None:
+def cuts_what_a_snapshot_in_progress_needs(patch: pytest.MonkeyPatch) -> None:
     """The log removes all entries up to the newest snapshot, although a member is just receiving an older one."""
     patch.setattr(SnapshotSender, "log_needed_from", None)
 
@@ -905,48 +905,50 @@ def brings_old_stamps_to_life(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Watches, "enter", naive)
 
 
-# ---- greetings. Each mutant leaves out one of the rules in group/parts/greetings.py. They hold for forwarded writes
-# and for waiting clients
+# ---- leader syncs. Each mutant leaves out one of the rules in group/forwarding/leader_sync.py. They hold for forwarded
+# writes and for waiting clients
 
 
 def greets_with_an_old_entry(patch: pytest.MonkeyPatch) -> None:
-    """Rule 1: a greeting names the first entry of the log, and not the newest one."""
+    """Rule 1: a leader sync names the first entry of the log, and not the newest one."""
 
-    def send(self: Group, member: int, message: PeerMessage) -> None:
-        original(self, member, msgspec.structs.replace(message, index=1) if isinstance(message, Greeting) else message)
+    def send(self: ReplicaContext, member: int, message: PeerMessage) -> None:
+        original(
+            self, member, msgspec.structs.replace(message, index=1) if isinstance(message, LeaderSync) else message
+        )
 
-    original = Group.send
-    patch.setattr(Group, "send", send)
+    original = ReplicaContext.send
+    patch.setattr(ReplicaContext, "send", send)
 
 
 def remembers_what_it_was_asked(patch: pytest.MonkeyPatch) -> None:
-    """Rule 1: a leader that greets a member keeps the writes of this member that wait for the next entry."""
+    """Rule 1: a leader that syncs with a member keeps the writes of this member that wait for the next entry."""
     patch.setattr(RequestBatch, "forget", lambda self, is_forgotten: None)
 
 
 def asks_again_at_once(patch: pytest.MonkeyPatch) -> None:
-    """Rule 2: a member follows a greeting before it has applied the entry that the greeting names."""
+    """Rule 2: a member follows a leader sync before it has applied the entry that the leader sync names."""
 
-    def after(self: Greeted, index: int, then: Callable[[], None]) -> None:
+    def after(self: LeaderSyncReceiver, index: int, then: Callable[[], None]) -> None:
         original(self, index if self.is_settled else 0, then)
 
-    original = Greeted.after
-    patch.setattr(Greeted, "after", after)
+    original = LeaderSyncReceiver.after
+    patch.setattr(LeaderSyncReceiver, "after", after)
 
 
 def believes_old_requests(patch: pytest.MonkeyPatch) -> None:
-    """Rule 3: the leader takes requests that follow an earlier greeting. It then often finds a waiting client twice in
-    its queue, and blames the member (ProtocolError)."""
-    patch.setattr(Greeter, "has_greeted", lambda self, member, term, number: self._node.role is Role.LEADER)
+    """Rule 3: the leader takes requests that follow an earlier leader sync. It then often finds a waiting client twice
+    in its queue, and blames the member (ProtocolError)."""
+    patch.setattr(LeaderSyncSender, "has_synced", lambda self, member, term, number: self._node.role is Role.LEADER)
 
 
-def has_one_life(patch: pytest.MonkeyPatch) -> None:
-    """A member that restarts takes the writes of its former life for new ones with the same number."""
+def has_one_incarnation(patch: pytest.MonkeyPatch) -> None:
+    """A member that restarts takes the writes of its former incarnation for new ones with the same number."""
     begin = Forwarder.__init__
 
     def begin_again(self: Forwarder, chance: Random, reply_bytes_max: int) -> None:
         begin(self, chance, reply_bytes_max)
-        self.life = 1
+        self.incarnation = 1
 
     patch.setattr(Forwarder, "__init__", begin_again)
 
@@ -1034,11 +1036,11 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     (asks_again_at_once, with_waiting_clients, {"certain answers", "nothing given twice"}),
     (believes_old_requests, with_failovers, {"linearizability"}),
     (believes_old_requests, with_waiting_clients, {"no exception", "certain answers", "nothing given twice"}),
-    (has_one_life, with_failovers, {"linearizability", "one reply each", "no exception"}),
+    (has_one_incarnation, with_failovers, {"linearizability", "one reply each", "no exception"}),
     (mixes_up_refused_writes, with_full_disks, {"linearizability", "one reply each", "no exception"}),
     (ends_waiting_at_once, with_waiting_clients, {"certain answers"}),
     (names_a_client_in_two_entries, with_waiting_clients, {"certain answers", "nothing given twice"}),
 ]
 """Four mutants are not in this list, because random runs find them too rarely. Other tests set up the situation on
 purpose: test_figure_8.py for `commits_an_old_term_by_counting`, test_directed.py for `answers_on_any_link`, and
-test_directed_snapshots.py for `takes_skipped_writes_for_lost` and `cuts_what_a_snapshot_under_way_needs`."""
+test_directed_snapshots.py for `takes_skipped_writes_for_lost` and `cuts_what_a_snapshot_in_progress_needs`."""

@@ -63,7 +63,7 @@ def test_a_deposed_leader_answers_when_the_fate_of_its_write_becomes_known() -> 
     assert not write.replies
     separate(simulation, {old.id}, cut=False)
     wait(simulation, write)
-    # The entry was replaced, so the write was certainly not carried out. The member has sent it to the new leader.
+    # The entry was replaced, so the write was certainly not executed. The member has sent it to the new leader.
     assert (write.outcome, write.replies) == (Outcome.OK, [len(b"<first><x>")])
     simulation.converge()
     check_history(simulation.clients.operations)
@@ -237,14 +237,14 @@ def test_a_busy_leader_stays_leader_and_answers_all_clients(everybody: bool) -> 
 
 
 @pytest.mark.parametrize("everybody", [False, True])
-def test_without_pulses_a_busy_leader_would_be_replaced(everybody: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Network, "send_pulse", lambda *_: None)
+def test_without_liveness_a_busy_leader_would_be_replaced(everybody: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Network, "send_liveness", lambda *_: None)
     with pytest.raises(AssertionError):
         test_a_busy_leader_stays_leader_and_answers_all_clients(everybody)
 
 
 def test_a_busy_follower_counts_for_check_quorum() -> None:
-    """One of three members is down, and another one computes. The leader hears only its pulses."""
+    """One of three members is down, and another one computes. The leader hears only its liveness heartbeats."""
     simulation = directed(3, IMPATIENT)
     leader = leader_of(simulation)
     down, busy = (member for member in simulation.members.values() if member is not leader)
@@ -285,14 +285,15 @@ def test_a_leader_that_hangs_is_replaced() -> None:
 
 
 def test_a_busy_leader_that_is_cut_off_is_replaced_at_once() -> None:
-    """A pulse counts only while there is a link to the same member."""
+    """A liveness heartbeat counts only while there is a link to the same member."""
     simulation, leader = busy_leader(everybody=False)
     separate(simulation, {leader.id})
     simulation.run_until(lambda: any(m.leads and m is not leader for m in simulation.members.values()), 1000, "another")
 
 
 def test_a_long_call_in_c_on_all_members_costs_no_election() -> None:
-    """Sorting a million strings also stops the pulse threads. The members finish at slightly different times."""
+    """Sorting a million strings also stops the liveness heartbeat threads. The members finish at slightly different
+    times."""
     simulation = directed(3, IMPATIENT)
     leader = leader_of(simulation)
     for member in simulation.members.values():
@@ -309,6 +310,6 @@ def test_a_long_call_in_c_on_all_members_costs_no_election() -> None:
 
 
 def test_without_the_rule_for_long_pauses_such_a_call_costs_an_election(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Node, "on_deaf", lambda *_: None)
+    monkeypatch.setattr(Node, "on_stalled", lambda *_: None)
     with pytest.raises(AssertionError):
         test_a_long_call_in_c_on_all_members_costs_no_election()

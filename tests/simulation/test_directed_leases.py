@@ -59,7 +59,7 @@ class Story:
         return list(operation.replies or [])
 
     def write_at(self, member_id: int) -> bool:
-        """Write at this member. Return whether it leads and has carried out the write."""
+        """Write at this member. Return whether it leads and has executed the write."""
         operation = self.ask(member_id, Kind.WRITE, APPEND)
         self.simulation.run_for(30)
         return bool(operation.replies)

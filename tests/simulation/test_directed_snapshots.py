@@ -18,7 +18,7 @@ from raftkv.testing.simulator.linearizability import check_history
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import WITHOUT_MEMORY, directed, leader_of, separate
-from tests.simulation.mutants import cuts_what_a_snapshot_under_way_needs, takes_skipped_writes_for_lost
+from tests.simulation.mutants import cuts_what_a_snapshot_in_progress_needs, takes_skipped_writes_for_lost
 from tests.support.current import current
 
 APPEND, OTHER = [[b"APPEND", b"a1", b"<x>"]], [[b"APPEND", b"a2", b"<y>"]]
@@ -128,7 +128,7 @@ def test_the_log_keeps_the_entries_after_a_snapshot_that_is_being_sent() -> None
 
 
 def test_removing_these_entries_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    cuts_what_a_snapshot_under_way_needs(monkeypatch)
+    cuts_what_a_snapshot_in_progress_needs(monkeypatch)
     with pytest.raises(AssertionError):
         test_the_log_keeps_the_entries_after_a_snapshot_that_is_being_sent()
 
@@ -200,7 +200,7 @@ def test_a_member_that_needs_damaged_entries_gets_a_snapshot(monkeypatch: pytest
     away.crash()
     for _ in range(5):
         simulation.ask_until_done(leader, Kind.WRITE, OTHER, 1000)
-    life, log, damaged = leader.life, replica_of(leader).node.log, len(leader.log)
+    incarnation, log, damaged = leader.incarnation, replica_of(leader).node.log, len(leader.log)
     read = log._read_stored
 
     def read_sound(first: int, last: int, bytes_max: int) -> list[Entry]:
@@ -212,7 +212,7 @@ def test_a_member_that_needs_damaged_entries_gets_a_snapshot(monkeypatch: pytest
     away.start()
     simulation.run_until(lambda: replica_of(away).applied >= damaged, 5000, "a snapshot")
     simulation.converge()
-    assert leader.life == life
+    assert leader.incarnation == incarnation
     assert base_of(leader) >= damaged, "the damaged entries are gone"
 
 

@@ -1,5 +1,5 @@
-"""Effects of a state machine, while members crash and leaders change. A durable effect of a committed entry is carried
-out at least once, any other effect at most once."""
+"""Effects of a state machine, while members crash and leaders change. A durable effect of a committed entry is
+executed at least once, any other effect at most once."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ NAMES = frozenset({b"append", b"set", b"incr"})
 
 
 class World:
-    """Runs a simulation, and records which effects were requested and which were carried out."""
+    """Runs a simulation, and records which effects were requested and which were executed."""
 
     def __init__(self, seed: int) -> None:
         self.wanted: dict[str, bool] = {}
         """Id of each effect of a committed entry -> whether it is durable."""
-        self.carried_out: Counter[str] = Counter()
+        self.executed: Counter[str] = Counter()
         world = self
 
         class Machine(RedisMachine):
@@ -41,19 +41,19 @@ class World:
         self.simulation = Simulation(scenario, Machine)
         self.chance = self.simulation.random
         for member in self.simulation.members.values():
-            member.carry_out_effect = self.carry_out
+            member.execute_effect = self.execute
 
-    def carry_out(self, due: Due) -> bool:
-        self.carried_out[due.id] += 1
+    def execute(self, due: Due) -> bool:
+        self.executed[due.id] += 1
         return self.chance.random() < 0.7
 
     def run(self) -> None:
         self.simulation.run()
         for member in self.simulation.members.values():
-            member.carry_out_effect = lambda due: self.carry_out(due) or True
+            member.execute_effect = lambda due: self.execute(due) or True
         self.simulation.run_until(self.all_is_done, 20_000, "carrying out what is in the outbox")
         for effect_id, durable in self.wanted.items():
-            count = self.carried_out[effect_id]
+            count = self.executed[effect_id]
             assert count >= 1 if durable else count <= 1, f"{effect_id} (durable: {durable}) carried out {count} times"
 
     def all_is_done(self) -> bool:
@@ -68,13 +68,13 @@ def test_durable_effects_happen_at_least_once_and_others_at_most_once(seed: int)
 
 
 def test_the_runs_are_not_empty() -> None:
-    """If no effects were carried out, the tests above would prove nothing."""
+    """If no effects were executed, the tests above would prove nothing."""
     world = World(SEEDS[0])
     world.run()
     plain = {effect_id for effect_id, durable in world.wanted.items() if not durable}
     assert len(plain) > 20
-    assert sum(world.carried_out[effect_id] for effect_id in plain) > len(plain) / 2
-    assert any(world.carried_out[effect_id] > 1 for effect_id in world.wanted.keys() - plain), (
+    assert sum(world.executed[effect_id] for effect_id in plain) > len(plain) / 2
+    assert any(world.executed[effect_id] > 1 for effect_id in world.wanted.keys() - plain), (
         "the runs must contain repeated effects"
     )
 
@@ -99,7 +99,7 @@ def test_a_leader_that_forgets_the_outbox_is_found(monkeypatch: pytest.MonkeyPat
     assert any(map(is_broken, SEEDS))
 
 
-def test_effects_that_every_member_carries_out_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_effects_that_every_member_execute_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     on_applied = Effects.on_applied
 
     def eager(self: Effects, index: int, effects: list[tuple[int, Effect]], *, is_own: bool) -> dict[int, list[str]]:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Reply
-from raftkv.machine.interface import PUT_OFF, Context
+from raftkv.machine.interface import DEFERRED, Context
 from raftkv.redis.machine import RedisMachine
 from raftkv.testing.simulator.clients import Clients
 from raftkv.testing.simulator.simulation import Simulation
@@ -21,15 +21,15 @@ def test_seed(seed: int) -> None:
     assert report.operations["ok"] > 0
 
 
-def test_commands_that_are_put_off_are_carried_out_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_commands_that_are_deferred_are_executed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Entries end at random commands, while leaders change. Clients send no pipelines, because the checker takes a
     pipeline for one step."""
-    put_off = []
+    deferred = []
 
     def handle_write(self: RedisMachine, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         count = 1 + context.seed % 3
-        put_off.extend(commands[count:])
-        return [*original(self, context, commands[:count]), *[PUT_OFF] * len(commands[count:])]
+        deferred.extend(commands[count:])
+        return [*original(self, context, commands[:count]), *[DEFERRED] * len(commands[count:])]
 
     original = RedisMachine.handle_write
     monkeypatch.setattr(RedisMachine, "handle_write", handle_write)
@@ -37,4 +37,4 @@ def test_commands_that_are_put_off_are_carried_out_once(monkeypatch: pytest.Monk
     for scenario in (with_failovers(0), with_failovers(1), with_full_disks(2)):
         large_entries = replace(scenario.replica, entry_bytes_max=1 << 20)
         Simulation(replace(scenario, replica=large_entries)).run()
-    assert len(put_off) > 100
+    assert len(deferred) > 100

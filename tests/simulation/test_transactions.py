@@ -8,11 +8,11 @@ from tests.simulation.mutants import with_transactions
 
 
 def test_no_increment_is_lost() -> None:
-    carried_out = refused = 0
+    executed = refused = 0
     for seed in range(11, 21):
         simulation = Simulation(with_transactions(seed))
         simulation.run()
-        carried_out += simulation.transaction_clients.carried_out
+        executed += simulation.transaction_clients.executed
         refused += simulation.transaction_clients.refused
-    assert carried_out > 100
+    assert executed > 100
     assert refused > 20

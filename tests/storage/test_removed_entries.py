@@ -197,7 +197,7 @@ def test_a_crash_at_any_call_leaves_the_state_before_or_after(tmp_path: Path) ->
     raise AssertionError("the load never came to its end")
 
 
-# ---- twin
+# ---- model
 
 
 class Twin(RuleBasedStateMachine):
@@ -213,7 +213,7 @@ class Twin(RuleBasedStateMachine):
         self.term = 1
 
     @property
-    def twin(self) -> MemoryLogStore:
+    def model(self) -> MemoryLogStore:
         return MemoryLogStore(self.done)
 
     def _append(self, *writes: Write) -> None:
@@ -222,7 +222,7 @@ class Twin(RuleBasedStateMachine):
 
     @rule(back=st.integers(0, 4), sizes=st.lists(st.integers(0, 500), min_size=1, max_size=4), state=st.booleans())
     def append(self, back: int, sizes: list[int], state: bool) -> None:
-        found = self.twin.recovered
+        found = self.model.recovered
         self.term += back > 0
         first = max(found.snapshot_position[0] + 1, found.last_index + 1 - back)
         entries = [
@@ -233,7 +233,7 @@ class Twin(RuleBasedStateMachine):
 
     @rule(part=st.floats(0, 1), together=st.booleans())
     def compact(self, part: float, together: bool) -> None:
-        found, entries = state_of(self.twin)
+        found, entries = state_of(self.model)
         if entries:
             at = entries[int(part * (len(entries) - 1))]
             more = [Write(None, [Entry(found.last_index + 1, self.term, 1, b"after")])] if together else []
@@ -241,7 +241,7 @@ class Twin(RuleBasedStateMachine):
 
     @rule(ahead=st.integers(0, 5), with_entry=st.booleans())
     def install(self, ahead: int, with_entry: bool) -> None:
-        found = self.twin.recovered
+        found = self.model.recovered
         self.term += 1
         snapshot_position = (found.last_index + ahead, self.term) if ahead else (found.last_index + 1, self.term)
         entries = [Entry(snapshot_position[0] + 1, self.term, 1, b"new")] if with_entry else []
@@ -251,11 +251,11 @@ class Twin(RuleBasedStateMachine):
     def reopen(self) -> None:
         self.wal.close()
         self.wal = open_wal(self.directory, segment_bytes=self.segment_bytes)
-        assert state_of(self.wal) == state_of(self.twin)
+        assert state_of(self.wal) == state_of(self.model)
 
     @invariant()
     def everything_can_be_read(self) -> None:
-        found, entries = state_of(self.twin)
+        found, entries = state_of(self.model)
         if entries:
             assert self.wal.read(found.first_index, found.last_index, BYTES_ALL) == entries
 

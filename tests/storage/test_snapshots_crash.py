@@ -54,7 +54,7 @@ class Life:
         return self.store
 
     def steps(self) -> None:
-        """Carry out all steps. After an error it continues, like a member."""
+        """Execute all steps. After an error it continues, like a member."""
         assert self.store is not None
         for index in (10, 20, 30, 40):
             with contextlib.suppress(OSError, StorageCorrupt):

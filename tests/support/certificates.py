@@ -1,4 +1,4 @@
-"""Certificates for tests: an authority, and files that it has signed."""
+"""Certificates for tests: a CA, and files that it has signed."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 import trustme
 
 
-class Authority:
+class CertificateAuthority:
     """Writes its files into `directory`: ca.pem, and one file for each name that `issue` is called with."""
 
     def __init__(self, directory: Path) -> None:

@@ -1,7 +1,7 @@
 """A whole cluster in one thread, without trio, files or clocks. It has real replicas. One of them has the real
-`ServingMember`, to which clients connect over socket pairs. Nothing happens between two calls, so tests need not wait.
+`Frontend`, to which clients connect over socket pairs. Nothing happens between two calls, so tests need not wait.
 
-Other members get their `ServingMember` when the first client connects to them: `cluster.connect(at=2)`.
+Other members get their `Frontend` when the first client connects to them: `cluster.connect(at=2)`.
 
     cluster = Cluster()              one member, which leads
     cluster = Cluster(voters=3)      three members. Clients talk to the first one, which leads
@@ -19,17 +19,17 @@ from types import SimpleNamespace
 from typing import Any, TypeVar
 
 from raftkv import config
-from raftkv.clients.client_port import ClientPort
-from raftkv.clients.command_table import commands_of
-from raftkv.clients.connection import ClientConnection
-from raftkv.clients.member import ServingMember
+from raftkv.frontend.client_port import ClientPort
+from raftkv.frontend.command_table import commands_of
+from raftkv.frontend.connection import ClientConnection
+from raftkv.frontend.frontend import Frontend
 from raftkv.group.replica import Replica
 from raftkv.group.settings import group_settings
 from raftkv.group.snapshots.file_jobs import Job
-from raftkv.member.certificates import Certificates
-from raftkv.member.links import LinkUser
 from raftkv.net.event_loop import EventLoop, Traffic
 from raftkv.raft.membership import Membership
+from raftkv.runtime.certificates import Certificates
+from raftkv.runtime.peers.links import LinkUser
 from raftkv.server.machine_loading import make_machine
 from raftkv.settings import Settings
 from raftkv.storage.interface import Write
@@ -108,7 +108,7 @@ class Cluster:
         self._links: dict[int, FakeLinks] = {}
         self._cluster_id = cluster_id
         self.client_port = self.open(at)
-        self.server = self.client_port._server
+        self.frontend = self.client_port._server
         if cluster_id:
             self.replicas[1].node.campaign()
         self.run()
@@ -125,7 +125,7 @@ class Cluster:
             return self.ports[member]
         links, settings = FakeLinks(self, member), self._settings_of(member)
         self._links[member] = links
-        server = ServingMember(
+        server = Frontend(
             settings,
             event_loop=self.event_loop,
             replica=self.replicas[member],
@@ -182,7 +182,7 @@ class Cluster:
 
     def replayed(self, number: int) -> Replica:
         """Return a new replica that has applied the whole log of this member."""
-        replica = self._make_replica(number, self.server.settings, MemoryLogStore())
+        replica = self._make_replica(number, self.frontend.settings, MemoryLogStore())
         for entry in self.stores[number].read(1, self.replicas[number].applied, bytes_max=1 << 40):
             replica.applier._apply_entry(entry)
         return replica
@@ -243,7 +243,7 @@ class Cluster:
             if number in self.ports:
                 self.ports[number]._server.on_event(event)
         for job in jobs:
-            replica.snapshots.on_job_done(job, *job.carry_out())
+            replica.snapshots.on_job_done(job, *job.execute())
         return True
 
     def deliver(self, sender: int, sends: Sequence[tuple[int, PeerMessage]]) -> None:
@@ -325,7 +325,7 @@ class Client:
 
     @property
     def _waits(self) -> bool:
-        return self.connection in self.connection.server.polling.clients or self.connection.waiting is not None
+        return self.connection in self.connection.frontend.polling.clients or self.connection.waiting is not None
 
     def receive_bytes(self, count: int) -> bytes:
         """Receive more bytes than a socket can hold. The member sends the next ones when there is room."""

@@ -9,9 +9,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
-from raftkv.clients.command_table import LOCAL_COMMANDS
+from raftkv.frontend.command_table import LOCAL_COMMANDS
 from raftkv.redis.differences import DIFFERENCES, LEFT_OUT, NEWER_DIFFERENCES, NEWER_LEFT_OUT
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 
 LIST = Path(__file__).with_name("redis_commands.txt")
 DOCUMENT = Path(__file__).parents[2] / "docs" / "redis-compatibility.md"
@@ -45,7 +45,7 @@ def entries() -> list[Entry]:
 
 
 def _our_names() -> set[str]:
-    rows = [*ROWS, *LOCAL_COMMANDS.values()]
+    rows = [*SPECS, *LOCAL_COMMANDS.values()]
     return {row.name for row in rows} | {each.name for row in rows for each in row.subcommands}
 
 

@@ -18,8 +18,8 @@ def _no_handler() -> None:
     raise AssertionError("these machines answer by name")
 
 
-def _rows(*rows: tuple[str, int, Kind]) -> dict[bytes, Command]:
-    made = [Command(name=name, arity=arity, kind=kind, handler=_no_handler) for name, arity, kind in rows]
+def _specs(*specs: tuple[str, int, Kind]) -> dict[bytes, Command]:
+    made = [Command(name=name, arity=arity, kind=kind, handler=_no_handler) for name, arity, kind in specs]
     return command_table(made)
 
 
@@ -35,7 +35,7 @@ class Words(StateMachine):
         self.words: dict[bytes, bytes] = {}
         self.recorder = recorder or Recorder()
         self.recorder.calls["made"] += 1
-        self.commands = _rows(
+        self.commands = _specs(
             ("put", 3, Kind.WRITE),
             ("boom", 1, Kind.WRITE),
             ("wrong", 1, Kind.WRITE),
@@ -117,14 +117,14 @@ class AlwaysBooms(Words):
 
 
 class Slow(Words):
-    """CONSIDER ms is a read, which keeps the leader busy. COMPUTE ms pid is a write, which all members carry out. It
+    """CONSIDER ms is a read, which keeps the leader busy. COMPUTE ms pid is a write, which all members execute. It
     keeps only the process `pid` busy, as if the others were much faster machines."""
 
     name = "slow"
 
     def __init__(self) -> None:
         super().__init__()
-        self.commands = {**self.commands} | _rows(("compute", 3, Kind.WRITE), ("consider", 2, Kind.READ))
+        self.commands = {**self.commands} | _specs(("compute", 3, Kind.WRITE), ("consider", 2, Kind.READ))
 
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         return [_compute(argv) if argv[0].lower() == b"compute" else self._write(argv) for argv in commands]

@@ -159,8 +159,8 @@ def command_line(name: str, command: Any) -> Iterator[str]:
         if each.param_type_name == "option":
             value = "" if each.is_flag else " VALUE"
             yield from (f"program {name} {flag}{value}" for flag in (*each.opts, *each.secondary_opts))
-    for subcommand, row in getattr(command, "commands", {}).items():
-        yield from command_line(f"{name} {subcommand}", row)
+    for subcommand, spec in getattr(command, "commands", {}).items():
+        yield from command_line(f"{name} {subcommand}", spec)
 
 
 def settings() -> Iterator[str]:
@@ -197,9 +197,9 @@ def ask_as_client(address: str) -> Iterator[str]:
     import raftkv
 
     with raftkv.connect_sync([address]) as client:
-        for row in client.call("COMMAND"):
-            yield f"command {row[0].decode()} {row[1]}"
-            yield from (f"command {each[0].decode()} {each[1]}" for each in row[9])
+        for spec in client.call("COMMAND"):
+            yield f"command {spec[0].decode()} {spec[1]}"
+            yield from (f"command {each[0].decode()} {each[1]}" for each in spec[9])
         shown = client.call("CONFIG", "GET", "*")
         yield from (f"config {name.decode()}" for name in shown)
         for line in client.call("INFO").decode().splitlines():

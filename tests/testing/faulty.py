@@ -31,18 +31,18 @@ class State(msgspec.Struct, array_like=True):
     members: list[int] = []
 
 
-def _row(name: str, arity: int, kind: Kind, **more: Any) -> Command:
+def _spec(name: str, arity: int, kind: Kind, **more: Any) -> Command:
     return Command(name=name, arity=arity, kind=kind, handler=print, **more)
 
 
 KEY = {"name": "key", "type": "key"}
-ROWS = (
-    _row("add", 3, Kind.WRITE, arguments=(KEY, {"name": "by", "type": "integer"})),
-    _row("end", 2, Kind.WRITE, arguments=(KEY,)),
-    _row("roll", 2, Kind.WRITE, arguments=(KEY,)),
-    _row("writes", 1, Kind.READ),
-    _row("names", 1, Kind.READ),
-    _row("get", 2, Kind.DIRTY, arguments=(KEY,)),
+SPECS = (
+    _spec("add", 3, Kind.WRITE, arguments=(KEY, {"name": "by", "type": "integer"})),
+    _spec("end", 2, Kind.WRITE, arguments=(KEY,)),
+    _spec("roll", 2, Kind.WRITE, arguments=(KEY,)),
+    _spec("writes", 1, Kind.READ),
+    _spec("names", 1, Kind.READ),
+    _spec("get", 2, Kind.DIRTY, arguments=(KEY,)),
 )
 
 
@@ -50,7 +50,7 @@ class Table(StateMachine):
     """ADD name by, END name (in half a second), ROLL name (a die), WRITES, NAMES, GET name."""
 
     name = "table"
-    commands = command_table(ROWS)
+    commands = command_table(SPECS)
 
     def __init__(self) -> None:
         self.state = State()
@@ -70,14 +70,14 @@ class Table(StateMachine):
             del self.state.numbers[key], self.state.deadlines_ms[key]
 
     def answer(self, context: Context | None, position: int, argv: list[bytes]) -> Reply:
-        row = self.commands.get(argv[0].lower()) if argv else None
-        if row is None:
+        spec = self.commands.get(argv[0].lower()) if argv else None
+        if spec is None:
             return unknown_command(argv)
-        if len(argv) != row.arity:
-            return wrong_arity(row.name)
-        if context is None or row.kind is not Kind.WRITE:
-            return self.read(row.name, argv)
-        return self.write(row.name, argv[1].hex(), argv, context, position)
+        if len(argv) != spec.arity:
+            return wrong_arity(spec.name)
+        if context is None or spec.kind is not Kind.WRITE:
+            return self.read(spec.name, argv)
+        return self.write(spec.name, argv[1].hex(), argv, context, position)
 
     def write(self, name: str, key: str, argv: list[bytes], context: Context, position: int) -> Reply:
         state = self.state

@@ -101,7 +101,7 @@ def test_a_log_follows_from_its_seed_and_meets_every_command_well_and_badly_form
     assert log == make_log(machine, 5, 1500)
     assert log[:100] != make_log(machine, 6, 100)
     names = {argv[0].lower().decode(errors="replace") for entry in log for argv in entry.commands if argv}
-    assert {row.name for row in machine.commands.values() if not row.measures_member} <= names
+    assert {spec.name for spec in machine.commands.values() if not spec.measures_member} <= names
     assert any(argv == [] for entry in log for argv in entry.commands)
     assert [entry.time_ms for entry in log] == sorted(entry.time_ms for entry in log)
     assert {type(entry.members) for entry in log} == {list, type(None)}
@@ -113,7 +113,7 @@ def test_most_commands_are_taken() -> None:
     assert sum(reply.startswith("b'-") for reply in replies) < len(replies) * 0.6
 
 
-def test_reads_are_made_of_rows_that_read() -> None:
+def test_reads_are_made_of_specs_that_read() -> None:
     assert make_reads(faulty.Table(), Random(1), 1)
 
 

@@ -1,4 +1,5 @@
-"""The HTTP port of a real member: what strangers may ask, what the dashboard may ask, and who else may not."""
+"""The HTTP port of a real member: what unauthenticated clients may ask, what the dashboard may ask, and who else may
+not."""
 
 from __future__ import annotations
 
@@ -17,12 +18,12 @@ import redis
 import trio
 
 import raftkv
-from raftkv.cluster.backup import examine
+from raftkv.datadir.backup import examine
 from raftkv.settings import ClientSettings, HttpSettings, Settings
 from raftkv.web import console, http_port
 from raftkv.web.console import Login, Refusal, _decoded, is_own_name
-from tests.hostile import http_strangers
-from tests.support.certificates import Authority
+from tests.hostile import unauthenticated_http
+from tests.support.certificates import CertificateAuthority
 from tests.support.ports import free_ports
 
 
@@ -221,7 +222,7 @@ async def test_errors_of_the_cluster_reach_the_page(tmp_path: Path) -> None:
         assert (await ask("/api/nothing", **token)).status == 404
 
 
-async def test_strangers_cannot_take_all_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unauthenticated_clients_cannot_take_all_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with member(tmp_path) as (_, ask):
         assert (await ask("/livez", "POST", b"x" * (http_port.BODY_BYTES_MAX + 1))).status == 413
         assert (await ask("/livez", X=("x" * 2 * http_port.HEAD_BYTES_MAX))).status == 431
@@ -234,21 +235,23 @@ async def test_strangers_cannot_take_all_room(tmp_path: Path, monkeypatch: pytes
             each.close()
 
 
-@pytest.mark.parametrize("way", http_strangers.WAYS)
-async def test_strangers_do_not_stop_a_health_check(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: http_strangers.Way
+@pytest.mark.parametrize("way", unauthenticated_http.WAYS)
+async def test_unauthenticated_clients_do_not_stop_a_health_check(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: unauthenticated_http.Way
 ) -> None:
-    """Kubernetes would restart the member. `python -m tests.hostile.http_strangers` measures the waits."""
+    """Kubernetes would restart the member. `python -m tests.hostile.unauthenticated_http` measures the waits."""
     monkeypatch.setattr(http_port, "CONNECTIONS_MAX", 4)
     async with member(tmp_path, client_requirepass="secret") as (_, ask), trio.open_nursery() as nursery:
         port = ask.port
         for _ in range(6):
-            await nursery.start(http_strangers.stranger, port, way)
-        assert await http_strangers.is_alive(port)
+            await nursery.start(unauthenticated_http.unauthenticated, port, way)
+        assert await unauthenticated_http.is_alive(port)
         nursery.cancel_scope.cancel()
 
 
-async def test_strangers_end_no_connection_of_a_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unauthenticated_clients_end_no_connection_of_a_page(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(http_port, "CONNECTIONS_MAX", 3)
     async with member(tmp_path) as (_, ask):
         port, token = ask.port, (await log_in(ask))["X_Raftkv_Token"]
@@ -261,8 +264,8 @@ async def test_strangers_end_no_connection_of_a_page(tmp_path: Path, monkeypatch
             assert b"leader" in await trio.to_thread.run_sync(state)
             async with trio.open_nursery() as nursery:
                 for _ in range(3):
-                    await nursery.start(http_strangers.stranger, port, http_strangers.say_nothing)
-                assert await http_strangers.is_alive(port)
+                    await nursery.start(unauthenticated_http.unauthenticated, port, unauthenticated_http.say_nothing)
+                assert await unauthenticated_http.is_alive(port)
                 assert b"leader" in await trio.to_thread.run_sync(state)
                 nursery.cancel_scope.cancel()
 
@@ -276,7 +279,8 @@ async def test_metrics_are_made_once_for_all_who_ask(tmp_path: Path, monkeypatch
 
 
 def test_a_login_of_many_brackets_is_malformed() -> None:
-    """Once, it raised RecursionError, and the log got a traceback for each such request of a stranger."""
+    """Once, it raised RecursionError, and the log got a traceback for each such request of an unauthenticated
+    client."""
     with pytest.raises(Refusal, match="the body of the request is wrong"):
         _decoded(b'{"x":' + 4000 * b"[", Login)
 
@@ -290,7 +294,7 @@ def test_only_known_host_names_count() -> None:
 
 
 async def test_the_dashboard_needs_no_tls_inside_of_a_member(tmp_path: Path) -> None:
-    flags = Authority(tmp_path).flags()
+    flags = CertificateAuthority(tmp_path).flags()
     async with member(tmp_path / "data", **flags) as (_, ask):
         token = await log_in(ask)
         assert (await ask("/api/state", **token)).status == 200

@@ -15,7 +15,7 @@ from raftkv.commands.replies import OK
 from raftkv.storage.disk_space import DiskSpace
 from raftkv.web.metrics import metrics_of
 from raftkv.wire.peer import BackupOffer
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.cluster import Cluster
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
@@ -27,8 +27,8 @@ ALERT_NAMES = re.findall(r"alert: (\w+)", ALERTS.read_text())
 @pytest.fixture
 def cluster(make_cluster: Callable[..., Cluster], tmp_path: Path) -> Cluster:
     """Three members, which have certificates. The clients are connected to the leader."""
-    cluster = make_cluster(voters=3, **Authority(tmp_path).flags("optional"))
-    cluster.server.disk_watch.found = DiskSpace(free=50 << 30, reserve=256 << 20, total=100 << 30)
+    cluster = make_cluster(voters=3, **CertificateAuthority(tmp_path).flags("optional"))
+    cluster.frontend.disk_watch.found = DiskSpace(free=50 << 30, reserve=256 << 20, total=100 << 30)
     client = cluster.connect()
     assert client.ask("set a 1") == OK
     client.ask("nonsense")
@@ -37,7 +37,7 @@ def cluster(make_cluster: Callable[..., Cluster], tmp_path: Path) -> Cluster:
 
 def samples_of(cluster: Cluster) -> dict[str, str]:
     """Return each series in the leader's /metrics with its value, such as `raftkv_keys{db="db0"}` and `1`."""
-    lines = (line for line in metrics_of(cluster.server).splitlines() if not line.startswith("#"))
+    lines = (line for line in metrics_of(cluster.frontend).splitlines() if not line.startswith("#"))
     return dict(line.rsplit(" ", 1) for line in lines)
 
 
@@ -48,7 +48,7 @@ def labels_in(series: str) -> tuple[str, frozenset[str]]:
 
 
 def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:
-    cluster.replicas[1].comparison.check.alarms = {3: 2}
+    cluster.replicas[1].consistency.check.alarms = {3: 2}
     cluster.replicas[1].backups.offer(BackupOffer())
     names = {name for name, _ in map(labels_in, samples_of(cluster))}
     queries = re.findall(r"expr: (.+)", ALERTS.read_text())
@@ -60,7 +60,7 @@ def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:
 
 
 def test_the_tests_of_the_alerts_have_real_series(cluster: Cluster) -> None:
-    cluster.replicas[1].comparison.check.alarms = {3: 2}
+    cluster.replicas[1].consistency.check.alarms = {3: 2}
     cluster.replicas[1].backups.offer(BackupOffer())
     real = {labels_in(series) for series in samples_of(cluster)}
     tested = {labels_in(series) for series in re.findall(r"series: '(raftkv_.+?)'", ALERTS_TEST.read_text())}

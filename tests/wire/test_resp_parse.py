@@ -14,7 +14,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from raftkv.errors import ProtocolError
-from raftkv.wire.limits import WORD_BYTES
+from raftkv.wire.limits import ARG_BYTES
 from raftkv.wire.resp_parse import RequestParser, TooLarge, whole_commands
 from tests.wire.conftest import Exchange, steady
 
@@ -56,7 +56,7 @@ def chop(data: bytes, size: int) -> list[bytes]:
 
 
 def without_hot_path() -> RequestParser:
-    """The dumb twin: reads everything piece by piece."""
+    """The dumb model: reads everything piece by piece."""
     parser = RequestParser()
     parser._fast = parser._fresh = False
     return parser
@@ -270,16 +270,16 @@ def test_arguments_do_not_keep_the_receive_buffer_alive() -> None:
 
 
 def test_before_authentication_little_is_taken() -> None:
-    def stranger(data: bytes) -> Outcome:
+    def unauthenticated(data: bytes) -> Outcome:
         parser = RequestParser()
         parser.authenticated = False
         return run(parser, [data])
 
-    assert stranger(command(*[b"x"] * 10)) == ([[b"x"] * 10], None)
-    assert stranger(command(*[b"x"] * 11)) == ([], "unauthenticated multibulk length")
-    assert stranger(GET + command(*[b"x"] * 11)) == ([[b"GET", b"k"]], "unauthenticated multibulk length")
-    assert stranger(command(b"x" * 16384)) == ([[b"x" * 16384]], None)
-    assert stranger(command(b"x" * 16385)) == ([], "unauthenticated bulk length")
+    assert unauthenticated(command(*[b"x"] * 10)) == ([[b"x"] * 10], None)
+    assert unauthenticated(command(*[b"x"] * 11)) == ([], "unauthenticated multibulk length")
+    assert unauthenticated(GET + command(*[b"x"] * 11)) == ([[b"GET", b"k"]], "unauthenticated multibulk length")
+    assert unauthenticated(command(b"x" * 16384)) == ([[b"x" * 16384]], None)
+    assert unauthenticated(command(b"x" * 16385)) == ([], "unauthenticated bulk length")
 
 
 def test_auth_in_a_pipeline_lifts_the_limits_for_what_follows() -> None:
@@ -362,7 +362,7 @@ def test_a_command_that_is_too_large_is_read_to_its_end_and_not_kept() -> None:
 @pytest.mark.parametrize("arguments", [1, 3, 500])
 def test_the_largest_command(arguments: int) -> None:
     argv = [b"x" * 20] * arguments
-    size_bytes = arguments * (20 + WORD_BYTES)
+    size_bytes = arguments * (20 + ARG_BYTES)
     for less, kind in ((0, list), (1, TooLarge)):
         parser = RequestParser(command_bytes_max=size_bytes - less)
         parser.feed(command(*argv))

@@ -1,4 +1,4 @@
-"""Which member writes the archive (`member/backups.py` does the writing), and how far the archive is.
+"""Which member writes the archive (`runtime/backups.py` does the writing), and how far the archive is.
 
 Once a second, each member that has a `backup.directory` sends a `BackupOffer` to all others. The leader chooses one of
 them, and tells all members its `BackupPlan`. A member writes while the last plan names it. Nothing of this is in the
@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from raftkv.group.part import Group, Handlers, Part, Tick
+from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.snapshots.manager import ENTRY_BYTES, Snapshots
 from raftkv.raft.state import Role
 from raftkv.wire.peer import BACKUPS_PROTOCOL, BackupOffer, BackupPlan
@@ -36,7 +36,7 @@ NOBODY: Final = "no member with a backup.directory answers"
 
 
 class Backups(Part):
-    def __init__(self, group: Group, snapshots: Snapshots) -> None:
+    def __init__(self, group: ReplicaContext, snapshots: Snapshots) -> None:
         super().__init__(group)
         self.plan = BackupPlan()
         self.has_room = True

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.errors import Fatal, MemberFailed
-from raftkv.group.part import Group, Part
+from raftkv.group.part import Part, ReplicaContext
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.state import Role
 
@@ -35,7 +35,7 @@ def initialise(machine: StateMachine) -> None:
 
 
 class Callbacks(Part):
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: ReplicaContext) -> None:
         super().__init__(group)
         self._machine = group.state.machine
         self._report = group.report
@@ -63,8 +63,8 @@ class Callbacks(Part):
 
     def _refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
         """Why the machine refuses a write. None: the machine takes it."""
-        row = self._machine.commands.get(argv[0].lower()) if argv else None
-        if row is None or row.kind is not Kind.WRITE:
+        spec = self._machine.commands.get(argv[0].lower()) if argv else None
+        if spec is None or spec.kind is not Kind.WRITE:
             return None
         try:
             verdict = self._machine.is_command(argv)
@@ -75,4 +75,4 @@ class Callbacks(Part):
             return internal_error(argv, error)
         if isinstance(verdict, Error):
             return verdict
-        return None if verdict else Error(f"ERR the machine does not take this {row.name!r}; it was not carried out")
+        return None if verdict else Error(f"ERR the machine does not take this {spec.name!r}; it was not carried out")

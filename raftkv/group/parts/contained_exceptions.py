@@ -1,8 +1,8 @@
 """Commands that raised an exception while an entry was applied (`Context.contain`). The exception is logged, and the
 members compare their states.
 
-Every member that has seen such an exception asks for the comparison, as a client would with RAFT.VERIFY. Perhaps the
-command raised on this member alone, so the leader's look is not enough.
+Every member that has seen such an exception asks for the consistency check, as a client would with RAFT.VERIFY. Perhaps
+the command raised on this member alone, so the leader's look is not enough.
 
 Exceptions of work that is no part of the state are only logged (`Meter.contained`).
 """
@@ -14,19 +14,19 @@ from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
-from raftkv.group.part import Applied, Group, Part, Tick
+from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.request import OwnResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
 
-COMPARISON_INTERVAL_MS: Final = 60_000
-"""How often to compare. A comparison takes a quarter of each member's time for some seconds, and a client may repeat
-the command again and again."""
+CHECK_INTERVAL_MS: Final = 60_000
+"""How often to compare. A consistency check takes a quarter of each member's time for some seconds, and a client may
+repeat the command again and again."""
 
 
 class ContainedExceptions(Part, OwnResponder):
     """Also the `Responder` of the RAFT.VERIFY that it asks for. The result is logged where it is found."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: ReplicaContext) -> None:
         super().__init__(group)
         self._is_wanted = False
         self._not_before_ms = 0
@@ -38,7 +38,7 @@ class ContainedExceptions(Part, OwnResponder):
 
     def on_tick(self, tick: Tick) -> None:
         if self._is_wanted and tick.now_ms >= self._not_before_ms:
-            self._is_wanted, self._not_before_ms = False, tick.now_ms + COMPARISON_INTERVAL_MS
+            self._is_wanted, self._not_before_ms = False, tick.now_ms + CHECK_INTERVAL_MS
             request = Request(Kind.ADMIN, [[b"RAFT.VERIFY"]], IN_DATABASE_0, 0, self, tick.now_ms)
             self.group.pending.admin.append(request)
 

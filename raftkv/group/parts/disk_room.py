@@ -15,8 +15,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.group.forwarding import Router
-from raftkv.group.part import Group, Part, Tick
+from raftkv.group.forwarding.forwarder import Router
+from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.parts.health import HealthExchange
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.raft.membership import are_enough
@@ -29,7 +29,7 @@ SNAPSHOT_AGAIN_MS: Final = 10_000
 
 
 class DiskRoom(Part):
-    def __init__(self, group: Group, health: HealthExchange, snapshots: Snapshots, router: Router) -> None:
+    def __init__(self, group: ReplicaContext, health: HealthExchange, snapshots: Snapshots, router: Router) -> None:
         super().__init__(group)
         self._node = group.node
         self._admission = group.admission

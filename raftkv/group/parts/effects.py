@@ -1,4 +1,4 @@
-"""Effects that this member has to carry out, and replies that wait for them.
+"""Effects that this member has to execute, and replies that wait for them.
 
 An effect is something that the machine wants done outside once an entry is committed (`machine.interface.Effect`).
 There are two promises::
@@ -6,8 +6,8 @@ There are two promises::
     plain     At most once. Only the member that has proposed the entry hands the effect out, when it applies the entry
               as leader of the same term. The proposal is in the memory of one process, and is used up there.
     durable   At least once. Every member keeps the effect in the replicated outbox until an entry says that it was
-              carried out. A leader hands out everything in the outbox, when it begins to lead and later. If it dies in
-              between, the next leader carries the effect out again, with the same id.
+              executed. A leader hands out everything in the outbox, when it begins to lead and later. If it dies in
+              between, the next leader executes the effect again, with the same id.
 
 After a restart, the repeated entries hand out no plain effects, and no effects at all before this member leads.
 
@@ -26,7 +26,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from raftkv.commands.replies import Reply
-from raftkv.group.part import Applied, Group, Part, Tick
+from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.request import Request, answer, apart
 from raftkv.group.system.outbox import id_of_effect
 from raftkv.machine.interface import Effect
@@ -37,7 +37,7 @@ DONE_MAX = 1000
 
 
 class Due(msgspec.Struct, frozen=True):
-    """An effect that has to be carried out now."""
+    """An effect that has to be executed now."""
 
     id: str
     effect: Effect
@@ -55,7 +55,7 @@ class _Held(msgspec.Struct):
 
 
 class Effects(Part):
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: ReplicaContext) -> None:
         super().__init__(group)
         self.on_done: Callable[[], None] = lambda: None
         """Called when `done` has more."""
@@ -82,7 +82,7 @@ class Effects(Part):
         if entered and self.leading:
             self._on_leading(False)
 
-    def step(self) -> bool:
+    def poll(self) -> bool:
         return bool(self.held)
 
     def _on_leading(self, leading: bool) -> None:
@@ -124,13 +124,13 @@ class Effects(Part):
         self.has_input = True
 
     def take_due(self) -> list[Due]:
-        """The effects to carry out. Each is handed out once in a leadership. Answer with `on_ended`."""
+        """The effects to execute. Each is handed out once in a leadership. Answer with `on_ended`."""
         due, self._due = self._due, []
         self.has_input = False
         return due
 
     def on_ended(self, effect_id: str, well: bool) -> None:
-        """An effect from `take_due` was carried out, or has failed."""
+        """An effect from `take_due` was executed, or has failed."""
         self.group.ask_turn()  # a reply that has waited for the effect may go to another member
         held = self.held.pop(effect_id, None)
         if held is not None:
@@ -142,7 +142,7 @@ class Effects(Part):
             self.on_done()
 
     def done(self) -> list[str]:
-        """Durable effects that were carried out and are still in the outbox: as many as fit into one entry."""
+        """Durable effects that were executed and are still in the outbox: as many as fit into one entry."""
         self._done = {effect_id: None for effect_id in self._done if effect_id in self._outbox.waiting}
         return list(itertools.islice(self._done, DONE_MAX))
 

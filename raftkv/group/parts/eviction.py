@@ -1,4 +1,4 @@
-"""Make room when memory is full: the leader orders deletions, and all members carry them out.
+"""Make room when memory is full: the leader orders deletions, and all members execute them.
 
 ::
 
@@ -6,7 +6,7 @@
     the leader      has the machine choose keys for the member with the largest excess (`machine/eviction.py`)
     the next entry  begins with these deletions. Only if no client writes anything do they get an entry of their own
 
-A measurement counts only if the member had carried out all deletions that were ordered before. Otherwise a member that
+A measurement counts only if the member had executed all deletions that were ordered before. Otherwise a member that
 lags would report the same excess again and again, and each report would delete more.
 
 Some memory does not count (`uncounted_bytes`), because deleting keys would not make it free: the newest entries of the
@@ -30,7 +30,7 @@ from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
-from raftkv.group.part import Group, Handlers, Part, Tick
+from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.request import OwnResponder, Request
 from raftkv.machine.eviction import Deletion, EvictionSettings
 from raftkv.machine.interface import IN_DATABASE_0
@@ -55,9 +55,9 @@ TELL_INTERVAL_MS: Final = 1000
 class Eviction(Part, OwnResponder):
     """It is also the `Responder` of its own commands, and needs no replies."""
 
-    remote = True  # so that a deletion that was not carried out is not tried again
+    remote = True  # so that a deletion that was not executed is not tried again
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: ReplicaContext) -> None:
         super().__init__(group)
         self._node = group.node
         self._state = group.state
@@ -72,7 +72,7 @@ class Eviction(Part, OwnResponder):
     def messages(self) -> Handlers:
         return {MemoryExcess: self._on_message, KeysRead: self._on_message}
 
-    def step(self) -> bool:
+    def poll(self) -> bool:
         """Ticks have to come often while there are deletions to propose, or the machine has memory to free."""
         return self.next_deletion is not None or self._has_memory_to_free
 
@@ -199,7 +199,7 @@ class Eviction(Part, OwnResponder):
     # ---- the Responder
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        """The deletions were carried out. Choose the next ones, if that was not enough."""
+        """The deletions were executed. Choose the next ones, if that was not enough."""
         if self._excess_bytes:
             self._choose()
 

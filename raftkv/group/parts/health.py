@@ -1,13 +1,13 @@
-"""What members tell each other once a second, and at once on a new link or with a new leader: their date, the running
-time, and whether their disks have room (`Health`). The leader also tells how far each member is.
+"""What members tell each other once a second, and at once on a new link or with a new leader: their wall-clock time,
+the running time, and whether their disks have room (`Health`). The leader also tells how far each member is.
 
 A link keeps its order. So a member knows the running time before it gets the entries of a term, and a new leader has
 heard from a quorum before its first entry is committed (`log_time.py`).
 
-A wrong date ends no key too early or too late. But EXPIREAT and people who read dates suffer from it, until the clocks
-of the other members are known. So a leader whose clock has been wrong for some seconds hands over to a member with a
-better clock. This needs three clocks. With two, nobody can tell which one is wrong, and both members only log the
-difference.
+A wrong wall-clock time expires no key too early or too late. But EXPIREAT and people who read dates suffer from it,
+until the clocks of the other members are known. So a leader whose clock has been wrong for some seconds hands over to a
+member with a better clock. This needs three clocks. With two, nobody can tell which one is wrong, and both members only
+log the difference.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from raftkv.group.clocks import NEAR_MS, SAMPLES, Clocks
-from raftkv.group.part import Group, Handlers, Part, Tick
+from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.raft.state import Role
 from raftkv.wire.peer import Health
 
@@ -53,7 +53,7 @@ class WrongClock(msgspec.Struct, frozen=True):
 class HealthExchange(Part):
     """`tell` is called with a wrong clock: once, and again when this member hands over because of it."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: ReplicaContext) -> None:
         super().__init__(group)
         self.clocks = Clocks(group.node.id)
         self.tell: Callable[[WrongClock], None] = lambda wrong: None  # noqa: ARG005
@@ -77,8 +77,8 @@ class HealthExchange(Part):
     # ---- dates
 
     def on_date(self, now_ms: int, date_ms: int) -> None:
-        """This member's clock showed the date `date_ms` (Unix time), and right after that the monotonic clock showed
-        `now_ms`. Call this before any link is up, and then with each tick."""
+        """This member's clock showed the wall-clock time `date_ms` (Unix time), and right after that the monotonic
+        clock showed `now_ms`. Call this before any link is up, and then with each tick."""
         self.clocks.on_date(self._node.id, date_ms - now_ms)
 
     def on_lead(self) -> None:

@@ -4,7 +4,7 @@ add another until the first is applied."""
 
 from __future__ import annotations
 
-from raftkv.group.part import Applied, Group, Part, Tick
+from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.parts.effects import Effects
 from raftkv.group.proposer import Proposer
 from raftkv.group.system.machine import SET_SESSION_KEY
@@ -12,7 +12,7 @@ from raftkv.group.system.sessions import SESSION_KEY_BYTES
 
 
 class Housekeeping(Part):
-    def __init__(self, group: Group, proposer: Proposer, effects: Effects) -> None:
+    def __init__(self, group: ReplicaContext, proposer: Proposer, effects: Effects) -> None:
         super().__init__(group)
         self._proposer = proposer
         self._effects = effects
@@ -31,7 +31,7 @@ class Housekeeping(Part):
     def on_tick(self, tick: Tick) -> None:
         self.wake()
 
-    def step(self) -> bool:
+    def poll(self) -> bool:
         group, state = self.group, self.group.state
         if group.may_propose and state.applied >= self._index:
             is_new = not state.time.applied_ms  # every entry with commands has a time

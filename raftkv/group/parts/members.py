@@ -1,4 +1,4 @@
-"""Commands of operators that change the members or the leader. The leader carries them out, and answers when they are
+"""Commands of operators that change the members or the leader. The leader executes them, and answers when they are
 done.
 
 Such a command is a request of kind ADMIN. Another member sends it to the leader like a write. It names a *state to be
@@ -12,7 +12,7 @@ reached* ("member 4 is a voter"). So repeating it is harmless, also when its lea
     RAFT.TRANSFER_LEADER [4]            4 leads, or the voter that lacks least
 
 Each turn looks at every waiting command. If its state is reached and committed, the command is answered. If not, and no
-change is under way, the change is proposed. So several commands are carried out one after another.
+change is in progress, the change is proposed. So several commands are executed one after another.
 
 Followers also ask this way how far the members are, for WAIT (`request.MATCHES`).
 """
@@ -27,7 +27,7 @@ import msgspec
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.errors import InvalidMembership, LastServer, NotDone, RaftkvError, UnstableLeader, YourFault
-from raftkv.group.part import Applied, Group, Part, Tick
+from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.request import CHANGE_UNKNOWN, LEADERSHIP_LOST, MATCHES, Request
 from raftkv.group.system.commands import SYNTAX
 from raftkv.raft.membership import Membership, are_enough, voter_sets_of
@@ -68,7 +68,7 @@ class _MembershipChange(msgspec.Struct, eq=False):
 
 
 class Members(Part):
-    def __init__(self, group: Group, snapshot_offset: Callable[[int], int]) -> None:
+    def __init__(self, group: ReplicaContext, snapshot_offset: Callable[[int], int]) -> None:
         """`snapshot_offset` tells how many bytes of a snapshot a member has got."""
         super().__init__(group)
         self._patience_ms = group.settings.joining_patience_ms
@@ -91,7 +91,7 @@ class Members(Part):
         if self.changes:
             self.wake()
 
-    def step(self) -> bool:
+    def poll(self) -> bool:
         """Answer the commands that are done, and propose what is missing."""
         node = self.group.node
         changes, self.changes = self.changes, []
@@ -171,7 +171,7 @@ class Members(Part):
 
     def on_tick(self, tick: Tick) -> None:
         """Answer late commands that have not begun, for instance because this leader has no quorum.
-        They are certainly not carried out."""
+        They are certainly not executed."""
         late = [each for each in self.changes if not each.begun and each.request.since_ms < tick.timed_out_ms]
         self.changes = [each for each in self.changes if each not in late]
         for each in late:
@@ -231,20 +231,20 @@ def _answer(request: Request, reply: Reply) -> None:
 def _parse(request: Request) -> _MembershipChange | Error:
     if len(request.commands) != 1 or not request.commands[0]:
         return SYNTAX  # of no member of ours, which sends each alone
-    [[name, *words]] = request.commands
-    if name == MATCHES and not words:
+    [[name, *args]] = request.commands
+    if name == MATCHES and not args:
         return _MembershipChange(request)
     name = name.lower()
     if name == b"raft.transfer_leader":
-        target = _member_id(words[0]) if words else None
-        return BAD_ID if words and target is None else _MembershipChange(request, target=target)
-    action = words[0].lower() if words else b""
-    member_id = _member_id(words[1]) if len(words) > 1 else None
+        target = _member_id(args[0]) if args else None
+        return BAD_ID if args and target is None else _MembershipChange(request, target=target)
+    action = args[0].lower() if args else b""
+    member_id = _member_id(args[1]) if len(args) > 1 else None
     if member_id is None:
-        return BAD_ID if len(words) > 1 else SYNTAX
+        return BAD_ID if len(args) > 1 else SYNTAX
     if action == b"add":
-        return _parse_add(request, member_id, words[2:])
-    if len(words) != 2 or action not in _CHANGES:
+        return _parse_add(request, member_id, args[2:])
+    if len(args) != 2 or action not in _CHANGES:
         return SYNTAX
     goal, is_reached = _CHANGES[action]
     return _MembershipChange(
@@ -255,11 +255,11 @@ def _parse(request: Request) -> _MembershipChange | Error:
     )
 
 
-def _parse_add(request: Request, member_id: int, words: list[bytes]) -> _MembershipChange | Error:
-    as_learner = [word.lower() for word in words[1:]] == [b"learner"]
-    if not words or (len(words) > 1 and not as_learner):
+def _parse_add(request: Request, member_id: int, args: list[bytes]) -> _MembershipChange | Error:
+    as_learner = [arg.lower() for arg in args[1:]] == [b"learner"]
+    if not args or (len(args) > 1 and not as_learner):
         return SYNTAX
-    address = words[0].decode(errors="replace")
+    address = args[0].decode(errors="replace")
     try:
         split_address(address)
     except ValueError:
@@ -286,8 +286,8 @@ def _parse_add(request: Request, member_id: int, words: list[bytes]) -> _Members
     return _MembershipChange(request, goal, is_reached, member_id=member_id, address=address)
 
 
-def _member_id(word: bytes) -> int | None:
-    number = parse_integer(word)
+def _member_id(arg: bytes) -> int | None:
+    number = parse_integer(arg)
     return number if number is not None and 1 <= number <= ID_MAX else None
 
 

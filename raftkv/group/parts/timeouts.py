@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.group.part import Group, Part, Tick
+from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.reads import FollowerReads, LeaderReads
 from raftkv.group.request import NO_LEADER, NO_QUORUM, Request
 from raftkv.raft.state import Role
 
-DEAF_MS_MIN: Final = 300
+STALL_MS_MIN: Final = 300
 """After this time without a tick, the answers to waiting requests may still lie in the sockets."""
 
 EXCUSED_MS: Final = 1000
@@ -30,7 +30,7 @@ HELD_MS_MAX: Final = 1000
 
 
 class Timeouts(Part):
-    def __init__(self, group: Group, reads: LeaderReads, follower_reads: FollowerReads) -> None:
+    def __init__(self, group: ReplicaContext, reads: LeaderReads, follower_reads: FollowerReads) -> None:
         super().__init__(group)
         now_ms = group.node.now_ms
         self.short_ms = now_ms - SHORT_LATELY_MS
@@ -42,31 +42,31 @@ class Timeouts(Part):
         self._reads = reads
         self._follower_reads = follower_reads
         self._ticked_ms = self._excused_until_ms = now_ms
-        self._deaf_ms = self._leader_busy_ms = self._leader_busy_until_ms = 0
+        self._stalled_ms = self._leader_busy_ms = self._leader_busy_until_ms = 0
 
     @property
     def patience_ms(self) -> int:
         """How long a request may be tried again and again."""
-        return self._deaf_ms + self.group.settings.no_leader_wait_ms + self.group.settings.request_timeout_ms
+        return self._stalled_ms + self.group.settings.no_leader_wait_ms + self.group.settings.request_timeout_ms
 
     def waited_until(self, now_ms: int) -> int:
         """Return the time now, minus the time that does not count. Call this once for each tick."""
         node = self.group.node
         pause_ms, self._ticked_ms = now_ms - self._ticked_ms, now_ms
         is_excused = now_ms <= self._excused_until_ms
-        if pause_ms >= DEAF_MS_MIN:
-            self._deaf_ms = pause_ms
+        if pause_ms >= STALL_MS_MIN:
+            self._stalled_ms = pause_ms
             if not is_excused:
                 self._excused_until_ms = now_ms + EXCUSED_MS
-                node.on_deaf(now_ms)
+                node.on_stalled(now_ms)
         elif not is_excused:
-            self._deaf_ms = 0
+            self._stalled_ms = 0
         busy_ms = node.leader_busy_ms
-        if busy_ms >= DEAF_MS_MIN:
+        if busy_ms >= STALL_MS_MIN:
             self._leader_busy_ms, self._leader_busy_until_ms = busy_ms, now_ms + EXCUSED_MS
         elif now_ms > self._leader_busy_until_ms:
             self._leader_busy_ms = 0
-        return now_ms - max(self._deaf_ms, self._leader_busy_ms)
+        return now_ms - max(self._stalled_ms, self._leader_busy_ms)
 
     def on_tick(self, tick: Tick) -> None:
         """Refuse late requests that are neither in the log nor on their way to another member."""

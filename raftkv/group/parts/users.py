@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 
 from raftkv.group.events import SettingsChanged
-from raftkv.group.part import Applied, Group, Handlers, Part
+from raftkv.group.part import Applied, Handlers, Part, ReplicaContext
 from raftkv.group.parts.timeouts import Timeouts
 from raftkv.group.request import NO_QUORUM, RIGHTS_CHANGED, Request, apart, by_age
 from raftkv.wire.peer import UsersKnown
 
 
-class Users(Part):
-    def __init__(self, group: Group, timeouts: Timeouts) -> None:
+class UserChanges(Part):
+    def __init__(self, group: ReplicaContext, timeouts: Timeouts) -> None:
         super().__init__(group)
         self.is_still_allowed: Callable[[Request], bool] = lambda _: True
         """Whether the clients of a request that has waited may still send its commands."""
@@ -69,7 +69,7 @@ class Users(Part):
         self.try_again(self._timeouts.take_older_than(self.group.node.now_ms + 1))
 
     def try_again(self, requests: list[Request]) -> None:
-        """These requests were certainly not carried out."""
+        """These requests were certainly not executed."""
         self.group.ask_turn()
         late, requests = by_age(requests, self.group.node.now_ms - self._timeouts.patience_ms)
         for request in late:

@@ -1,7 +1,7 @@
 """Work with snapshot files, which may take long. The replica only describes it, and the program that drives the replica
 does it.
 
-A job leaves with a turn (`Turn.jobs`). One thread carries out all jobs, one after another in this order. Then
+A job leaves with a turn (`Turn.jobs`). One thread executes all jobs, one after another in this order. Then
 `job.then(result)` is called, or `job.failed(error)` with an OSError or StorageCorrupt. Both calls happen in the
 replica's own thread. A failed job harms only its snapshot: the log is complete without one.
 """
@@ -25,7 +25,7 @@ class Job(msgspec.Struct, eq=False):
     then: Callable[[Any], object]
     failed: Callable[[Exception], object]
 
-    def carry_out(self) -> tuple[Any, Exception | None]:
+    def execute(self) -> tuple[Any, Exception | None]:
         """Called in the job thread. Returns the result, or the error to report. Any other exception is a bug."""
         try:
             return self.run(), None

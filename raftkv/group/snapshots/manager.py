@@ -18,7 +18,7 @@ from typing import Final
 
 from raftkv.errors import Fatal, StorageCorrupt, Unsupported
 from raftkv.group.events import KeysChanged
-from raftkv.group.part import Group, Part, Tick
+from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.group.snapshots.receiver import SnapshotReceiver
 from raftkv.group.snapshots.sender import SnapshotSender
@@ -35,7 +35,7 @@ ENTRY_BYTES: Final = 100
 
 
 class Snapshots(Part):
-    def __init__(self, group: Group, store: SnapshotStore, cluster_id: str) -> None:
+    def __init__(self, group: ReplicaContext, store: SnapshotStore, cluster_id: str) -> None:
         super().__init__(group)
         settings = group.settings.snapshots
         self.end_other_walk: Callable[[], None] | None = None
@@ -58,8 +58,8 @@ class Snapshots(Part):
 
         self.newest: SnapshotInfo | None = next(iter(store.list()), None)
         if len(store.list()) > settings.keep:
-            # The last life ended before it had removed old snapshots. If this happened again and again, they would fill
-            # the disk.
+            # The last incarnation ended before it had removed old snapshots. If this happened again and again, they
+            # would fill the disk.
             self.taker.prune()
         self.taken = 0
         """How many snapshots this member has taken since its start."""
@@ -80,7 +80,7 @@ class Snapshots(Part):
     @property
     def is_taking(self) -> bool:
         """Whether a snapshot is being taken now."""
-        return self.taker.under_way is not None
+        return self.taker.in_flight is not None
 
     @property
     def last_failed(self) -> bool:
@@ -108,9 +108,9 @@ class Snapshots(Part):
             self.wake()
         self._cut_log()
 
-    def step(self) -> bool:
+    def poll(self) -> bool:
         taker = self.taker
-        return bool(self.is_due or taker.under_way or taker.wanted or self.sender.transfers or self.receiver.reception)
+        return bool(self.is_due or taker.in_flight or taker.wanted or self.sender.transfers or self.receiver.reception)
 
     def work(self) -> bool:
         """Make one slice of the snapshot that is being taken, or begin one that is due."""
@@ -137,7 +137,7 @@ class Snapshots(Part):
     def request(self, applied: int) -> int:
         """Have a snapshot taken that contains entry `applied`. Returns a number for `outcome_of`."""
         self._requested += 1
-        if self.newest is not None and self.newest.meta.index >= applied and not self.taker.under_way:
+        if self.newest is not None and self.newest.meta.index >= applied and not self.taker.in_flight:
             self._served, self._outcome = self._requested, self.newest.meta.index
         else:
             self.taker.wanted = True
@@ -217,7 +217,7 @@ class Snapshots(Part):
             return  # the log has come that far by itself
         self.newest = info
         self._covered = self._covered_before = (meta.index, group.state.applied_bytes)
-        if self.taker.under_way:
+        if self.taker.in_flight:
             self._served, self._outcome = self._serving, meta.index
         self.taker.abandon()
         if self.end_other_walk is not None:
@@ -251,7 +251,7 @@ class Snapshots(Part):
     def _on_damaged(self, error: StorageCorrupt) -> None:
         """A snapshot that somebody needs is damaged. The state in memory is sound, so take another one."""
         self._report("reading a snapshot", error)
-        if self.taker.under_way is None:
+        if self.taker.in_flight is None:
             self.replace_all()
 
     # ---- the rest
@@ -263,7 +263,7 @@ class Snapshots(Part):
         return jobs
 
     def on_job_done(self, job: Job, result: object, error: Exception | None = None) -> None:
-        """A job of `Turn.jobs` was carried out, or has raised an OSError or StorageCorrupt."""
+        """A job of `Turn.jobs` was executed, or has raised an OSError or StorageCorrupt."""
         self.wake()
         if error is None:
             job.then(result)

@@ -56,7 +56,7 @@ class SnapshotTaker:
     ) -> None:
         self.jobs: list[Job] = []
         self.wanted = False
-        """Whether somebody has asked for a snapshot. It is taken as soon as no other is under way."""
+        """Whether somebody has asked for a snapshot. It is taken as soon as no other is in flight."""
 
         self.replaces_all = False
         """Whether the next snapshot replaces all others, because one of them is damaged."""
@@ -66,7 +66,7 @@ class SnapshotTaker:
         self._keep = keep
         self._tell_taken = on_taken
         self._tell_failed = on_failed
-        self.under_way: _Take | None = None
+        self.in_flight: _Take | None = None
         """The snapshot that is being taken."""
 
         self._retry_at_ms = 0
@@ -74,28 +74,29 @@ class SnapshotTaker:
 
     def may_begin(self, now_ms: int) -> bool:
         self._now_ms = now_ms
-        return self.under_way is None and (self.wanted or now_ms >= self._retry_at_ms)
+        return self.in_flight is None and (self.wanted or now_ms >= self._retry_at_ms)
 
     def begin(self, meta: SnapshotMeta, slices: Slices) -> None:
         self.wanted = False
-        self.under_way = _Take(self.jobs, lambda: self._store.create(meta), self.fail, slices)
+        self.in_flight = _Take(self.jobs, lambda: self._store.create(meta), self.fail, slices)
 
     @property
     def has_more(self) -> bool:
-        """Whether `step` would do something now."""
-        take = self.under_way
+        """Whether `poll` would do something now."""
+        take = self.in_flight
         return take is not None and not take.made_all and sum(take.unwritten) < UNWRITTEN_BYTES_MAX
 
     def step(self) -> None:
         """Make one more slice. Call this only if `has_more`."""
-        take = self.under_way
+        take = self.in_flight
         assert take is not None
         try:
             part = next(take.slices, None)
         except (Fatal, MemoryError):
             raise
         except Exception as error:
-            # This is a bug of the machine. If it ended the member, the snapshot would be due again in the next life.
+            # This is a bug of the machine. If it ended the member, the snapshot would be due again in the next
+            # incarnation.
             self.fail(error)
             return
         if part is None:
@@ -119,8 +120,8 @@ class SnapshotTaker:
 
     def abandon(self) -> None:
         """Give up, because another snapshot has made this one useless."""
-        if self.under_way is not None:
-            self.under_way.abandon()
+        if self.in_flight is not None:
+            self.in_flight.abandon()
             self._end()
 
     def fail(self, error: Exception) -> None:
@@ -131,7 +132,7 @@ class SnapshotTaker:
         self._tell_failed(error)
 
     def _end(self) -> None:
-        take, self.under_way = self.under_way, None
+        take, self.in_flight = self.in_flight, None
         assert take is not None
         take.end()
         close = getattr(take.slices, "close", None)

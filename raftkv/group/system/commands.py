@@ -12,13 +12,13 @@ from typing import Any, Final
 from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
-from raftkv.commands.rows import Rows
+from raftkv.commands.specs import Specs
 from raftkv.group.system.sessions import NEW, no_session
 from raftkv.group.system.state import SystemState
-from raftkv.machine.interface import PUT_OFF, Context
+from raftkv.machine.interface import DEFERRED, Context
 from raftkv.machine.internal_commands import as_sent
 
-command: Final = Rows("server", in_transaction="refused", is_system=True)
+command: Final = Specs("server", in_transaction="refused", is_system=True)
 
 NOT_A_SESSION: Final = Error("ERR the session must be a number, as RAFT.SESSION OPEN has returned it")
 NOT_A_SEQ: Final = Error("ERR seq must be a number from 1 to 9223372036854775807")
@@ -50,14 +50,14 @@ def once_refusal(argv: list[bytes], machine_commands: Mapping[bytes, Command], *
     if number(argv[2]) is None:
         return NOT_A_SEQ
     inner = as_sent(inner_of(argv)) if may_be_limited else inner_of(argv)
-    row = machine_commands.get(inner[0].lower())
-    if row is None:
+    spec = machine_commands.get(inner[0].lower())
+    if spec is None:
         return unknown_command(inner)
-    if not row.takes(len(inner)):
-        return wrong_arity(row.name)
-    if row.kind is not Kind.WRITE:
+    if not spec.takes(len(inner)):
+        return wrong_arity(spec.name)
+    if spec.kind is not Kind.WRITE:
         # A read can safely be repeated without RAFT.ONCE, and its reply would take the room of replies to writes.
-        return Error(f"ERR '{row.name}' does not write: RAFT.ONCE is for writes, send it by itself")
+        return Error(f"ERR '{spec.name}' does not write: RAFT.ONCE is for writes, send it by itself")
     return None
 
 
@@ -77,7 +77,7 @@ def once(system: SystemState, context: Context, position: int, argv: list[bytes]
     # Every member needs the reply, because it is kept, and so is part of the state.
     part = context.part(position, position + 1, session=session_id, wants_replies=True)
     [reply] = system.machine.handle_write(part, [inner_of(argv)])
-    return reply if reply is PUT_OFF else system.sessions.keep(session, seq, reply)
+    return reply if reply is DEFERRED else system.sessions.keep(session, seq, reply)
 
 
 # ---- RAFT.SESSION
@@ -92,11 +92,11 @@ def session_refusal(argv: list[bytes]) -> Error | None:
 def _meant(argv: list[bytes]) -> Command | Error:
     if len(argv) < 2:
         return wrong_arity("raft.session")
-    row = _SESSION.chosen(argv)
-    if isinstance(row, Error):
-        return row
-    refusal = _open_refusal(argv) if row.handler is _open else _session_id_refusal(argv)
-    return refusal or row
+    spec = _SESSION.chosen(argv)
+    if isinstance(spec, Error):
+        return spec
+    refusal = _open_refusal(argv) if spec.handler is _open else _session_id_refusal(argv)
+    return refusal or spec
 
 
 def _open_refusal(argv: list[bytes]) -> Error | None:
@@ -118,7 +118,7 @@ def session(system: SystemState, context: Context, position: int, argv: list[byt
 
 
 def opens_session(argv: list[bytes]) -> bool:
-    return [word.lower() for word in argv[:2]] == [b"raft.session", b"open"]
+    return [arg.lower() for arg in argv[:2]] == [b"raft.session", b"open"]
 
 
 def close_command(session_id: int) -> list[bytes]:
@@ -159,7 +159,9 @@ def _info(system: SystemState, context: Context, position: int, argv: list[bytes
     }
 
 
-command("raft.session", -2, "write fast", subcommands=tuple(row for row in command.rows if "|" in row.name))(session)
-_SESSION: Final = command.rows[-1]
-ROWS: Final = tuple(row for row in command.rows if "|" not in row.name)
-SYSTEM_COMMANDS: Final[Mapping[bytes, Command]] = command_table(ROWS)
+command("raft.session", -2, "write fast", subcommands=tuple(spec for spec in command.specs if "|" in spec.name))(
+    session
+)
+_SESSION: Final = command.specs[-1]
+SPECS: Final = tuple(spec for spec in command.specs if "|" not in spec.name)
+SYSTEM_COMMANDS: Final[Mapping[bytes, Command]] = command_table(SPECS)

@@ -1,4 +1,4 @@
-"""The system machine: carries out the commands that change raftkv's own replicated state (`state.py`).
+"""The system machine: executes the commands that change raftkv's own replicated state (`state.py`).
 
 These commands are called RAFT.*. They travel in the same batches as the commands of the state machine, so they keep
 their place among them, and need no way of their own through the group. A batch that has any (`Batch.system`) is cut
@@ -20,8 +20,8 @@ ACL.
                            of a cluster that has begun anew (`SystemState.history`)
     RAFT.SETTINGS k v ...  new values of settings that all members share
     RAFT.USERS ...         new rules for users (`users.py`)
-    RAFT.MARK              the members compare their states as of this entry (`parts/comparison.py`)
-    RAFT.EFFECTS id ...    these durable effects were carried out, and leave the outbox (`parts/effects.py`)
+    RAFT.MARK              the members compare their states as of this entry (`parts/consistency_check.py`)
+    RAFT.EFFECTS id ...    these durable effects were executed, and leave the outbox (`parts/effects.py`)
     (an empty batch)       time has passed: expired sessions go
 
 Rules for handlers: the result depends on the log alone, and time is the time of the entry. Every argv gets a reply.
@@ -42,7 +42,7 @@ from raftkv.group.system.commands import SYSTEM_COMMANDS, inner_of, once_refusal
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.group.system.users import users_refusal
-from raftkv.machine.interface import PUT_OFF, Context, StateMachine, Waiter, waiting_of
+from raftkv.machine.interface import DEFERRED, Context, StateMachine, Waiter, waiting_of
 from raftkv.machine.internal_commands import SETTINGS, USERS
 
 Handler = Callable[[Context, int, list[bytes]], Reply]
@@ -61,15 +61,15 @@ entry."""
 
 
 class SystemMachine(SystemState):
-    """Carries out raftkv's own commands, and hands all others to the state machine."""
+    """Executes raftkv's own commands, and hands all others to the state machine."""
 
     def __init__(self, machine: StateMachine) -> None:
         super().__init__(machine)
         self.commands: Mapping[bytes, Command] = SYSTEM_COMMANDS
-        """The commands that clients may send: name in lower and in upper case -> row. All are of kind WRITE."""
+        """The commands that clients may send: name in lower and in upper case -> spec. All are of kind WRITE."""
 
         self._handlers: dict[bytes, Handler] = {
-            row.name.encode(): partial(row.handler, self) for row in SYSTEM_COMMANDS.values()
+            spec.name.encode(): partial(spec.handler, self) for spec in SYSTEM_COMMANDS.values()
         }
         self._handlers[SET_VERSION.lower()] = self._set_version
         self._handlers[SET_LIMITS.lower()] = self._set_limits
@@ -79,7 +79,7 @@ class SystemMachine(SystemState):
         self._handlers[EFFECTS_DONE.lower()] = self._effects_done
         self._handlers[MARK.lower()] = self._mark
         self.is_marked = False
-        """Whether an entry with a RAFT.MARK was carried out. Whoever reads this sets it back. Not part of the state."""
+        """Whether an entry with a RAFT.MARK was executed. Whoever reads this sets it back. Not part of the state."""
 
     # ---- the leader, before the log
 
@@ -88,8 +88,8 @@ class SystemMachine(SystemState):
 
     def only_reads(self, argv: list[bytes]) -> bool:
         """Whether `argv` is a command of the state machine that changes nothing, although it may stand among writes."""
-        row = self.machine.commands.get(argv[0].lower()) if argv else None
-        return row is not None and row.kind is not Kind.WRITE
+        spec = self.machine.commands.get(argv[0].lower()) if argv else None
+        return spec is not None and spec.kind is not Kind.WRITE
 
     def may_grow(self, argv: list[bytes]) -> bool:
         """Whether `argv` is a command of the state machine that may take more memory."""
@@ -136,7 +136,7 @@ class SystemMachine(SystemState):
         return waiting_of(self.machine).can_serve(waiter)
 
     def _answer_repeats(self, context: Context) -> list[Waiter]:
-        """Answer the waiting clients whose numbered command was carried out before, or whose session has ended. Return
+        """Answer the waiting clients whose numbered command was executed before, or whose session has expired. Return
         the clients that the state machine may serve. No two of them have the same number."""
         numbers = set()
         waiters = []
@@ -171,7 +171,7 @@ class SystemMachine(SystemState):
 
         limits: the leader's settings for sessions.
         version: the lowest version of all members' state machines.
-        effects_done: durable effects that were carried out.
+        effects_done: durable effects that were executed.
         """
         commands = []
         if effects_done:
@@ -187,7 +187,7 @@ class SystemMachine(SystemState):
     # ---- every member, in log order
 
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
-        """Carry out a committed batch that has commands for the system machine. Raises MachineTooOld."""
+        """Execute a committed batch that has commands for the system machine. Raises MachineTooOld."""
         self.sessions.expire(context.time_ms)
         waiters = context.waiters
         if waiters:
@@ -201,8 +201,8 @@ class SystemMachine(SystemState):
                 if first < position:
                     replies += self.machine.handle_write(context.part(first, position), commands[first:position])
                 first = position + 1
-                is_put_off = bool(replies) and replies[-1] is PUT_OFF
-                replies.append(PUT_OFF if is_put_off else self._carry_out(handler, context, position, argv))
+                is_deferred = bool(replies) and replies[-1] is DEFERRED
+                replies.append(DEFERRED if is_deferred else self._execute(handler, context, position, argv))
         # This call is needed even if no commands are left, because an entry tells the state machine the time.
         replies += self.machine.handle_write(context.part(first, len(commands)), commands[first:])
         if waiters:
@@ -211,7 +211,7 @@ class SystemMachine(SystemState):
             self._answer_repeats(context)
         return replies
 
-    def _carry_out(self, handler: Handler, context: Context, position: int, argv: list[bytes]) -> Reply:
+    def _execute(self, handler: Handler, context: Context, position: int, argv: list[bytes]) -> Reply:
         try:
             return handler(context, position, argv)
         except Exception as error:
@@ -236,8 +236,8 @@ class SystemMachine(SystemState):
     def _change_settings(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         """Returns the index of the entry. A member that has applied this entry knows the new values."""
         if argv[1:]:
-            words = [word.decode(errors="replace") for word in argv[1:]]  # a snapshot could not hold anything else
-            changed = {**self.settings, **dict(zip(words[::2], words[1::2], strict=False))}
+            args = [arg.decode(errors="replace") for arg in argv[1:]]  # a snapshot could not hold anything else
+            changed = {**self.settings, **dict(zip(args[::2], args[1::2], strict=False))}
             # The names are sorted, so that equal settings have equal digests.
             self.settings = dict(sorted(changed.items()))
             self.settings_time_ms = context.time_ms

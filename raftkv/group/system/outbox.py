@@ -1,4 +1,4 @@
-"""The outbox: durable effects that were perhaps not carried out yet. A part of the replicated state; see
+"""The outbox: durable effects that were perhaps not executed yet. A part of the replicated state; see
 `group/parts/effects.py`."""
 
 from __future__ import annotations

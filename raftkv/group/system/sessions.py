@@ -1,7 +1,7 @@
 """Exactly-once sessions: which numbered commands of a client were applied, and their replies.
 
 A session lives for a certain time, which each of its commands renews. Its client numbers its commands. As long as it
-does not know whether a command was carried out, it repeats the command with the same number. For each number (*seq*)
+does not know whether a command was executed, it repeats the command with the same number. For each number (*seq*)
 that arrives, there are these cases:
 
     its reply is kept                 the same reply again; nothing is applied
@@ -22,7 +22,7 @@ moment the number is remembered. It stays remembered until it is forgotten, and 
 id. All of this is in the log's order and in snapshots. So it holds on every member, across failovers and restarts.
 
 **Why a client gets its reply.** A number is forgotten only after `replies_max` higher ones. A client that never has
-more commands than that under way therefore always gets the reply.
+more commands than that in flight therefore always gets the reply.
 
 **Why nobody uses the session of another client.** Nobody can guess its id. All members make the same ids from a counter
 and a secret key (docs/decisions/0034-secret-session-numbers.md).
@@ -225,7 +225,7 @@ class Sessions:
 
     def giving_way(self, count: int, now_ms: int, waiting: Container[int]) -> list[int]:
         """Return up to `count` sessions that may end to make room for new ones. First, these are sessions that have
-        carried out nothing yet. Then come those that nobody has used for `ttl_ms`, the time that a session usually
+        executed nothing yet. Then come those that nobody has used for `ttl_ms`, the time that a session usually
         lives. `waiting`: the sessions of clients that wait. They stay open."""
         idle_since_ms = now_ms - self.limits.ttl_ms
         found = []
@@ -314,7 +314,7 @@ class Sessions:
         return walk
 
     def _keep_for_walks(self, session_id: int, session: Session) -> None:
-        """The session is about to change, or to be removed. Keep its present content for the walks under way."""
+        """The session is about to change, or to be removed. Keep its present content for the walks in progress."""
         for walk in self._walks:
             walk.keep(session_id, session)
 

@@ -13,7 +13,7 @@ import msgspec
 from raftkv.errors import MachineTooOld
 from raftkv.group.system.outbox import Outbox
 from raftkv.group.system.sessions import Session, SessionLimits, Sessions
-from raftkv.group.system.users import Users
+from raftkv.group.system.users import UserTable
 from raftkv.machine.digests import part_hash
 from raftkv.machine.interface import Effect, StateMachine
 
@@ -32,7 +32,7 @@ class _Head(msgspec.Struct, array_like=True):
     """The number of users in the next slices."""
 
     users_index: int = 0
-    """See `Users.index`."""
+    """See `UserTable.index`."""
 
     session_key: bytes = b""
 
@@ -60,7 +60,7 @@ class SystemState:
         """The time of the entry that last changed `settings`. 0 after a snapshot was restored. Not part of the state.
         """
 
-        self.users = Users()
+        self.users = UserTable()
         self.sessions = Sessions()
         self.outbox = Outbox()
 

@@ -1,6 +1,6 @@
-"""The users of the cluster, as a part of the replicated state. `users/rules.py` has the meaning of their texts.
+"""The users of the cluster, as a part of the replicated state. `acl/rules.py` has the meaning of their texts.
 
-The member that a client asks for a change (`clients/commands/acl.py`) reads the rules, hashes the passwords, and
+The member that a client asks for a change (`frontend/handlers/acl.py`) reads the rules, hashes the passwords, and
 puts the whole new text of the user into the log::
 
     RAFT.USERS <index> CHANGE <name> <text> ...     an empty text deletes the user
@@ -18,10 +18,10 @@ from typing import Final
 
 import msgspec
 
+from raftkv.acl.rules import DEFAULT_USER, NAME_BYTES_MAX, TEXT_BYTES_MAX, BadRule, Unclosed, default_user, user_of
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
 from raftkv.machine.internal_commands import CHANGED_MEANWHILE
-from raftkv.users.rules import DEFAULT_USER, NAME_BYTES_MAX, TEXT_BYTES_MAX, BadRule, Unclosed, default_user, user_of
 
 USERS_MAX: Final = 10_000
 BYTES_MAX: Final = 8 * 1024 * 1024
@@ -35,7 +35,7 @@ TOO_MANY: Final = Error(
 )
 
 
-class Users:
+class UserTable:
     """index: the entry that has changed the users last.
     texts: name -> text, in the order of the names. Each change makes a new mapping."""
 
@@ -44,7 +44,7 @@ class Users:
         self.texts: Mapping[bytes, bytes] = {}
 
     def change(self, index: int, argv: list[bytes]) -> Reply:
-        """Carry out RAFT.USERS, which stands in the entry `index`. Return this index."""
+        """Execute RAFT.USERS, which stands in the entry `index`. Return this index."""
         if not _is_well_formed(argv):
             return MALFORMED
         if parse_integer(argv[1]) != self.index:

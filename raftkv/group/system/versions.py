@@ -20,7 +20,7 @@ from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import StateMachine
 
 Check = Callable[[Kind, list[bytes]], Error | None]
-"""(kind of the request, a command for the machine) -> why it may not be carried out now. None: it may."""
+"""(kind of the request, a command for the machine) -> why it may not be executed now. None: it may."""
 
 
 class Versions:
@@ -34,8 +34,8 @@ class Versions:
         self._members = members
         self._machine = machine
         self._system_machine = system_machine
-        rows = [each for row in machine.commands.values() for each in (row, *row.subcommands)]
-        self._newest = max((row.new_options[0] if row.new_options else row.version for row in rows), default=1)
+        specs = [each for spec in machine.commands.values() for each in (spec, *spec.subcommands)]
+        self._newest = max((spec.new_options[0] if spec.new_options else spec.version for spec in specs), default=1)
 
     def lowest(self, *, is_new: bool) -> int:
         """The version that all members have, as far as is known. `is_new`: the log has no commands yet."""
@@ -54,16 +54,16 @@ class Versions:
         """Return what finds the commands that another member must not send to this leader. None: it knows all.
 
         A leader with older software takes a newer command for a wrong one, and lets it into the log. Newer members
-        would carry it out, and older ones would not."""
+        would execute it, and older ones would not."""
         version = self.known.get(leader_id, 1)
         return None if version >= self._newest else lambda _kind, argv: self._refusal_above(version, argv)
 
     def _refusal_above(self, version: int, argv: list[bytes]) -> Error | None:
-        row = self._machine.commands.get(argv[0].lower()) if argv else None
-        if row is None or (needed := row.version_for(argv)) <= version:
+        spec = self._machine.commands.get(argv[0].lower()) if argv else None
+        if spec is None or (needed := spec.version_for(argv)) <= version:
             return None
         # Libraries such as phpredis look for the words "unknown command", and then take an older way.
-        what = f"unknown command for now: '{row.name}'" if needed == row.version else f"this form of '{row.name}'"
+        what = f"unknown command for now: '{spec.name}'" if needed == spec.version else f"this form of '{spec.name}'"
         return Error(
             f"ERR {what} needs version {needed} of the machine {self._machine.name!r} on every member, and"
             f" {self._who_lacks(needed)}; it was not carried out"

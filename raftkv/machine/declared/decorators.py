@@ -43,7 +43,7 @@ class EffectMark(msgspec.Struct, frozen=True):
 def write(
     function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
 ) -> Any:
-    """Make the method a command that may change the state. It goes through the log, and every member carries it out.
+    """Make the method a command that may change the state. It goes through the log, and every member executes it.
 
     name: the command's name, if it differs from the method's: ``@write(name="lock.acquire")``.
     version: the version of the machine that added this command (see `StateMachine.version`).

@@ -60,7 +60,7 @@ _log = logging.getLogger("raftkv.machine")
 
 
 class _Handler(msgspec.Struct, frozen=True):
-    """How to carry out one command.
+    """How to execute one command.
 
     writes: whether the method may change the state.
     answers_ok: whether the reply is OK because the method returns nothing.
@@ -83,7 +83,7 @@ class Machine(StateMachine):
     """The default is made from the class name: LockService -> lock-service."""
 
     context: Context | ReadContext
-    """The context of the command that is being carried out."""
+    """The context of the command that is being executed."""
 
     time_ms: int
     """Running time of the newest entry, in milliseconds. Use it for everything that ends after a while. For dates there
@@ -119,11 +119,11 @@ class Machine(StateMachine):
                     # member.
                     setattr(cls, attribute, _requesting(attribute, mark, function))
                 continue
-            row, handler = _declared_command(cls, attribute, function, mark)
-            if row.name in owners:
-                raise DeclarationError(f"{cls.__name__}: {owners[row.name]} and {attribute} are both {row.name!r}")
-            owners[row.name] = attribute
-            table = command_table([row])
+            spec, handler = _declared_command(cls, attribute, function, mark)
+            if spec.name in owners:
+                raise DeclarationError(f"{cls.__name__}: {owners[spec.name]} and {attribute} are both {spec.name!r}")
+            owners[spec.name] = attribute
+            table = command_table([spec])
             cls.commands = {**cls.commands, **table}
             cls._handlers |= dict.fromkeys(table, handler)
 
@@ -187,7 +187,7 @@ class Machine(StateMachine):
         put(self, "time_ms", max(self.time_ms, context.time_ms))
         if self._is_time(context):
             put(self, "_position", 0)
-            self._carry_out(_ON_TIME, [])
+            self._execute(_ON_TIME, [])
         replies = []
         for position, argv in enumerate(commands):
             put(self, "_position", position)
@@ -217,9 +217,9 @@ class Machine(StateMachine):
             return wrong_arity(handler.signature.name)
         if reading and handler.writes:
             return Error(f"ERR '{handler.signature.name}' writes and must go through the log")
-        return self._carry_out(handler, argv)
+        return self._execute(handler, argv)
 
-    def _carry_out(self, handler: _Handler, argv: list[bytes]) -> Reply:
+    def _execute(self, handler: _Handler, argv: list[bytes]) -> Reply:
         """Call the handler. If it fails, undo its changes and return an error."""
         undo_log = self._undo_log
         effects_before = len(getattr(self.context, "effects", ()))
@@ -371,7 +371,7 @@ def _as_annotated(function: Callable[..., Any], arguments: tuple[Any, ...]) -> l
 
 
 def _declared_command(cls: type, attribute: str, function: Any, mark: CommandMark) -> tuple[Command, _Handler]:
-    """Return the row and the handler for one decorated method."""
+    """Return the spec and the handler for one decorated method."""
     where = f"{cls.__name__}.{attribute}"
     # With a command `restore`, a restart would not load the snapshot.
     if attribute in vars(Machine) or attribute == "deadline_ms":
@@ -385,7 +385,7 @@ def _declared_command(cls: type, attribute: str, function: Any, mark: CommandMar
         raise DeclarationError(f"{where}: a read must return something: annotate the type of its result")
     writes = mark.kind is Kind.WRITE
     text = (function.__doc__ or "").strip()
-    row = Command(
+    spec = Command(
         name=signature.name,
         arity=signature.arity,
         kind=mark.kind,
@@ -399,7 +399,7 @@ def _declared_command(cls: type, attribute: str, function: Any, mark: CommandMar
         arguments=signature.arguments,
         version=mark.version,
     )
-    return row, _Handler(signature, function, writes, returns_nothing)
+    return spec, _Handler(signature, function, writes, returns_nothing)
 
 
 @as_state_machine.register(Machine)

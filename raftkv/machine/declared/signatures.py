@@ -6,7 +6,7 @@
 - A bytes argument is taken as it is. A str must be UTF-8. An int has 64 bits. An int and a float are spelled as in
   Redis. A bool is 0 or 1.
 - An argument with a default is optional. ``T | None`` means T.
-- ``*rest`` takes all words that follow.
+- ``*rest`` takes all arguments that follow.
 - Keyword-only parameters are options. They follow the other arguments in any order. An option is its name, in upper or
   lower case, and then its value. An option of type bool with the default False is the name alone. A signature cannot
   have both options and ``*rest``, because it would be ambiguous.
@@ -176,24 +176,24 @@ class Signature:
         self.arity = self._least if self._most == self._least else -self._least
 
     def fits(self, length: int) -> bool:
-        """Whether a command line of `length` words, including the name, can be this command."""
+        """Whether a command line of `length` arguments, including the name, can be this command."""
         return length >= self._least and (self._most is None or length <= self._most)
 
     def convert(self, argv: list[bytes]) -> tuple[list[Any], dict[str, Any]]:
         """Return the positional and the keyword arguments for the method. Raises Refused."""
         positional = self._positional
-        arguments = [convert(word) for convert, word in zip(positional, argv[1:], strict=False)]
+        arguments = [convert(arg) for convert, arg in zip(positional, argv[1:], strict=False)]
         rest = argv[1 + len(positional) :]
         if self._rest is not None:
             arguments += map(self._rest, rest)
             return arguments, {}
         return arguments, self._convert_options(rest) if self._options else {}
 
-    def _convert_options(self, words: list[bytes]) -> dict[str, Any]:
+    def _convert_options(self, args: list[bytes]) -> dict[str, Any]:
         given: dict[str, Any] = {}
         at = 0
-        while at < len(words):
-            option = self._options.get(words[at].upper())
+        while at < len(args):
+            option = self._options.get(args[at].upper())
             if option is None or option[0] in given:
                 raise Refused(SYNTAX)
             name, convert = option
@@ -201,9 +201,9 @@ class Signature:
             if convert is None:
                 given[name] = True
                 continue
-            if at == len(words):
+            if at == len(args):
                 raise Refused(SYNTAX)
-            given[name] = convert(words[at])
+            given[name] = convert(args[at])
             at += 1
         if not self._required_options <= given.keys():
             raise Refused(SYNTAX)

@@ -13,7 +13,7 @@ look-up compare times. Which keys are removed depends on deadlines and keys alon
 heap, which differs on a member that was restored from a snapshot.
 
 Fields of hashes end by the same rules. `hashes` finds the next ones (field_expiry.py), an entry removes
-SWEEP_FIELDS_MAX at most, and `overdue` is true if some are left. A key is gone, too, when all its fields have ended.
+SWEEP_FIELDS_MAX at most, and `overdue` is true if some are left. A key is gone, too, when all its fields have expired.
 
 Rules for command handlers:
 
@@ -21,7 +21,7 @@ Rules for command handlers:
 - Only a collection from `fetch` may be changed in place. After the change, call `touch` or `touch_or_remove`. Keep the
   collection in a variable until then: one that nobody refers to may be packed (packed.py).
 - `peek_stored` and `fetch_stored` do not unpack. They are quicker if only existence, type or length matter.
-- A hash from `fetch` may have ended fields. Call `remove_ended` with the fields that the command names.
+- A hash from `fetch` may have expired fields. Call `remove_ended` with the fields that the command names.
 
 Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py), watched keys
 (watches.py), awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
@@ -48,7 +48,7 @@ from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_later, free_some
-from raftkv.redis.engine.limits import CHANGES_IN_STEP, ENTRY_STEPS_MAX, Budget, unlimited
+from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, unlimited
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay
 from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, FirstReads, pack_oldest, packed, unpacked
@@ -56,7 +56,7 @@ from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, NEWEST, PUT_OFF_SINCE
+from raftkv.redis.engine.versions import DEFER_SINCE, NEW_OPTIONS_SINCE, NEWEST
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.expiring_hash import ExpiringHash, LivingHash
 from raftkv.redis.types.hash import Hash
@@ -68,7 +68,7 @@ SWEEP_KEYS_MAX: Final = 1000
 """One entry removes at most this many overdue keys: about a millisecond of work."""
 
 SWEEP_FIELDS_MAX: Final = 1000
-"""The same for ended fields of hashes. A hash whose fields have all ended goes as a whole."""
+"""The same for expired fields of hashes. A hash whose fields have all ended goes as a whole."""
 
 MERGE_KEYS_MAX: Final = 1000
 """One entry merges at most this many changes from overlays into their dicts: less than a millisecond of work."""
@@ -84,7 +84,7 @@ class Keyspace:
     clock_ms: running time now, for replies with a remaining time. It is never below `log_time_ms`.
     date_ahead_ms: date minus running time. It converts dates into deadlines and back.
     is_scripting: whether a script is running that all members run.
-    has_field_deadlines: whether a field has ever had a deadline. Until then, entries do not look for ended fields.
+    has_field_deadlines: whether a field has ever had a deadline. Until then, entries do not look for expired fields.
     is_merging: whether a database has an overlay that may be merged into its dict.
     ready: (number of the database, key) for each awaited key that has got another value (`Database.awaited`), in order.
     tracked: keys whose changes are reported (`Changes.report_changes`), or None. Set it with `track`. It is not a
@@ -92,7 +92,7 @@ class Keyspace:
     notifier: publishes what happens to keys, or None while nobody listens and no stream records it. Set it with
         `notify`. It is not a part of the state.
     stream_setting: which events a stream records. Call `on_stream_setting` when it has changed.
-    entry: the entry that is being carried out, or None while reads are answered.
+    entry: the entry that is being executed, or None while reads are answered.
     budget: how much work the commands may still do.
     entry_budget: the same for the whole entry, also while a transaction or a script has a budget of its own.
     script_keys: (number of the database, key) that the running script has used lately (`costs.counting_small`).
@@ -102,7 +102,7 @@ class Keyspace:
         the state.
     meter: counts what the commands do. It is not a part of the state.
     host: runs scripts. It belongs to the machine and is not a part of the state (redis/scripting/host.py).
-    reading_budget: the same for reads inside an entry. Only the member that sends the reply carries out these reads, so
+    reading_budget: the same for reads inside an entry. Only the member that sends the reply executes these reads, so
         they must not use up what the writes may spend.
     """
 
@@ -175,7 +175,7 @@ class Keyspace:
 
     @property
     def has_new_options(self) -> bool:
-        """Whether the present entry knows the options that came after Redis 7.0. If not, they are wrong words."""
+        """Whether the present entry knows the options that came after Redis 7.0. If not, they are wrong arguments."""
         return not self.is_before(NEW_OPTIONS_SINCE)
 
     def is_before(self, version: int) -> bool:
@@ -187,8 +187,8 @@ class Keyspace:
         """Begin an entry: set the log time, and remove some of the keys and fields whose deadline has passed."""
         if self.entry is None or entry.index != self.entry.index:  # one entry may come in several parts
             self.budget = self.entry_budget = unlimited() if entry.version == 1 else Budget()
-            if entry.version >= PUT_OFF_SINCE:
-                self.budget.put_off_after = ENTRY_STEPS_MAX
+            if entry.version >= DEFER_SINCE:
+                self.budget.defer_after = ENTRY_COST_MAX
             self.reading_budget = Budget()
             self.script_seed = entry.seed
         self.entry = entry
@@ -262,11 +262,11 @@ class Keyspace:
         """Return a lazy reply with one item for each member of `collection` as it is now. `take` gets a frozen copy and
         returns the items. Raises Refused if this is too much work for a read."""
         if is_read:
-            self.spend_on_reply(collection.changes_aside() // CHANGES_IN_STEP)
+            self.spend_on_reply(collection.changes_aside() // CHANGES_PER_UNIT)
         frozen_copy = self.frozen_copy(collection)
         return LazyItems(len(frozen_copy), lambda: take(frozen_copy))
 
-    def spend_on_reply(self, steps: int) -> None:
+    def spend_on_reply(self, units: int) -> None:
         """Count the work for a long reply to a read. Raises Refused.
 
         Only the member that replies does this work, so writes in the same entry do not pay for it. A script pays for
@@ -274,13 +274,13 @@ class Keyspace:
         """
         if not self.is_scripting:
             budget = self.budget if self.entry is None else self.reading_budget
-            budget.spend(steps)
+            budget.spend(units)
 
-    def spend_on_read(self, steps: int) -> None:
+    def spend_on_read(self, units: int) -> None:
         """Like `spend_on_reply`, for work that a script has to pay for, too."""
         if self.is_scripting:
-            self.budget.spend(steps)
-        self.spend_on_reply(steps)
+            self.budget.spend(units)
+        self.spend_on_reply(units)
 
     def _merge_frozen(self) -> None:
         """Merge some of the changes that were kept aside for frozen copies."""
@@ -350,7 +350,7 @@ class Database(Deadlines):
         self.watched = keyspace.watches.tables[number]
         self._first_reads = FirstReads()
         self.awaited: dict[bytes, bool] = {}
-        """Keys that clients wait for. It has keys only while an entry is carried out that may serve these clients
+        """Keys that clients wait for. It has keys only while an entry is executed that may serve these clients
         (serving.py)."""
 
         self._reset()
@@ -604,7 +604,7 @@ class Database(Deadlines):
             self.tell_removed("g", b"del", key)
 
     def is_due(self, key: bytes) -> bool:
-        """Whether the key's deadline has passed in log time, or all its fields have ended."""
+        """Whether the key's deadline has passed in log time, or all its fields have expired."""
         if self._has_expired(key):
             return True
         value = self.values.get(key)
@@ -635,7 +635,7 @@ class Database(Deadlines):
             self.values = Overlay(self.values)
             self.keyspace.is_merging = True
         assert isinstance(self.values, Overlay)
-        self.keyspace.spend_on_reply(self.values.changes_aside() // CHANGES_IN_STEP)
+        self.keyspace.spend_on_reply(self.values.changes_aside() // CHANGES_PER_UNIT)
         names = self.values.frozen_view()
         return LazyItems(len(names), lambda: names)
 
@@ -843,7 +843,7 @@ class Database(Deadlines):
                 self._tell_ended(key, ended)
 
     def sweep_fields(self, budget: int) -> int:
-        """Like `sweep`, for ended fields. The hash with the earliest deadline comes first."""
+        """Like `sweep`, for expired fields. The hash with the earliest deadline comes first."""
         now_ms = self.keyspace.log_time_ms
         while (first := self.hashes.first(self.values)) is not None and first[0] <= now_ms:
             if budget <= 0:
@@ -875,4 +875,4 @@ def _as(value: Stored | None, kind: type[C]) -> C | None:
 
 
 Handler = Callable[[Database, list[bytes]], Reply]
-"""Carries out a command: (database, its words) -> reply."""
+"""Executes a command: (database, its arguments) -> reply."""

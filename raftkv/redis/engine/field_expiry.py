@@ -1,4 +1,4 @@
-"""Finds the hashes of a database whose fields end next.
+"""Finds the hashes of a database whose fields expire next.
 
 A hash knows the deadlines of its fields (types/expiring_hash.py). The database has a heap with one *live* entry for
 each hash that has deadlines: the entry that the hash itself refers to. As for keys, this entry is never later than the

@@ -1,19 +1,19 @@
 """Limits for the work that commands may do. They are the same on every member.
 
-Each member carries out every command of the log, and does so again at each restart. So a command that takes a minute
-stops the whole cluster for a minute, and an endless command stops it for ever. Work is counted in *steps*. A step is
-about a microsecond on an ordinary machine. Steps are computed from the arguments and the sizes of values, and never
-measured. So all members get the same number.
+Each member executes every command of the log, and does so again at each restart. So a command that takes a minute
+stops the whole cluster for a minute, and an endless command stops it for ever. Work is counted in *cost units*. A cost
+unit is about a microsecond on an ordinary machine. Cost units are computed from the arguments and the sizes of values,
+and never measured. So all members get the same number.
 
-A single command may do as much work as its data needs. A SUNIONSTORE of ten million members is carried out, as in
+A single command may do as much work as its data needs. A SUNIONSTORE of ten million members is executed, as in
 Redis. The limits are for work that a client can multiply:
 
-- by arguments: SORT with 40,000 GETs, ZUNIONSTORE with the same key 10,000 times (`REPEATED_STEPS_MAX`);
-- by commands: a transaction of 100,000 SUNIONSTOREs (`TRANSACTION_STEPS_MAX`).
+- by arguments: SORT with 40,000 GETs, ZUNIONSTORE with the same key 10,000 times (`REPEATED_COST_MAX`);
+- by commands: a transaction of 100,000 SUNIONSTOREs (`TRANSACTION_COST_MAX`).
 
 A pipeline of long commands needs no limit. Members cut it into several entries, with the commands of other clients in
-between (`clients/dispatcher.py`). If an entry is much more work than they have expected, the machine puts off its
-last commands (`ENTRY_STEPS_MAX`).
+between (`frontend/dispatcher.py`). If an entry is much more work than they have expected, the machine defers its
+last commands (`ENTRY_COST_MAX`).
 
 costs.py has the cost of each command.
 """
@@ -29,86 +29,88 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
 from raftkv.redis.types.rope import EDIT_BYTES_MAX, GROWTH_PER_BYTE, ROPE_BYTES_MIN, String
 
-REPEATED_STEPS_MAX: Final = 2_000_000
-"""The most steps that one command may do only because its arguments repeat work."""
-TRANSACTION_STEPS_MAX: Final = 2_000_000
-"""The most steps of one transaction."""
-SCRIPT_STEPS_MAX: Final = 1_000_000
-"""The most steps of all commands of one script. The script itself has another limit (`ScriptStore.steps_max`)."""
-BATCH_STEPS_MAX: Final = 16_000_000
-"""The most steps of one read round, and of one log entry that cannot put off commands."""
-ENTRY_STEPS_MAX: Final = 250_000
-"""After this many steps, the other commands of a log entry are put off (`group/put_off.py`)."""
+REPEATED_COST_MAX: Final = 2_000_000
+"""The most cost units that one command may do only because its arguments repeat work."""
+TRANSACTION_COST_MAX: Final = 2_000_000
+"""The most cost units of one transaction."""
+SCRIPT_COST_MAX: Final = 1_000_000
+"""The most cost units of all commands of one script. The script itself has another limit (`ScriptStore.units_max`)."""
+BATCH_COST_MAX: Final = 16_000_000
+"""The most cost units of one read round, and of one log entry that cannot defer commands."""
+ENTRY_COST_MAX: Final = 250_000
+"""After this many cost units, the other commands of a log entry are deferred (`group/deferral.py`)."""
 
-NEW_BYTES_IN_STEP: Final = 256
-"""A command that may need new memory counts one step for this many bytes. This limits memory, not time."""
+NEW_BYTES_PER_UNIT: Final = 256
+"""A command that may need new memory counts one cost unit for this many bytes. This limits memory, not time."""
 
-REFERRED_IN_STEP: Final = 1000
-"""A long reply is made while it is being sent. Until then it refers to the list or sorted set. This takes one step for
-this many members."""
+REFERRED_PER_UNIT: Final = 1000
+"""A long reply is made while it is being sent. Until then it refers to the list or sorted set. This takes one cost unit
+for this many members."""
 
-CHANGES_IN_STEP: Final = 3
-"""Such a reply copies all changes that a hash or a set has kept aside for earlier replies: this many in one step."""
+CHANGES_PER_UNIT: Final = 3
+"""Such a reply copies all changes that a hash or a set has kept aside for earlier replies: this many in one cost
+unit."""
 
-FIELDS_COPIED_IN_STEP: Final = 8
-"""The reply to HGETALL is a copy of the hash. This takes one step for this many fields, most of it for memory."""
+FIELDS_COPIED_PER_UNIT: Final = 8
+"""The reply to HGETALL is a copy of the hash. This takes one cost unit for this many fields, most of it for memory."""
 
 RESTORED_MEMBERS_MAX: Final = 2_000_000
 """A payload may have one member for each four of its bytes, and this many more."""
 
 REPEATED_TOO_OFTEN: Final = Error(
-    f"ERR the arguments repeat too much work: more than {REPEATED_STEPS_MAX} steps; the command was not carried out."
+    f"ERR the arguments repeat too much work: more than {REPEATED_COST_MAX} steps; the command was not carried out."
     " Ask for less at a time, or use fewer options"
 )
 TRANSACTION_TOO_LONG: Final = Error(
-    f"ERR the transaction is too much work: more than {TRANSACTION_STEPS_MAX} steps. Split it into smaller ones"
+    f"ERR the transaction is too much work: more than {TRANSACTION_COST_MAX} steps. Split it into smaller ones"
 )
 COMMAND_TOO_LATE: Final = Error(
     "BUSY the commands that came together with this one were too much work; this one was not carried out, try again"
 )
 
 
-def edit_steps(string: String, end: int, edits: int = 1) -> int:
-    """Return the steps of edits up to byte number `end` of `string`. A few bytes in a command may take up kilobytes of
-    memory.
+def edit_cost(string: String, end: int, edits: int = 1) -> int:
+    """Return the cost units of edits up to byte number `end` of `string`. A few bytes in a command may take up
+    kilobytes of memory.
 
     Only the length of `string` counts. Its type differs between members, and all members must refuse the same commands.
     """
     grown = max(0, end - len(string))
     if max(len(string), end) >= ROPE_BYTES_MIN:
-        return (edits * EDIT_BYTES_MAX + grown // GROWTH_PER_BYTE) // NEW_BYTES_IN_STEP
-    return grown // NEW_BYTES_IN_STEP
+        return (edits * EDIT_BYTES_MAX + grown // GROWTH_PER_BYTE) // NEW_BYTES_PER_UNIT
+    return grown // NEW_BYTES_PER_UNIT
 
 
 class Budget(msgspec.Struct, gc=False):
-    """Counts the steps of commands that are carried out together, and refuses commands beyond `steps_max`. The first
-    command may take as many steps as it needs.
+    """Counts the cost units of commands that are executed together, and refuses commands beyond `units_max`. The first
+    command may take as many cost units as it needs.
 
     refuses_repeated: whether to refuse arguments that repeat too much work.
-    put_off_after: after more steps than this, no further command begins.
+    defer_after: after more cost units than this, no further command begins.
     """
 
-    steps_max: float = BATCH_STEPS_MAX
+    units_max: float = BATCH_COST_MAX
     refuses_repeated: bool = True
-    steps: int = 0
-    put_off_after: float = inf
+    units: int = 0
+    defer_after: float = inf
 
-    def spend(self, steps: int, repeated: int = 0) -> None:
-        """Count the steps of a command. Call this before the work is done. `repeated`: how many of these steps are
-        caused only by the arguments. Raises Refused if they are too many."""
-        if repeated > REPEATED_STEPS_MAX and self.refuses_repeated:
+    def spend(self, units: int, repeated: int = 0) -> None:
+        """Count the cost units of a command. Call this before the work is done. `repeated`: how many of these cost
+        units are caused only by the arguments. Raises Refused if they are too many."""
+        if repeated > REPEATED_COST_MAX and self.refuses_repeated:
             raise Refused(REPEATED_TOO_OFTEN)
-        if self.steps and self.steps + steps > self.steps_max:
+        if self.units and self.units + units > self.units_max:
             raise Refused(COMMAND_TOO_LATE)
-        self.steps += max(0, steps)  # a negative count must not give work back
+        self.units += max(0, units)  # a negative count must not give work back
 
-    def add(self, steps: int, repeated: int = 0) -> None:
-        """Count more steps of a command that has begun. If these are too many, later commands are refused, and not this
-        one: a single command may take as many steps as its data needs. Raises Refused only for too many `repeated`
-        steps, as `spend` does."""
-        if repeated > REPEATED_STEPS_MAX and self.refuses_repeated:
+    def add(self, units: int, repeated: int = 0) -> None:
+        """Count more cost units of a command that has begun. If these are too many, later commands are refused, and not
+        this
+        one: a single command may take as many cost units as its data needs. Raises Refused only for too many `repeated`
+        cost units, as `spend` does."""
+        if repeated > REPEATED_COST_MAX and self.refuses_repeated:
             raise Refused(REPEATED_TOO_OFTEN)
-        self.steps += steps
+        self.units += units
 
     def members_max(self, payload_bytes: int) -> float:
         """Return how many members a payload for RESTORE may have."""
@@ -116,7 +118,7 @@ class Budget(msgspec.Struct, gc=False):
 
     def of_transaction(self) -> Budget:
         """Return a new budget for the commands of one transaction."""
-        return Budget(TRANSACTION_STEPS_MAX) if self.refuses_repeated else unlimited()
+        return Budget(TRANSACTION_COST_MAX) if self.refuses_repeated else unlimited()
 
 
 def unlimited() -> Budget:

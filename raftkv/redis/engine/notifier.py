@@ -42,7 +42,7 @@ class Notifier:
         self._letters = frozenset(flags.replace("A", IN_ALL))
         self.is_heard = bool(flags)
         self.entry: Context | None = None
-        """The entry that is being carried out, or None while reads are answered."""
+        """The entry that is being executed, or None while reads are answered."""
 
         self.unrecorded: list[tuple[bytes, int, bytes]] | None = None
         """Events that the stream of changes has not seen yet: (name, number of the database, key). None: there is no

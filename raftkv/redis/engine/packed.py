@@ -6,8 +6,8 @@ they never do.
 
 Handlers do not see this form. `Database.peek` and `fetch` unpack a value in its place. The collections that were
 unpacked or created last stay so, and each further one packs the oldest. So a key that is used all the time is rarely
-unpacked. The first read of a key gets a copy instead (`FirstReads`). The most frequent commands have twins that work on
-the packed form directly (`compiled_packed.pyx`).
+unpacked. The first read of a key gets a copy instead (`FirstReads`). The most frequent commands have native versions
+that work on the packed form directly (`compiled_packed.pyx`).
 """
 
 from __future__ import annotations

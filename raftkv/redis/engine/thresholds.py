@@ -27,12 +27,12 @@ class Thresholds(msgspec.Struct, array_like=True, frozen=True, gc=False):
     stream_node_max_bytes: int = 4096
 
 
-def changed(thresholds: Thresholds, words: Sequence[bytes]) -> Thresholds | None:
-    """Return the thresholds with the changes of a CONFIGURE command. `words`: its arguments, name and value in turn.
+def changed(thresholds: Thresholds, args: Sequence[bytes]) -> Thresholds | None:
+    """Return the thresholds with the changes of a CONFIGURE command. `args`: its arguments, name and value in turn.
     Return None if they make no sense."""
-    names = [name.decode(errors="replace") for name in words[::2]]
-    values = [parse_integer(value) for value in words[1::2]]
+    names = [name.decode(errors="replace") for name in args[::2]]
+    values = [parse_integer(value) for value in args[1::2]]
     known = all(name in Thresholds.__struct_fields__ for name in names)
-    if len(words) % 2 or not known or any(value is None or value < 0 for value in values):
+    if len(args) % 2 or not known or any(value is None or value < 0 for value in values):
         return None
     return msgspec.structs.replace(thresholds, **dict(zip(names, values, strict=True)))

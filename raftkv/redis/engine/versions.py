@@ -24,8 +24,9 @@ DATABASES_COUNT_SINCE: Final = 11
 COUNTED_STREAMS_SINCE: Final = 11
 """RESTORE counts the entries of a stream itself. Some versions of Redis have written wrong numbers."""
 
-MEASURED_STEPS_SINCE: Final = 11
-"""The steps of a script follow the time that its operations take. Scripts have all of Lua (`Rules.is_complete`)."""
+MEASURED_COST_SINCE: Final = 11
+"""The cost units of a script follow the time that its operations take. Scripts have all of Lua
+(`Rules.is_complete`)."""
 
 DRAWN_PLACES_SINCE: Final = 11
 """SPOP draws a place in the order in which the members were added, also in large sets."""
@@ -33,8 +34,8 @@ DRAWN_PLACES_SINCE: Final = 11
 SMALL_COLLECTIONS_SINCE: Final = 11
 """To go through many small collections counts as work (`costs.counting_small`)."""
 
-PUT_OFF_SINCE: Final = 11
-"""An entry that is much work puts off its last commands."""
+DEFER_SINCE: Final = 11
+"""An entry that is much work defers its last commands."""
 
 NEW_OPTIONS_SINCE: Final = 11
 """Commands have options that Redis 7.0 does not have, such as IFEQ of SET."""

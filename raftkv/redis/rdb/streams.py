@@ -42,7 +42,7 @@ from raftkv.commands.numbers import INT64_MAX, parse_integer
 from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, REDIS_7_4_SINCE
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
-from raftkv.redis.types.stream import SEQUENCE_BITS, SEQUENCE_MAX, Entry, Node, Stream, packed_node, relative_id
+from raftkv.redis.types.stream import SEQUENCE_BITS, SEQUENCE_MAX, Entry, Stream, StreamNode, packed_node, relative_id
 from raftkv.redis.types.stream_groups import Consumer, ConsumerGroup, Pending
 from raftkv.redis.types.stream_producers import DURATION_S_MAX, SIZE_MAX, Producers
 
@@ -96,19 +96,19 @@ def _put_id(writer: FieldWriter, entry_id: int) -> None:
 
 
 def _listpack_of(first: int, names: list[bytes], entries: list[Entry]) -> bytes:
-    words = [b"%d" % len(entries), b"0", b"%d" % len(names), *names, b"0"]
+    args = [b"%d" % len(entries), b"0", b"%d" % len(names), *names, b"0"]
     for entry_id, fields in entries:
         is_same = fields[::2] == names
-        words.append(b"%d" % (_SAME_FIELDS if is_same else 0))
-        words += [b"%d" % number for number in relative_id(first, entry_id)]
+        args.append(b"%d" % (_SAME_FIELDS if is_same else 0))
+        args += [b"%d" % number for number in relative_id(first, entry_id)]
         if is_same:
-            words += fields[1::2]
-            words.append(b"%d" % (len(names) + 3))
+            args += fields[1::2]
+            args.append(b"%d" % (len(names) + 3))
         else:
-            words.append(b"%d" % (len(fields) // 2))
-            words += fields
-            words.append(b"%d" % (len(fields) + 4))
-    return listpack.pack(words)
+            args.append(b"%d" % (len(fields) // 2))
+            args += fields
+            args.append(b"%d" % (len(fields) + 4))
+    return listpack.pack(args)
 
 
 def _write_group(writer: FieldWriter, group: ConsumerGroup, *, is_new: bool) -> None:
@@ -159,7 +159,7 @@ def _write_producers(writer: FieldWriter, producers: Producers) -> None:
 def read_stream(reader: FieldReader, type_number: int) -> Stream:
     """Read a stream. Raises Malformed."""
     is_counted = reader.machine_version >= COUNTED_STREAMS_SINCE
-    nodes: list[Node] = []
+    nodes: list[StreamNode] = []
     for _ in range(reader.count()):
         first = reader.string()
         if len(first) != _ID_BYTES:
@@ -243,22 +243,22 @@ def _active_time(reader: FieldReader, seen_ms: int) -> int | None:
     return None if time_ms + reader.date_ahead_ms == _NEVER else time_ms
 
 
-def _node_from(first: int, packed: bytes, reader: FieldReader) -> Node:
-    words = iter(reader.members_of(listpack.unpack, packed))
+def _node_from(first: int, packed: bytes, reader: FieldReader) -> StreamNode:
+    args = iter(reader.members_of(listpack.unpack, packed))
 
-    def integer(word: bytes) -> int:
-        found = parse_integer(word)
+    def integer(arg: bytes) -> int:
+        found = parse_integer(arg)
         if found is None:
             raise Malformed("a node of a stream has a text where a number belongs")
         return found
 
     def number() -> int:
-        return integer(next(words))
+        return integer(next(args))
 
     def take(count: int) -> list[bytes]:
         if count < 0 or count > len(packed):
             raise Malformed("a node of a stream has an impossible number of fields")
-        return [next(words) for _ in range(count)]
+        return [next(args) for _ in range(count)]
 
     entries: list[Entry] = []
     last, deleted_found = first - 1, 0
@@ -267,8 +267,8 @@ def _node_from(first: int, packed: bytes, reader: FieldReader) -> Node:
         names = take(number())
         if number() != 0:
             raise Malformed("the first entry of a node has a wrong end")
-        for word in words:
-            flags, time_ms, sequence = integer(word), number(), number()
+        for arg in args:
+            flags, time_ms, sequence = integer(arg), number(), number()
             time_ms = (time_ms + (first >> SEQUENCE_BITS)) & SEQUENCE_MAX
             entry_id = time_ms << SEQUENCE_BITS | (sequence + (first & SEQUENCE_MAX)) & SEQUENCE_MAX
             if entry_id <= last:

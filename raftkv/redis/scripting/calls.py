@@ -13,17 +13,17 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
+from raftkv.acl.rights import Rights
+from raftkv.acl.rules import user_of
 from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.keys import OLD_READ_OPTIONS, streams_to_read
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, LazyItems, Reply, Simple
-from raftkv.commands.rows import Row
-from raftkv.redis.commands import costs
+from raftkv.commands.specs import Spec
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.values import Collection, Packed
 from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE
-from raftkv.users.rights import Rights
-from raftkv.users.rules import user_of
+from raftkv.redis.handlers import costs
 
 UNKNOWN: Final = Error("ERR Unknown Redis command called from script")
 WRONG_ARITY: Final = Error("ERR Wrong number of args calling Redis command from script")
@@ -57,9 +57,9 @@ class ScriptCommand(NamedTuple):
     version: int = 1
 
 
-def script_commands(commands: Mapping[bytes, Row]) -> dict[bytes, ScriptCommand]:
+def script_commands(commands: Mapping[bytes, Spec]) -> dict[bytes, ScriptCommand]:
     """Return the table for `redis.call`: name in lower and in upper case -> how to call the command."""
-    found = {name: _script_command(row)._replace(version=row.version) for name, row in commands.items()}
+    found = {name: _script_command(spec)._replace(version=spec.version) for name, spec in commands.items()}
     for name, each in _OWN.items():
         found[name] = found[name.upper()] = each
     for name in f"{_NAMES_NOT_ALLOWED} {_DIFFERENT_ON_EACH_MEMBER}".encode().split():
@@ -67,26 +67,26 @@ def script_commands(commands: Mapping[bytes, Row]) -> dict[bytes, ScriptCommand]
     return found
 
 
-def _script_command(row: Row) -> ScriptCommand:
-    if ("noscript" in row.flags and row.name.encode() not in _BLOCKING) or _is_for_scripts(row):
-        return ScriptCommand(_refuse, row.arity)
-    handler = _subcommand_handler(row) if row.subcommands else row.handler
-    if row.name == "keys":
+def _script_command(spec: Spec) -> ScriptCommand:
+    if ("noscript" in spec.flags and spec.name.encode() not in _BLOCKING) or _is_for_scripts(spec):
+        return ScriptCommand(_refuse, spec.arity)
+    handler = _subcommand_handler(spec) if spec.subcommands else spec.handler
+    if spec.name == "keys":
         handler = _sorted(handler)
-    if row.name in ("xread", "xreadgroup"):
-        handler = partial(row.handler, in_script=True)
-    handler = costs.counting_small(row, costs.spending(row, handler))
-    if row.name in DRAWS:
+    if spec.name in ("xread", "xreadgroup"):
+        handler = partial(spec.handler, in_script=True)
+    handler = costs.counting_small(spec, costs.spending(spec, handler))
+    if spec.name in DRAWS:
         handler = _drawing(handler)
-    if row.script_walk:
-        handler = _walking(handler, row.script_walk)
-    if row.script_steps:
-        handler = _working(handler, row.script_steps)
-    return ScriptCommand(handler, row.arity, row.kind is Kind.WRITE)
+    if spec.script_walk:
+        handler = _walking(handler, spec.script_walk)
+    if spec.script_steps:
+        handler = _working(handler, spec.script_steps)
+    return ScriptCommand(handler, spec.arity, spec.kind is Kind.WRITE)
 
 
 def known_in(version: int, commands: Mapping[bytes, ScriptCommand]) -> dict[bytes, ScriptCommand]:
-    """Return the commands as members of this version have them. During a rolling upgrade, these members carry out the
+    """Return the commands as members of this version have them. During a rolling upgrade, these members execute the
     same scripts."""
     known = {name: each for name, each in commands.items() if each.version <= version}
     if version < NEW_OPTIONS_SINCE:
@@ -112,9 +112,9 @@ _BLOCKING: Final = (b"blmove", b"blpop", b"brpop", b"brpoplpush", b"bzpopmax", b
 """Redis 7.0 refuses these commands in scripts. Later versions let them reply at once."""
 
 
-def _is_for_scripts(row: Command) -> bool:
+def _is_for_scripts(spec: Command) -> bool:
     """Whether this is SCRIPT or FUNCTION. Only their subcommands have the flag "noscript"."""
-    return row.group == "scripting"
+    return spec.group == "scripting"
 
 
 def _working(handler: Handler, steps: int) -> Handler:
@@ -146,17 +146,17 @@ def _drawing(handler: Handler) -> Handler:
     return draw
 
 
-def _subcommand_handler(row: Command) -> Handler:
+def _subcommand_handler(spec: Command) -> Handler:
     """Return the handler of a container such as OBJECT. Its errors have other texts in scripts."""
 
-    def carry_out(db: Database, argv: list[bytes]) -> Reply:
-        chosen = row.chosen(argv)
+    def execute(db: Database, argv: list[bytes]) -> Reply:
+        chosen = spec.chosen(argv)
         if isinstance(chosen, Error):
-            return UNKNOWN if row.subcommand(argv[1]) is None else WRONG_ARITY
+            return UNKNOWN if spec.subcommand(argv[1]) is None else WRONG_ARITY
         reply: Reply = chosen.handler(db, argv)
         return reply
 
-    return carry_out
+    return execute
 
 
 # The rights of the user who runs the script
@@ -174,11 +174,11 @@ NO_RIGHTS: Final = {
 
 def rights_reader(commands: Mapping[bytes, Command]) -> Callable[[bytes], Rights]:
     """Return the function that reads the rights in a `limited_command`. `commands`: those of the machine."""
-    rows = {**commands, **_rows_for_rights()}
+    specs = {**commands, **_specs_for_rights()}
 
     @lru_cache(maxsize=256)
     def read(text: bytes) -> Rights:
-        return Rights(user_of(text), lambda name: rows.get(name) or rows.get(name.lower()))
+        return Rights(user_of(text), lambda name: specs.get(name) or specs.get(name.lower()))
 
     return read
 
@@ -217,12 +217,12 @@ def _publish(db: Database, argv: list[bytes]) -> Reply:
 def _sorted(handler: Handler) -> Handler:
     """Return the handler of KEYS with a sorted reply. Members have their keys in different orders."""
 
-    def carry_out(db: Database, argv: list[bytes]) -> Reply:
+    def execute(db: Database, argv: list[bytes]) -> Reply:
         db.keyspace.budget.spend(len(db.values))
         reply = handler(db, argv)
         return sorted(reply) if isinstance(reply, list | LazyItems) else reply  # type: ignore[type-var]
 
-    return carry_out
+    return execute
 
 
 def _randomkey(db: Database, argv: list[bytes]) -> Reply:
@@ -239,7 +239,7 @@ def _randomkey(db: Database, argv: list[bytes]) -> Reply:
             if tries:
                 budget.spend(tries * _DRAW_STEPS)
             return name
-    budget.spend(_RANDOM_TRIES_MAX * _DRAW_STEPS + costs.random_key(db, argv).steps)
+    budget.spend(_RANDOM_TRIES_MAX * _DRAW_STEPS + costs.random_key(db, argv).units)
     return min((name for name in db.values if db.peek_stored(name) is not None), default=None)
 
 
@@ -249,8 +249,8 @@ def _drawn(db: Database) -> Iterator[bytes]:
         yield index.draw(generator, len(db.values))
 
 
-def _rows_for_rights() -> dict[bytes, Command]:
-    """Return rows of the commands that outside of scripts are the connection's own, with the same categories."""
+def _specs_for_rights() -> dict[bytes, Command]:
+    """Return specs of the commands that outside of scripts are the connection's own, with the same categories."""
     categories = {"connection": "ping echo select", "pubsub": "publish spublish", "fast": "time"}
     return command_table(
         Command(name=name, arity=-1, kind=Kind.LOCAL, handler=_refuse, categories=("@fast", f"@{category}"))

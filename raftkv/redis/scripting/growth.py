@@ -2,7 +2,7 @@
 
 In Redis, a script that has written nothing yet may not call a command that takes more memory. Here every member runs
 the script, but only the leader knows that its own memory is full. So the leader decides before the script enters the
-log, and then all members carry out the whole script. In Redis, too, a script that has begun to write is not stopped.
+log, and then all members execute the whole script. In Redis, too, a script that has begun to write is not stopped.
 
 A script with a first line such as ``#!lua flags=no-writes`` says itself what it needs. Any other script runs if its
 text shows that it calls only commands that take no memory. So a script that releases a lock with GET and DEL always
@@ -22,7 +22,7 @@ from raftkv.redis.registry import COMMANDS
 from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.scripting.shebang import ALLOW_OOM, NO_WRITES, script_shebang
 
-_GROWING: Final = frozenset(name for name, row in COMMANDS.items() if "denyoom" in row.flags and name.islower())
+_GROWING: Final = frozenset(name for name, spec in COMMANDS.items() if "denyoom" in spec.flags and name.islower())
 
 _ALIAS: Final = re.compile(rb"\blocal\s+(\w+)\s*=\s*redis\.p?call\b(?=\s*(?:;|\w|$))")
 """``local call = redis.call``. From there on, `call` is another name for `redis.call`."""

@@ -42,7 +42,7 @@ class ScriptHost:
     def _engine(self) -> Engine:
         caller = self.runner.caller
         libraries = {b"redis": ReadonlyTable(script_fields(caller))}
-        return Engine(libraries, self.runner.runtime, with_list={"redis.call": caller.carry_out})
+        return Engine(libraries, self.runner.runtime, with_list={"redis.call": caller.execute})
 
     def has(self, sha: bytes) -> bool:
         """Whether the script is translated already. This differs between members."""

@@ -68,7 +68,7 @@ class Libraries:
         self._calling = Engine(
             {b"redis": ReadonlyTable(redis_fields(runner.caller) | register)},
             runner.runtime,
-            with_list={"redis.call": runner.caller.carry_out},
+            with_list={"redis.call": runner.caller.execute},
         )
         self._registered: dict[bytes, LibraryFunction] | None = None
         """The functions that the library has registered, while one is loaded."""

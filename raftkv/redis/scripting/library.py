@@ -1,6 +1,6 @@
 """The table `redis`, through which scripts call commands (Redis documentation, "Redis Lua API").
 
-`Caller` carries out `redis.call` and `redis.pcall`. It knows the script that runs now. The other functions need nothing
+`Caller` executes `redis.call` and `redis.pcall`. It knows the script that runs now. The other functions need nothing
 but their arguments.
 
 Redis writes messages of `redis.log` into its log file, and `redis.set_repl` chooses which writes are replicated. Here
@@ -14,11 +14,12 @@ from collections.abc import Iterator, Mapping
 from types import MethodType
 from typing import Any, Final
 
+from raftkv.acl.rights import Denial, Rights
 from raftkv.commands.command import fits
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.commands.rows import REDIS_VERSION
+from raftkv.commands.specs import REDIS_VERSION
 from raftkv.compiled import has_compiled
 from raftkv.lua.arguments import to_integer
 from raftkv.lua.numbers import to_argument, to_number, to_text
@@ -36,7 +37,6 @@ from raftkv.redis.scripting.calls import (
     was_unchecked,
 )
 from raftkv.redis.scripting.conversions import LONG_BYTES, error_table, lua_value
-from raftkv.users.rights import Denial, Rights
 
 _VERSION_NUMBER: Final = int.from_bytes(bytes(map(int, REDIS_VERSION.split("."))), "big")
 _LEVELS: Final = ("LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING")
@@ -60,7 +60,7 @@ class TooMuchWork(OutOfSteps):
 
 
 class Caller:
-    """Carries out the commands of the script that runs now.
+    """Executes the commands of the script that runs now.
 
     database: the `Database` that the script has selected.
     is_read_only: whether the script may not write.
@@ -72,10 +72,10 @@ class Caller:
 
     __slots__ = (
         "allowed",
-        "carry_out",
         "commands",
         "commands_of",
         "database",
+        "execute",
         "is_read_only",
         "resp3",
         "rights",
@@ -97,11 +97,11 @@ class Caller:
         self.commands_of = [tables[max(version, SECOND_RELEASE)] for version in range(NEWEST + 1)]
         self.commands: Mapping[bytes, PlainCommand] = tables[NEWEST]
         self.allowed: Mapping[bytes, PlainCommand] = {}
-        self.carry_out = MethodType(carry_out, self)
+        self.execute = MethodType(execute, self)
 
     def call(self, *arguments: Value) -> Value:
         """`redis.call`: an error ends the script, unless it is caught."""
-        return self.carry_out([*arguments], self.runtime.steps, True)
+        return self.execute([*arguments], self.runtime.steps, True)
 
     def permitted(self, argv: list[bytes]) -> PlainCommand:
         """Return how to call a command. Raises LuaError if the script may not call it."""
@@ -176,9 +176,9 @@ class Caller:
         """`redis.acl_check_cmd`: whether the user who runs the script may send this command."""
         if not arguments:
             raise failure(_NO_ARGUMENTS.text[4:])
-        if not all(isinstance(word, bytes | float) for word in arguments):
+        if not all(isinstance(arg, bytes | float) for arg in arguments):
             raise failure(_WRONG_ARGUMENT.text[4:])
-        argv = [_as_word(word) for word in arguments]
+        argv = [_as_arg(arg) for arg in arguments]
         if argv[0][:_NAME_BYTES_MAX].lower() not in self.commands:  # the name may have 60 MB
             raise failure("Invalid command passed to redis.acl_check_cmd()")
         return self._denial(argv) is None
@@ -191,8 +191,8 @@ class Caller:
 
 
 @has_compiled
-def carry_out(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: bool) -> Value:
-    """Carry out a command for the script, and return the reply as the script sees it. Raises LuaError and OutOfSteps.
+def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: bool) -> Value:
+    """Execute a command for the script, and return the reply as the script sees it. Raises LuaError and OutOfSteps.
     Hot: most scripts do little else.
 
     steps: `Runtime.steps`.
@@ -201,9 +201,9 @@ def carry_out(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen:
     if not argv:
         raise _refused(_NO_ARGUMENTS)
     try:
-        size = len(b"".join(argv))  # for a few short words, this is faster than any loop
+        size = len(b"".join(argv))  # for a few short arguments, this is faster than any loop
     except TypeError:  # some of them are not strings
-        argv = [_as_word(value) for value in argv]
+        argv = [_as_arg(value) for value in argv]
         size = sum(map(len, argv))
     # A command takes three steps more than other calls. If none are left, the script ends at its next loop or call.
     next(steps, None)
@@ -264,8 +264,8 @@ def failure(message: str) -> LuaError:
     return LuaError(Table({b"err": f"ERR {message}".encode()}), 0)
 
 
-def _as_word(value: Value) -> bytes:
-    """Return an argument of `redis.call` as a word of a command."""
+def _as_arg(value: Value) -> bytes:
+    """Return an argument of `redis.call` as an argument of a command."""
     if isinstance(value, bytes):
         return value
     if isinstance(value, float):

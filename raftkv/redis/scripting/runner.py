@@ -31,9 +31,9 @@ from raftkv.lua.values import (
     type_name,
 )
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.limits import SCRIPT_STEPS_MAX, Budget
+from raftkv.redis.engine.limits import SCRIPT_COST_MAX, Budget
 from raftkv.redis.engine.script_store import SCRIPT_BYTES_MAX
-from raftkv.redis.engine.versions import MEASURED_STEPS_SINCE
+from raftkv.redis.engine.versions import MEASURED_COST_SINCE
 from raftkv.redis.scripting.calls import ScriptCommand
 from raftkv.redis.scripting.conversions import NestedTooDeep, reply_of
 from raftkv.redis.scripting.library import Caller, TooMuchWork
@@ -83,7 +83,7 @@ class Runner:
         self.runtime = Runtime()
         self.caller = Caller(self.runtime, commands)
         self.work: dict[bytes, int] = {}
-        self._budget = Budget(SCRIPT_STEPS_MAX)
+        self._budget = Budget(SCRIPT_COST_MAX)
 
     def run(
         self, db: Database, script: Script, keys: list[bytes], arguments: list[bytes], is_read: bool = False
@@ -93,11 +93,11 @@ class Runner:
             return WRITES_IN_READ_ONLY
         keyspace, caller, runtime = db.keyspace, self.caller, self.runtime
         whole = keyspace.budget
-        if whole.steps > whole.steps_max:
+        if whole.units > whole.units_max:
             whole.spend(0)
         budget = keyspace.budget = self._budget
-        if budget.steps:
-            budget.steps = 0
+        if budget.units:
+            budget.units = 0
         steps_max = keyspace.scripts.steps_max
         may_write = script.may_write and not is_read
         caller.database = db
@@ -112,7 +112,7 @@ class Runner:
             else:
                 keyspace.is_scripting = True
                 seed = keyspace.script_seed = keyspace.script_seed + _SEED_STEP
-            runtime.begin(steps_max, seed, RULES_OF_VERSION_10 if version < MEASURED_STEPS_SINCE else RULES)
+            runtime.begin(steps_max, seed, RULES_OF_VERSION_10 if version < MEASURED_COST_SINCE else RULES)
             result = script.program(arguments, keys)
             if result.__class__ is list:
                 result = first(result)
@@ -131,8 +131,8 @@ class Runner:
                 keyspace.script_keys.clear()
             caller.database = None  # otherwise it would keep the whole old state after a `restore`
             steps = steps_max - runtime.steps.__length_hint__()
-            work = budget.steps + steps // runtime.rules.steps_in_microsecond
-            whole.steps += work
+            work = budget.units + steps // runtime.rules.steps_in_microsecond
+            whole.units += work
             keyspace.budget = whole
             if work >= _NOTED_MIN or self.work.get(script.name) != 0:
                 self._note_work(script.name.lower(), work)
@@ -149,12 +149,12 @@ class Runner:
 def _ended(script: Script, end: OutOfSteps, steps_max: int, version: int) -> Error:
     """Return the reply of a script that has reached a limit."""
     if isinstance(end, TooMuchWork):
-        reason = f"because its commands are too much work: more than {SCRIPT_STEPS_MAX} steps"
+        reason = f"because its commands are too much work: more than {SCRIPT_COST_MAX} steps"
         advice = " Do less in one script."
     else:
         reason = f"after {steps_max} steps (script-steps-max)"
         advice = " Do less in one script, or raise the limit with CONFIG SET."
-    if version < MEASURED_STEPS_SINCE:
+    if version < MEASURED_COST_SINCE:
         advice = ""  # sessions keep replies, so this text is a part of the state
     kept = "What it had written is kept."
     return Error(f"ERR the script was ended {reason}. {kept}{advice} Script: {script.name.decode()}")

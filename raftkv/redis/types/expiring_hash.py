@@ -29,10 +29,10 @@ UNORDERED_MAX: Final = 32
 """Up to this many deadlines are searched, and need no memory for an order. This limit is no part of the state."""
 
 _DEADLINE_BYTES: Final = 32
-_PASSED_IN_STEP: Final = 3
-"""How many ended fields a read passes over in one step."""
+_PASSED_PER_UNIT: Final = 3
+"""How many expired fields a read passes over in one cost unit."""
 
-_DRAW_STEPS: Final = 8
+_DRAW_COST: Final = 8
 _DRAWS_MAX: Final = 100
 """How often a field is drawn, if the drawn ones have ended. Then the others are listed."""
 
@@ -132,11 +132,11 @@ class ExpiringHash(Hash):
         return self._order.place(now_ms + 1, b"")
 
     def has_ended(self, now_ms: int) -> bool:
-        """Whether all fields have ended."""
+        """Whether all fields have expired."""
         return len(self.deadlines) == len(self.members) == self.count_ended(now_ms)
 
     def remove_ended(self, now_ms: int, most: int) -> int:
-        """Remove at most `most` ended fields, in the order of (deadline, field). Return how many."""
+        """Remove at most `most` expired fields, in the order of (deadline, field). Return how many."""
         if self._order is None:
             pairs = sorted([(each, field) for field, each in self.deadlines.items() if each <= now_ms])
             fields = [field for _, field in pairs[:most]]
@@ -225,8 +225,8 @@ class _SameName:
 class LivingHash(Hash):
     """The fields of a hash that have not ended at `now_ms`, for one command that reads.
 
-    ended: how many fields have ended.
-    spend: counts steps of work. A short reply may have to pass over a million ended fields.
+    ended: how many fields have expired.
+    spend: counts cost units of work. A short reply may have to pass over a million expired fields.
     """
 
     __slots__ = ("_listed", "_living", "_whole", "deadlines")
@@ -252,7 +252,7 @@ class LivingHash(Hash):
             for _ in range(_DRAWS_MAX):
                 if (field := self._whole.draw(generator)) in self._living:
                     return field
-                self._living.spend(_DRAW_STEPS)
+                self._living.spend(_DRAW_COST)
             self._listed = list(self._living)
         return generator.choice(self._listed)
 
@@ -264,7 +264,7 @@ class LivingHash(Hash):
 
     def frozen_copy(self) -> Self:
         living = self._living
-        living.spend(living.ended // _PASSED_IN_STEP)  # now, because the copy is read when the command is over
+        living.spend(living.ended // _PASSED_PER_UNIT)  # now, because the copy is read when the command is over
         return type(self)(self._whole.frozen_copy(), living.now_ms, living.ended, lambda _: None)
 
     def merge_changes(self, budget: int) -> bool:
@@ -288,6 +288,6 @@ class _LivingFields(Mapping[bytes, bytes]):
         return len(self._whole) - self.ended
 
     def __iter__(self) -> Iterator[bytes]:
-        self.spend(self.ended // _PASSED_IN_STEP)
+        self.spend(self.ended // _PASSED_PER_UNIT)
         deadline_of, now_ms = self._whole.deadlines.get, self.now_ms
         return (field for field in self._whole.members if deadline_of(field, now_ms + 1) > now_ms)

@@ -80,7 +80,7 @@ def _signed(difference: int) -> int:
     return (difference + 2**63) % 2**64 - 2**63
 
 
-class Node(msgspec.Struct, frozen=True, gc=False):
+class StreamNode(msgspec.Struct, frozen=True, gc=False):
     """Entries that lie next to each other.
 
     first, last: the first and the last ID that the node has ever had. These entries may be deleted.
@@ -112,23 +112,23 @@ class Node(msgspec.Struct, frozen=True, gc=False):
         bits = f"{self.hidden:0{self.count + self.hidden.bit_count()}b}"
         return map("0".__eq__, reversed(bits))
 
-    def without(self, places: list[int]) -> Node:
+    def without(self, places: list[int]) -> StreamNode:
         """Return a node in which the entries at these places of `packed` are hidden."""
         bits = bytearray(b"0") * (max(places) + 1)
         for place in places:
             bits[-1 - place] = ord("1")
         return self._with_hidden(self.hidden | int(bits, 2))
 
-    def without_first(self, count: int) -> Node:
+    def without_first(self, count: int) -> StreamNode:
         """Return a node in which the first `count` entries that exist are hidden. Hot: XADD with MAXLEN."""
         if not self.hidden & self.hidden + 1:
             return self._with_hidden((self.hidden + 1 << count) - 1)
         return self.without(list(islice(compress(itertools.count(), self._exist()), count)))
 
-    def _with_hidden(self, hidden: int) -> Node:
+    def _with_hidden(self, hidden: int) -> StreamNode:
         gone = hidden.bit_count() - self.hidden.bit_count()
         deleted = self.deleted + gone
-        return Node(self.first, self.last, self.count - gone, deleted, hidden, self.gone_bytes, self.packed)
+        return StreamNode(self.first, self.last, self.count - gone, deleted, hidden, self.gone_bytes, self.packed)
 
 
 class _Packed(msgspec.Struct, array_like=True, gc=False):
@@ -165,8 +165,8 @@ class _PackedIds(msgspec.Struct, array_like=True, gc=False):
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_ids: Final = msgspec.msgpack.Decoder(_PackedIds).decode
 _decode: Final = msgspec.msgpack.Decoder(_Packed).decode
-_first_of: Final[Callable[[Node], int]] = attrgetter("first")
-_last_of: Final[Callable[[Node], int]] = attrgetter("last")
+_first_of: Final[Callable[[StreamNode], int]] = attrgetter("first")
+_last_of: Final[Callable[[StreamNode], int]] = attrgetter("last")
 
 
 def _packed_entries(first: int, names: list[bytes], entries: list[Entry]) -> bytes:
@@ -179,7 +179,7 @@ def _packed_entries(first: int, names: list[bytes], entries: list[Entry]) -> byt
     return _encode(_Packed(names, times_ms, sequences, list(chain.from_iterable(same))[1::2], others))
 
 
-def _unpack(node: Node) -> tuple[list[bytes], list[Entry]]:
+def _unpack(node: StreamNode) -> tuple[list[bytes], list[Entry]]:
     """Return the names that most entries share, and all entries, also those that are hidden."""
     packed = _decode(node.packed)
     names, values, others, width = packed.names, packed.values, packed.others, len(packed.names)
@@ -197,7 +197,7 @@ def _unpack(node: Node) -> tuple[list[bytes], list[Entry]]:
 
 
 class Tail:
-    """The last node, while entries are added to it. The fields are those of `Node`.
+    """The last node, while entries are added to it. The fields are those of `StreamNode`.
 
     names: the fields of its first entry.
     """
@@ -227,7 +227,7 @@ class Tail:
         self._sizes_sum = 0
 
     @classmethod
-    def of(cls, node: Node) -> Self:
+    def of(cls, node: StreamNode) -> Self:
         """Open a packed node."""
         names, entries = _unpack(node)
         tail = cls(node.first, names)
@@ -274,9 +274,9 @@ class Tail:
             self._keep(list(compress(self.entries, stay)), list(compress(self._sizes, stay)))
         return gone
 
-    def node(self) -> Node:
+    def node(self) -> StreamNode:
         packed = _packed_entries(self.first, self.names, self.entries)
-        return Node(self.first, self.last, len(self.entries), self.deleted, 0, self.gone_bytes, packed)
+        return StreamNode(self.first, self.last, len(self.entries), self.deleted, 0, self.gone_bytes, packed)
 
     def copy(self) -> Tail:
         copied = Tail(self.first, self.names)
@@ -384,7 +384,7 @@ class Stream(Collection):
         self._owner: object = None
         """The `owner` of those groups that no copy of this stream uses."""
 
-        self._nodes: list[Node] = []
+        self._nodes: list[StreamNode] = []
         self._tail: Tail | None = None
         self._fresh: list[Entry] = []
         """The newest entries. No node has them yet. Whoever looks at `_nodes` or `_tail` calls `_settle` before."""
@@ -393,7 +393,7 @@ class Stream(Collection):
         """The thresholds when the fresh entries came. They decide about the nodes."""
 
         self._read: tuple[tuple[bytes, list[Entry]], ...] = ()
-        """(`Node.packed`, its entries) for the two nodes that were read last."""
+        """(`StreamNode.packed`, its entries) for the two nodes that were read last."""
 
         self._oldest: tuple[tuple[bytes, list[Entry]], ...] = ()
         """The same for the first node."""
@@ -510,7 +510,7 @@ class Stream(Collection):
             self._put_node(number, node.without(list(found)))
         return list(found.values())
 
-    def _put_node(self, number: int, node: Node) -> None:
+    def _put_node(self, number: int, node: StreamNode) -> None:
         """Put a node in the place of another one that has more entries."""
         self.length -= self._nodes[number].count - node.count
         if node.count:
@@ -711,7 +711,7 @@ class Stream(Collection):
     def cut_long_nodes(self) -> None:
         """Cut nodes into parts of at most `_RESTORED_NODE_MAX` entries. To read one entry means to read its node, and
         RESTORE may bring nodes with a million entries."""
-        nodes: list[Node] = []
+        nodes: list[StreamNode] = []
         for node in self._nodes:
             if node.count <= _RESTORED_NODE_MAX:
                 nodes.append(node)
@@ -779,7 +779,7 @@ class Stream(Collection):
         for _ in range(head.nodes):
             piece = _decode_node(next(rest))
             stream._nodes.append(
-                Node(
+                StreamNode(
                     _joined(piece.first),
                     _joined(piece.last),
                     piece.count,
@@ -795,7 +795,7 @@ class Stream(Collection):
         return stream
 
     @classmethod
-    def of_nodes(cls, nodes: list[Node]) -> Self:
+    def of_nodes(cls, nodes: list[StreamNode]) -> Self:
         """Return a stream with these nodes. The caller sets the other fields."""
         stream = cls()
         stream._nodes = nodes
@@ -819,7 +819,7 @@ class Stream(Collection):
 
 def packed_node(
     first: int, last: int, names: list[bytes], entries: list[Entry], deleted: int, redis_bytes: int
-) -> Node:
+) -> StreamNode:
     """Return a node with these entries. `redis_bytes`: the size of its listpack in Redis."""
     tail = Tail(first, names)
     tail.take(entries, _NO_LIMIT, len(entries))
@@ -852,7 +852,7 @@ class _Head(msgspec.Struct, array_like=True, gc=False):
 
 
 class _NodePiece(msgspec.Struct, array_like=True, gc=False):
-    """A `Node` without its contents, which are the next piece. `skipped` is always 0: no deleted entry is in there."""
+    """A `StreamNode` without its contents, which are the next piece. `skipped` is always 0: it has no deleted entry."""
 
     first: _Id
     last: _Id

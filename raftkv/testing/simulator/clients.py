@@ -31,7 +31,7 @@ from raftkv.wire.resp_encode import encode
 Commands = list[list[bytes]]
 
 DISK_FULL_REPLY: Final = ("error", DISKS_FULL.text)
-"""When the disks of too many members are full, some commands of a request are refused and the others are carried out.
+"""When the disks of too many members are full, some commands of a request are refused and the others are executed.
 """
 
 
@@ -195,7 +195,7 @@ class _ClientRequest:
         self.end(outcome, replies)
 
     def _without_refused(self, replies: list[object]) -> tuple[Outcome, list[object]]:
-        """Remove the commands that were refused because disks are full. They were never carried out."""
+        """Remove the commands that were refused because disks are full. They were never executed."""
         answered = zip(self._operation.commands, replies, strict=True)
         done = [(argv, reply) for argv, reply in answered if reply != DISK_FULL_REPLY]
         if not done:

@@ -50,22 +50,22 @@ class Disk:
         self.votes: dict[int, int] = {}
         """Term -> the vote in this term that became durable."""
         self._waiting: list[tuple[int, Write]] = []
-        self._under_way: list[tuple[int, Write]] = []
-        self._life = 0
+        self._in_flight: list[tuple[int, Write]] = []
+        self._incarnation = 0
 
     def submit(self, sequence: int, write: Write) -> None:
         """Write `write` to the disk. `on_synced(sequence)` is called when it is durable."""
         self._waiting.append((sequence, write))
-        if not self._under_way:
+        if not self._in_flight:
             self._start()
 
     def crash(self) -> None:
         """The process has ended. A random part of the current batch, from its beginning, becomes durable."""
-        survivors = self._random.randint(0, len(self._under_way))
-        for _, write in self._under_way[:survivors]:
+        survivors = self._random.randint(0, len(self._in_flight))
+        for _, write in self._in_flight[:survivors]:
             self._make_durable(write)
-        self._waiting, self._under_way = [], []
-        self._life += 1
+        self._waiting, self._in_flight = [], []
+        self._incarnation += 1
         self.fails_next = False
 
     def lose_data(self) -> None:
@@ -86,20 +86,20 @@ class Disk:
         return index <= len(self.entries) and self.entries[index - 1].term == term
 
     def _start(self) -> None:
-        self._under_way, self._waiting = self._waiting, []
+        self._in_flight, self._waiting = self._waiting, []
         delay_us = self._random.randint(*self._sync_us) * self.slow_factor
-        self._schedule.after(delay_us, self._finish, self._life)
+        self._schedule.after(delay_us, self._finish, self._incarnation)
 
-    def _finish(self, life: int) -> None:
-        if life != self._life:
+    def _finish(self, incarnation: int) -> None:
+        if incarnation != self._incarnation:
             return
         if self.fails_next:
             self._on_failed()
             return
-        for _, write in self._under_way:
+        for _, write in self._in_flight:
             self._make_durable(write)
-        sequence = self._under_way[-1][0]
-        self._under_way = []
+        sequence = self._in_flight[-1][0]
+        self._in_flight = []
         self._on_synced(sequence)
         if self._waiting:
             self._start()

@@ -66,13 +66,13 @@ class _Operator:
             )
 
     def _is_done_in(self, membership: Membership) -> bool:
-        _, action, member_id, *words = self._argv
+        _, action, member_id, *args = self._argv
         match action:
             case b"REMOVE":
                 return int(member_id) in membership.removed
             case b"DEMOTE":
                 return int(member_id) in membership.learners
-        return int(member_id) in (membership.members if b"LEARNER" in words else membership.voters)
+        return int(member_id) in (membership.members if b"LEARNER" in args else membership.voters)
 
 
 @dataclass

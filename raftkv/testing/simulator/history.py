@@ -4,9 +4,9 @@ cluster promises.
 An operation is one request of one client: some commands, sent together. Times are simulated microseconds. An operation
 ends in one of three ways, which are those of `raftkv.group.request.Responder` as a client sees them:
 
-  ok        carried out once, between `invoked_us` and `returned_us`; `replies` has the replies
-  unknown   may have been carried out at any time after `invoked_us`, may still be carried out later, or never
-  not_done  never carried out
+  ok        executed once, between `invoked_us` and `returned_us`; `replies` has the replies
+  unknown   may have been executed at any time after `invoked_us`, may still be executed later, or never
+  not_done  never executed
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import hiredis
 
 from raftkv.commands.command import Kind
 from raftkv.testing.failure import RuleBroken
-from raftkv.wire.words import NOTHING_YET
+from raftkv.wire.arguments import NOTHING_YET
 
 
 class Outcome(enum.Enum):

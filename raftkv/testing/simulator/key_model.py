@@ -18,7 +18,7 @@ ABSENT: State = (None, False)
 INITIAL: States = frozenset({ABSENT})
 
 TOO_LARGE = ("error", REPLY_TOO_LARGE.text)
-"""The command was carried out, but its reply did not fit into a frame. Such a reply proves nothing."""
+"""The command was executed, but its reply did not fit into a frame. Such a reply proves nothing."""
 
 
 def key_of(argv: list[bytes]) -> bytes:

@@ -1,7 +1,7 @@
 """Checks whether the clients' history is linearizable: whether one single copy of the data could have given the same
 replies.
 
-For that, each operation needs one moment between its request and its answer, so that carrying out all operations in the
+For that, each operation needs one moment between its request and its answer, so that executing all operations in the
 order of these moments gives exactly the replies that the clients saw. Keys do not depend on each other, so each key is
 checked alone.
 
@@ -75,7 +75,7 @@ def split_by_key(operations: Sequence[Operation]) -> dict[bytes, list[KeyOperati
 
 def is_linearizable(operations: Sequence[KeyOperation]) -> bool:
     """Return whether some order explains the replies. The first search leaves out operations of unknown outcome whose
-    value appears in no reply. This is allowed, because such an operation may never have been carried out."""
+    value appears in no reply. This is allowed, because such an operation may never have been executed."""
     seen = b"\n".join(repr(op.replies).encode() for op in operations if op.replies is not None)
     traced = [op for op in operations if op.replies is not None or _may_have_been_seen(op, seen)]
     return _search(traced) or (len(traced) < len(operations) and _search(operations))

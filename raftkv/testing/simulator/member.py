@@ -1,13 +1,13 @@
-"""One simulated member: a real `Replica` with a simulated disk, network and clock. It is driven as `member/driver.py`
+"""One simulated member: a real `Replica` with a simulated disk, network and clock. It is driven as `runtime/driver.py`
 drives a real one.
 
 Everything that reaches a member goes to its inbox. A moment later one step handles all of the inbox: the inputs, then a
 tick if one is due, then turns until nothing is left to do.
 
-  busy      A long command runs. Inputs wait. The member still sends pulses, until it has been busy for
+  busy      A long command runs. Inputs wait. The member still sends liveness heartbeats, until it has been busy for
             `Scenario.stall_ms_max`.
-  paused    The process is stopped (SIGSTOP). Inputs wait, and no pulses are sent. This may happen in the middle of a
-            step, which then goes on with the time that it had read.
+  paused    The process is stopped (SIGSTOP). Inputs wait, and no liveness heartbeats are sent. This may happen in
+            the middle of a step, which then goes on with the time that it had read.
   crashed   The process is gone. Only its disk remains.
 
 The member's clocks run on in all three states.
@@ -25,7 +25,7 @@ from typing import Concatenate, ParamSpec
 from raftkv.commands.command import Kind
 from raftkv.errors import LeaseInForce, ProtocolError
 from raftkv.group.events import Event
-from raftkv.group.parts.comparison import ConsistencyVerdict
+from raftkv.group.parts.consistency_check import ConsistencyVerdict
 from raftkv.group.parts.effects import Due
 from raftkv.group.replica import Replica, Turn
 from raftkv.group.request import Responder
@@ -43,7 +43,7 @@ from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.network import Network, SimulatedLink
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.schedule import Schedule
-from raftkv.wire.peer import FrameParser, PeerMessage, Pulse
+from raftkv.wire.peer import FrameParser, LivenessHeartbeat, PeerMessage
 
 TURNS_MAX = 1000
 """A step that needs more turns than this is considered endless."""
@@ -115,7 +115,7 @@ class SimulatedMember:
         self._busy_until_us = 0
         self.awake_ms = 0
         """How long the process has run since its start, without pauses."""
-        self.life = 0
+        self.incarnation = 0
         self.open_requests: dict[int, Callable[[], None]] = {}
         """Number of a request -> function that is called when the process dies, because the client's connection breaks.
         """
@@ -126,8 +126,8 @@ class SimulatedMember:
         self.on_event: Callable[[SimulatedMember, Event], None] = lambda member, event: None  # noqa: ARG005
         """Is called with each event of the replica."""
 
-        self.carry_out_effect: Callable[[Due], bool] = lambda due: True  # noqa: ARG005
-        """Carries out an effect of the state machine. Returns whether it succeeded."""
+        self.execute_effect: Callable[[Due], bool] = lambda due: True  # noqa: ARG005
+        """Executes an effect of the state machine. Returns whether it succeeded."""
 
         self._schedule = schedule
         self._random = random
@@ -138,8 +138,8 @@ class SimulatedMember:
         self._committed = committed
         self._events = events
         self._links: dict[int, SimulatedLink] = {}
-        self._pulses: dict[int, tuple[SimulatedLink, Pulse, int]] = {}
-        """Peer -> (link, its newest pulse, when the pulse arrived)."""
+        self._liveness: dict[int, tuple[SimulatedLink, LivenessHeartbeat, int]] = {}
+        """Peer -> (link, its newest liveness heartbeat, when the liveness heartbeat arrived)."""
         self._inbox: deque[Callable[[], None]] = deque()
         self._submitted: deque[Callable[[], None]] = deque()
         self._rest_of_step: Iterator[bool] | None = None
@@ -179,7 +179,7 @@ class SimulatedMember:
         if self.replica is not None:
             return
         self._events.record("start", self.id)
-        self.life += 1
+        self.incarnation += 1
         store = self.disk.reopen()
         self.log = list(self.disk.entries)
         self._jobs: deque[Job] = deque()
@@ -197,12 +197,12 @@ class SimulatedMember:
             read_clock=self.clock.now_ms,
         )
         self.replica.health.on_date(self._ticked_ms, self.clock.wall_ms())
-        self.replica.comparison.check.tell = _require_equal_states
+        self.replica.consistency.check.tell = _require_equal_states
         self.replica.disk_room.on_measured(is_enough=self.has_room)
         for observer in self._observers:
             observer.on_start(self)
-        self._tick(self.life)
-        self._send_pulses(self.life)
+        self._tick(self.incarnation)
+        self._send_liveness(self.incarnation)
 
     def crash(self) -> None:
         """End the process at once. Everything but its disk is lost."""
@@ -210,10 +210,10 @@ class SimulatedMember:
             return
         self._events.record("crash", self.id)
         self.replica = None
-        self.life += 1
+        self.incarnation += 1
         self.paused = False
         self.disk.crash()
-        self._inbox, self._submitted, self._links, self._pulses = deque(), deque(), {}, {}
+        self._inbox, self._submitted, self._links, self._liveness = deque(), deque(), {}, {}
         self._rest_of_step = self._pauses_after = None
         self._synced_sequence = 0
         self._promises.clear()
@@ -248,7 +248,7 @@ class SimulatedMember:
             self._wake()
 
     def compute(self, duration_us: int) -> None:
-        """Let the event loop be busy with one command for `duration_us`. The pulse thread goes on."""
+        """Let the event loop be busy with one command for `duration_us`. The liveness thread goes on."""
         if self.replica is not None:
             self._events.record("busy", self.id, duration_us)
             self._busy_until_us = self._schedule.now_us + duration_us
@@ -268,38 +268,38 @@ class SimulatedMember:
         while self._promises and self._promises[0][0] <= self._synced_sequence:
             self._send(self._promises.popleft()[1])
 
-    # ---- pulses and ticks
+    # ---- liveness heartbeats and ticks
 
-    def on_pulse(self, peer: int, link: SimulatedLink, pulse: Pulse) -> None:
-        """The pulse thread receives a pulse, even while the event loop is busy."""
+    def on_liveness(self, peer: int, link: SimulatedLink, liveness: LivenessHeartbeat) -> None:
+        """The liveness thread receives a liveness heartbeat, even while the event loop is busy."""
         if self.is_responsive:
-            self._pulses[peer] = link, pulse, self.clock.now_ms()
+            self._liveness[peer] = link, liveness, self.clock.now_ms()
 
     def _wake(self) -> None:
         if not self._woken and not self.paused:
             self._woken = True
             self._schedule.after(self._random.choice((1, 10, 50, 300)), self._step)
 
-    def _tick(self, life: int) -> None:
-        if life == self.life:
+    def _tick(self, incarnation: int) -> None:
+        if incarnation == self.incarnation:
             self._wake()
-            self._schedule.after(self._scenario.tick_ms * 1000, self._tick, life)
+            self._schedule.after(self._scenario.tick_ms * 1000, self._tick, incarnation)
 
-    def _send_pulses(self, life: int) -> None:
-        """Do one round of the pulse thread."""
-        if life != self.life or self.replica is None:
+    def _send_liveness(self, incarnation: int) -> None:
+        """Do one round of the liveness thread."""
+        if incarnation != self.incarnation or self.replica is None:
             return
         if not self.paused and self.clock.now_ms() - self._ticked_ms <= self._scenario.stall_ms_max:
             node = self.replica.node
-            pulse = Pulse(node.term, node.role is Role.LEADER)
+            liveness = LivenessHeartbeat(node.term, node.role is Role.LEADER)
             for peer, link in self._links.items():
-                self._network.send_pulse(self.id, peer, link, pulse)
-        self._schedule.after(self._scenario.replica.raft.heartbeat_interval_ms * 1000, self._send_pulses, life)
+                self._network.send_liveness(self.id, peer, link, liveness)
+        self._schedule.after(self._scenario.replica.raft.heartbeat_interval_ms * 1000, self._send_liveness, incarnation)
 
-    def _hear_pulses(self, replica: Replica) -> None:
-        for peer, (link, pulse, heard_ms) in self._pulses.items():
+    def _hear_liveness(self, replica: Replica) -> None:
+        for peer, (link, liveness, heard_ms) in self._liveness.items():
             if self._links.get(peer) is link:
-                replica.node.on_pulse(peer, pulse.term, heard_ms, leads=pulse.leads)
+                replica.node.on_liveness(peer, liveness.term, heard_ms, leads=liveness.leads)
 
     # ---- one step
 
@@ -329,7 +329,7 @@ class SimulatedMember:
     def _actions(self, replica: Replica) -> Iterator[bool]:
         """Take one step. Yields after each action whether the observers have seen all its writes and messages."""
         now_ms = self.clock.now_ms()
-        self._hear_pulses(replica)
+        self._hear_liveness(replica)
         replica.on_clock(now_ms)
         yield False
         while inbox := self._inbox or self._submitted:  # clients' commands come last, as in the real event loop
@@ -365,7 +365,7 @@ class SimulatedMember:
             if replica.needs_turn:
                 turn = replica.turn()
                 yield False
-                self._carry_out(turn)
+                self._execute(turn)
                 yield True
             if replica.apply():
                 self._wake()
@@ -375,7 +375,7 @@ class SimulatedMember:
             yield True
         raise RuleBroken("a step ends", f"member {self.id} took {TURNS_MAX} turns")
 
-    def _carry_out(self, turn: Turn) -> None:
+    def _execute(self, turn: Turn) -> None:
         if turn.write is not None:
             for observer in self._observers:
                 observer.on_write(self, turn.write)
@@ -396,14 +396,14 @@ class SimulatedMember:
             self._keep_promises()
 
     def _begin_job(self) -> None:
-        self._schedule.after(self._random.choice(self._scenario.job_us), self._do_job, self.life)
+        self._schedule.after(self._random.choice(self._scenario.job_us), self._do_job, self.incarnation)
 
-    def _do_job(self, life: int) -> None:
-        """Carry out the oldest job. Its result reaches the replica a moment later."""
-        if life != self.life:
+    def _do_job(self, incarnation: int) -> None:
+        """Execute the oldest job. Its result reaches the replica a moment later."""
+        if incarnation != self.incarnation:
             return
         job = self._jobs.popleft()
-        self._job_done(job, *job.carry_out())
+        self._job_done(job, *job.execute())
         if self._jobs:
             self._begin_job()
 
@@ -414,15 +414,15 @@ class SimulatedMember:
     def _begin_effects(self, replica: Replica) -> None:
         for due in replica.effects.take_due():
             delay_us = self._random.choice((100, 5000, 200_000))
-            self._schedule.after(delay_us, self._carry_out_effect, self.life, due)
+            self._schedule.after(delay_us, self._execute_effect, self.incarnation, due)
 
-    def _carry_out_effect(self, life: int, due: Due) -> None:
-        if life != self.life or self.replica is None:
+    def _execute_effect(self, incarnation: int, due: Due) -> None:
+        if incarnation != self.incarnation or self.replica is None:
             return
-        well = self.carry_out_effect(due)
+        well = self.execute_effect(due)
         self._effect_ended(due.id, well)
         if due.effect.durable and not well and self.replica.effects.leading:
-            self._schedule.after(50_000, self._carry_out_effect, life, due)
+            self._schedule.after(50_000, self._execute_effect, incarnation, due)
 
     @_input
     def _effect_ended(self, replica: Replica, effect_id: str, well: bool) -> None:
@@ -501,7 +501,7 @@ class SimulatedMember:
 
     @_input
     def wait(self, replica: Replica, ticket: int, command: list[bytes]) -> None:
-        """Let a client wait until `command` can be carried out."""
+        """Let a client wait until `command` can be executed."""
         replica.waiting.begin(ticket, 0, command)
 
     @_input

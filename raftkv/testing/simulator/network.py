@@ -22,7 +22,7 @@ from typing import Protocol
 from raftkv.raft.messages import RaftMessage
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.schedule import Schedule
-from raftkv.wire.peer import FrameParser, PeerMessage, Pulse, encode_frame
+from raftkv.wire.peer import FrameParser, LivenessHeartbeat, PeerMessage, encode_frame
 
 RAFT_MESSAGES: tuple[type, ...] = RaftMessage.__args__
 
@@ -46,10 +46,10 @@ class Endpoint(Protocol):
 
     def on_datagram(self, peer: int, what: PeerMessage | bytes) -> None: ...
 
-    def on_pulse(self, peer: int, link: SimulatedLink, pulse: Pulse) -> None: ...
+    def on_liveness(self, peer: int, link: SimulatedLink, liveness: LivenessHeartbeat) -> None: ...
 
 
-class Stream:
+class LinkStream:
     """One direction of a link. `floor_us`: the next message arrives after this time, so that the order is kept.
     `stalled`: messages that wait because the direction is cut."""
 
@@ -67,7 +67,7 @@ class SimulatedLink:
         self.number = number
         self.pair = pair
         self.alive = True
-        self.streams = {member: Stream(now_us) for member in pair}
+        self.streams = {member: LinkStream(now_us) for member in pair}
 
 
 class Network:
@@ -109,7 +109,8 @@ class Network:
                 self._members[receiver].on_arrival(sender, link, what)
 
     def delay(self, sender: int, receiver: int, duration_us: int) -> None:
-        """Hold back what `sender` sends to `receiver` on their link, but not its pulses, for `duration_us`."""
+        """Hold back what `sender` sends to `receiver` on their link, but not its liveness heartbeats, for
+        `duration_us`."""
         link = self._links.get(_pair(sender, receiver))
         if link is not None:
             stream = link.streams[sender]
@@ -184,11 +185,14 @@ class Network:
             for piece in self._pieces(encode_frame(message)):
                 self._stream(link, sender, receiver, piece)
 
-    def send_pulse(self, sender: int, receiver: int, link: SimulatedLink, pulse: Pulse) -> None:
-        """Send a pulse. Pulses use a connection of their own, which lives as long as the link."""
+    def send_liveness(self, sender: int, receiver: int, link: SimulatedLink, liveness: LivenessHeartbeat) -> None:
+        """Send a liveness heartbeat. Liveness heartbeats use a connection of their own, which lives as long as the
+        link."""
         if link.alive and (sender, receiver) not in self._cut:
             # This delay must not be random. Another random number here would change the runs of all existing seeds.
-            self._schedule.after(self._scenario.delay_us[1], self._members[receiver].on_pulse, sender, link, pulse)
+            self._schedule.after(
+                self._scenario.delay_us[1], self._members[receiver].on_liveness, sender, link, liveness
+            )
 
     def _pieces(self, frame: bytes) -> list[bytes]:
         random = self._random

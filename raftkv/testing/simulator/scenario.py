@@ -58,7 +58,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     """A job with a snapshot file takes one of these times."""
 
     stall_ms_max: int = 10_000
-    """A member that is busy for longer than this sends no more pulses."""
+    """A member that is busy for longer than this sends no more liveness heartbeats."""
 
     drift_ppm_max: int = 0
     """How many parts per million a clock may run too fast or too slow."""
@@ -80,7 +80,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     think_us: tuple[int, int] = (1000, 40_000)
     client_timeout_ms: int = 1500
     """A client that has no answer after this time goes on with another member. It does not know whether its commands
-    were carried out."""
+    were executed."""
 
     expiring: bool = True
     """With machine "redis": some keys get a time to live."""

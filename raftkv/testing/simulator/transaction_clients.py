@@ -26,11 +26,11 @@ PAIR = (b"n1", b"n2")
 class TransactionClients(SpecialClients):
     """All clients of this kind. There is one operation for each transaction: an INCR.
 
-    carried_out, refused: how many transactions were carried out, or refused because a watched key had changed.
+    executed, refused: how many transactions were executed, or refused because a watched key had changed.
     """
 
     kind = "transactions"
-    carried_out = refused = 0
+    executed = refused = 0
 
     def start(self) -> None:
         for _ in range(self.scenario.transaction_clients):
@@ -77,7 +77,7 @@ class TransactionClients(SpecialClients):
                     operation.outcome = Outcome.UNKNOWN
                 else:
                     operation.replies = [number(replies)]
-                    self.carried_out += 1
+                    self.executed += 1
             self.think(self._begin, attempt.redirected_to)
 
         self.ask(Kind.WRITE, [argv], on_answer, redirected_to)

@@ -53,7 +53,7 @@ class JobClients(SpecialClients):
 
         self.tickets = count(1)
         self._events: set[tuple[int, int, int]] = set()
-        """(member, its life, ticket) of each `ClientServed`."""
+        """(member, its incarnation, ticket) of each `ClientServed`."""
 
     def start(self) -> None:
         if not self.scenario.waiting_clients:
@@ -97,7 +97,7 @@ class JobClients(SpecialClients):
     def _on_served(self, member: SimulatedMember, event: ClientServed) -> None:
         assert isinstance(event.reply, list)
         job = bytes(event.reply[1])  # type: ignore[arg-type]
-        once = (member.id, member.life, event.ticket)
+        once = (member.id, member.incarnation, event.ticket)
         if once in self._events or self.served.setdefault(event.ticket, job) != job:
             raise RuleBroken("nothing given twice", f"client {event.ticket} was served twice")
         self._events.add(once)
@@ -172,10 +172,10 @@ class _Worker:
         self.member.open_waits[ticket] = lambda: self._on_crash(ticket)
         self.member.wait(ticket, [b"BLPOP", *self.keys, b"0"])
         patience_ms = shared.random.choice((1, 20, 300, 100_000))
-        shared.schedule.after(patience_ms * 1000, self._stop, ticket, self.member.life)
+        shared.schedule.after(patience_ms * 1000, self._stop, ticket, self.member.incarnation)
 
-    def _stop(self, ticket: int, life: int) -> None:
-        if self._shared.workers.get(ticket) is self and self.member.life == life:
+    def _stop(self, ticket: int, incarnation: int) -> None:
+        if self._shared.workers.get(ticket) is self and self.member.incarnation == incarnation:
             self._shared.clients.events.record("stop", self.member.id, ticket)
             self.member.stop_waiting(ticket)
 

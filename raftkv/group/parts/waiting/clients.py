@@ -1,4 +1,4 @@
-"""Clients that wait until the machine can carry out their command, such as BLPOP on an empty list. This file has the
+"""Clients that wait until the machine can execute their command, such as BLPOP on an empty list. This file has the
 half of the member that they are connected to; `queue.py` has the leader's half.
 
 The leader keeps all waiting clients of the cluster in one queue, in memory. When it puts a command into the log that
@@ -7,14 +7,14 @@ with one commit, and a wait that leads to nothing costs no entry. Every member a
 connection answers the client::
 
     member                                 leader
-      │ <──────────── Greeting ────────────  │   "I lead. What do you want?"
+      │ <──────────── Leader sync ────────────  │   "I lead. What do you want?"
       │ ─────────── WaitReport ───────────>  │   "These do."
       │                                      │   RPUSH arrives
       │ <──── entry: RPUSH + the client ───  │
       │ applies it, and answers the client   │
 
 The queue is lost with its leader, and entries of a lost leader may still be committed. So reports follow the rules of
-`parts/greetings.py`. Otherwise an element could be lost, or a client served twice.
+`forwarding/leader_sync.py`. Otherwise an element could be lost, or a client served twice.
 
 There is one more rule. When a client stops waiting, an entry on its way may still serve it. So the leader forgets the
 client, and answers with the index of its newest entry. Once the member has applied this entry, it is certain whether
@@ -31,9 +31,9 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.errors import Fatal
 from raftkv.group.events import ClientServed, WaitEnded, WaitLost
-from raftkv.group.part import Applied, Group, Handlers, Part, Tick
+from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
+from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.parts.callbacks import internal_error
-from raftkv.group.parts.greetings import Greeted
 from raftkv.group.request import (
     NO_LEADER,
     OUTCOME_UNKNOWN,
@@ -65,11 +65,11 @@ class _Client(msgspec.Struct, eq=False, gc=False):
 
 
 class WaitingClients(Part):
-    def __init__(self, group: Group, greeted: Greeted) -> None:
+    def __init__(self, group: ReplicaContext, sync_receiver: LeaderSyncReceiver) -> None:
         super().__init__(group)
-        greeted.settling.append(self._on_settled)
+        sync_receiver.settling.append(self._on_settled)
         self._node = group.node
-        self._greeted = greeted
+        self._sync_receiver = sync_receiver
         self._clients: dict[int, _Client] = {}
         """Ticket -> client, oldest first. It has all clients whose fate is not certain yet."""
 
@@ -86,7 +86,7 @@ class WaitingClients(Part):
     # ---- the clients
 
     def begin(self, ticket: int, database: int, command: list[bytes]) -> None:
-        """A client of this member begins to wait until the machine can carry out `command`.
+        """A client of this member begins to wait until the machine can execute `command`.
 
         ticket: names the client in the whole cluster, and is never used again.
         command: may be a RAFT.ONCE. The reply is then kept, and a repeated command gets the same reply.
@@ -166,17 +166,21 @@ class WaitingClients(Part):
 
     def _on_forgotten(self, _leader_id: int, message: WaitsForgotten) -> None:
         """The leader has forgotten clients that have stopped waiting."""
-        greeting = self._greeted.greeting
-        if (message.term, message.number) == (greeting.term, greeting.number):
-            self._greeted.after(message.index, lambda: self._end(message.tickets))
+        leader_sync = self._sync_receiver.leader_sync
+        if (message.term, message.number) == (leader_sync.term, leader_sync.number):
+            self._sync_receiver.after(message.index, lambda: self._end(message.tickets))
 
-    def step(self) -> bool:
-        """Tell the leader who has begun to wait, and who has stopped, as soon as its greeting is settled."""
-        if not (self._greeted.is_settled and self._greeted.is_current):
+    def poll(self) -> bool:
+        """Tell the leader who has begun to wait, and who has stopped, as soon as its leader sync is settled."""
+        if not (self._sync_receiver.is_settled and self._sync_receiver.is_current):
             return bool(self._begun or self._stopped)
         begun, stopped = self._begun.values(), self._stopped
         self._begun, self._stopped = {}, []
-        now_ms, greeting, leader_id = self._node.now_ms, self._greeted.greeting, self._greeted.leader_id
+        now_ms, leader_sync, leader_id = (
+            self._node.now_ms,
+            self._sync_receiver.leader_sync,
+            self._sync_receiver.leader_id,
+        )
         part: list[NewWaiter] = []
         size_bytes = 0
         for client in begun:
@@ -187,11 +191,11 @@ class WaitingClients(Part):
             client.is_reported = True
             size_bytes += waiting_bytes(client.waiter.command)
             if part and size_bytes > REPORT_BYTES_MAX:
-                self.group.send(leader_id, WaitReport(greeting.term, greeting.number, part, []))
+                self.group.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, []))
                 part, size_bytes = [], waiting_bytes(client.waiter.command)
             part.append(NewWaiter(now_ms - client.since_ms, *msgspec.structs.astuple(client.waiter)))
         if part or stopped:
-            self.group.send(leader_id, WaitReport(greeting.term, greeting.number, part, stopped))
+            self.group.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, stopped))
         return False
 
     # ---- clients whose fate is not known

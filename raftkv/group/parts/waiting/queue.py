@@ -29,8 +29,8 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import Fatal, ProtocolError
-from raftkv.group.part import Applied, Group, Handlers, Part, Tick
-from raftkv.group.parts.greetings import Greeter
+from raftkv.group.forwarding.leader_sync import LeaderSyncSender
+from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.parts.waiting.clients import MEMBER_BYTES_MAX
 from raftkv.group.parts.waiting.written_keys import KeyFinder
 from raftkv.group.request import WAITER_BYTES_MAX, waiting_bytes
@@ -106,13 +106,13 @@ class _Step(msgspec.Struct):
 
 
 class WaitingQueue(Part):
-    def __init__(self, group: Group, greeter: Greeter) -> None:
+    def __init__(self, group: ReplicaContext, sync_sender: LeaderSyncSender) -> None:
         super().__init__(group)
-        greeter.forgetting.append(self._forget_member)
+        sync_sender.forgetting.append(self._forget_member)
         self.serve: Callable[[], None]
         """Proposes an entry for the clients that `choose` finds. `Proposer` sets it."""
 
-        self._greeter = greeter
+        self._sync_sender = sync_sender
         self._node = group.node
         self._state = group.state
         self._machine = group.state.machine
@@ -171,7 +171,7 @@ class WaitingQueue(Part):
         return {WaitReport: self._on_report}
 
     def _on_report(self, member: int, report: WaitReport) -> None:
-        if not self._greeter.has_greeted(member, report.term, report.number):
+        if not self._sync_sender.has_synced(member, report.term, report.number):
             return
         self.wake()
         reporter = self._reporters.setdefault(member, _Reporter())
@@ -226,7 +226,7 @@ class WaitingQueue(Part):
 
     def _forget(self, client: _Client) -> None:
         if self.clients.get(client.waiter.ticket) is not client:
-            return  # its member was greeted again, and has perhaps reported it again
+            return  # its member has had another leader sync, and has perhaps reported it again
         del self.clients[client.waiter.ticket]
         reporter = self._reporters.get(client.member)
         if reporter is not None:
@@ -246,13 +246,13 @@ class WaitingQueue(Part):
 
     # ---- entries
 
-    def step(self) -> bool:
+    def poll(self) -> bool:
         if self._may_serve:
             self.serve()
         return bool(self._steps) or self._may_serve
 
     def work(self) -> bool:
-        """Ask for the next turn if queues are left to look at, and no entry is under way."""
+        """Ask for the next turn if queues are left to look at, and no entry is in flight."""
         if self._may_serve and self.group.may_propose and self._state.applied == self._node.log.last_index:
             writes = self.group.pending.writes
             if writes.clients < writes.expected:

@@ -20,7 +20,7 @@ class Written(msgspec.Struct, gc=False):
     """The keys that some commands may write.
 
     keys: (database, key) -> how many elements the commands may add to it, at most.
-    is_all: whether they may write further keys, whose names are not among their words.
+    is_all: whether they may write further keys, whose names are not among their arguments.
     """
 
     keys: Counter[tuple[int, bytes]]
@@ -31,8 +31,8 @@ class KeyFinder:
     def __init__(self, system_machine: SystemMachine) -> None:
         self._system_machine = system_machine
         self._machine = system_machine.machine
-        rows = self._machine.commands.items()
-        self._write_one = frozenset(name for name, row in rows if row.kind is not Kind.WRITE or _has_one_key(row))
+        specs = self._machine.commands.items()
+        self._write_one = frozenset(name for name, spec in specs if spec.kind is not Kind.WRITE or _has_one_key(spec))
         """Commands that write at most one key, which is their first argument. These are nearly all."""
 
     def find(self, commands: list[list[bytes]], databases: Mapping[int, int], awaited: Container[bytes]) -> Written:
@@ -46,31 +46,31 @@ class KeyFinder:
     def targets(self, waiting: list[bytes], awaited: Container[bytes]) -> list[bytes]:
         """Return the awaited keys to which the command of a waiting client adds something."""
         argv = self._system_machine.inner(waiting) or waiting
-        row = self._machine.commands.get(argv[0].lower())
-        if row is None or len(row.key_specs) < 2 or not row.takes(len(argv)):
+        spec = self._machine.commands.get(argv[0].lower())
+        if spec is None or len(spec.key_specs) < 2 or not spec.takes(len(argv)):
             return []
-        return [key for key, flags in keys_of(row, argv) or () if "insert" in flags and key in awaited]
+        return [key for key, flags in keys_of(spec, argv) or () if "insert" in flags and key in awaited]
 
     def _look_closer(self, argv: list[bytes], database: int, awaited: Container[bytes], written: Written) -> None:
         if self._system_machine.is_system(argv):
             argv = self._system_machine.inner(argv) or []
         for inner in self._machine.commands_in(argv):
-            row = self._machine.commands.get(inner[0].lower()) if inner else None
-            if row is None or row.kind is not Kind.WRITE or not row.takes(len(inner)):
+            spec = self._machine.commands.get(inner[0].lower()) if inner else None
+            if spec is None or spec.kind is not Kind.WRITE or not spec.takes(len(inner)):
                 continue
-            keys = keys_of(row, inner) if row.key_specs or row.keys[0] else []
-            if row.group == _SCRIPTS or not (row.key_specs or row.keys[0]):
+            keys = keys_of(spec, inner) if spec.key_specs or spec.keys[0] else []
+            if spec.group == _SCRIPTS or not (spec.key_specs or spec.keys[0]):
                 written.is_all = True
             for key, _ in keys or ():
                 if key in awaited:
                     written.keys[database, key] += _elements(inner)
 
 
-def _has_one_key(row: Command) -> bool:
-    return row.keys == (1, 1, 1) and len(row.key_specs) < 2 and row.group != _SCRIPTS
+def _has_one_key(spec: Command) -> bool:
+    return spec.keys == (1, 1, 1) and len(spec.key_specs) < 2 and spec.group != _SCRIPTS
 
 
 def _elements(argv: list[bytes]) -> int:
-    """How many elements a command may add to a key: at most one for each word after the key. Commands such as RENAME
-    may add more. The leader notices that afterwards."""
+    """How many elements a command may add to a key: at most one for each argument after the key. Commands such as
+    RENAME may add more. The leader notices that afterwards."""
     return max(1, len(argv) - 2)

@@ -1,0 +1,86 @@
+"""How the cluster began: its id and its first members. Both are the same on every member and never change.
+
+The first members take both from their settings. A member that joined later (`cluster.join`), or whose data came from a
+backup, cannot know them from its settings. So they are kept in the file CLUSTER of the data directory. This file does
+not say who is a member today; that is in the log.
+
+The id is a hash of the cluster's name and its first members. Members that were started with other lists, or under
+another name, get another id and refuse each other in the handshake. A data directory refuses to serve a cluster with
+another id. A member that begins a cluster alone has nobody to agree with, so its cluster gets a random id
+(`server/embed.py`).
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+
+import msgspec
+
+from raftkv.errors import StorageCorrupt
+from raftkv.settings import Settings
+from raftkv.storage.files import Files
+
+FILE = "CLUSTER"
+
+
+class ClusterOrigin(msgspec.Struct, frozen=True):
+    """`members`: id -> peer address. `name`: the setting cluster.name from which the id was made; empty when it is not
+    known."""
+
+    cluster_id: str
+    members: dict[int, str]
+    name: str = ""
+    began_empty: int | None = None
+    """Id of the member that came here with an empty directory when the cluster already existed (`runtime/joining.py`).
+    If this member was one of the first members and has lost its data, it gets no vote from being a first member.
+    Otherwise the only founder of a cluster that has grown would elect itself, and would acknowledge writes that no
+    other member has."""
+
+
+def origin_from_settings(settings: Settings) -> ClusterOrigin:
+    members = settings.cluster.members
+    return ClusterOrigin(cluster_id(settings.cluster.name, members), dict(members), settings.cluster.name)
+
+
+def load(files: Files, data_dir: str) -> ClusterOrigin | None:
+    """Read the file CLUSTER. None: there is none. Raises StorageCorrupt."""
+    try:
+        return files.read_json(data_dir, FILE, ClusterOrigin)
+    except ValueError as error:
+        problem = f"{data_dir}/{FILE}: unreadable ({error})"
+        raise StorageCorrupt(f"{problem}. What to do: copy it from another member.") from error
+
+
+def store(files: Files, data_dir: str, origin: ClusterOrigin) -> None:
+    """Write the file CLUSTER. It is durable on return. Raises OSError."""
+    files.make_directory(data_dir)
+    files.replace_whole(data_dir, FILE, msgspec.json.encode(origin) + b"\n")
+
+
+def store_if_new(files: Files, data_dir: str, origin: ClusterOrigin) -> None:
+    """Write the file CLUSTER unless there is one. From then on the directory belongs to this cluster, whatever the
+    settings say."""
+    if FILE not in files.list(data_dir):
+        store(files, data_dir, origin)
+
+
+def choose_origin(settings: Settings, found: ClusterOrigin | None) -> ClusterOrigin | None:
+    """Choose between the origin that the settings describe and the one `found` in the data directory. Returns None when
+    the members in `cluster.join` must be asked.
+
+    If the settings name other first members than the directory, the settings win. Then the log refuses to open, because
+    it belongs to another cluster, and the operator sees the mistake.
+    """
+    members: Mapping[int, str] = settings.cluster.members
+    is_alone = list(members) == [settings.node.id]
+    is_same = found is not None and found.name in ("", settings.cluster.name)
+    if found is not None and is_same and (settings.cluster.join or is_alone or members == found.members):
+        return found
+    return None if settings.cluster.join else origin_from_settings(settings)
+
+
+def cluster_id(name: str, members: Mapping[int, str]) -> str:
+    """Return the cluster's id: 16 hex digits, the same on all its members, and different for every other cluster."""
+    text = "\n".join([name, *(f"{member_id}={address}" for member_id, address in sorted(members.items()))])
+    return hashlib.sha256(text.encode()).hexdigest()[:16]

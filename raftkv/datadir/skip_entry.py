@@ -1,0 +1,89 @@
+"""Makes a member that does not run skip an entry at which members crash. `skipped_entries.py` explains what follows
+from that.
+
+The directory stays locked until this is done. So exactly the entry is skipped that the operator was shown.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from raftkv.datadir.recovery import newest_membership, newest_snapshot, open_stopped
+from raftkv.datadir.skipped_entries import SkippedEntries, SkippedEntry
+from raftkv.errors import YourFault
+from raftkv.machine.interface import Batch, StateMachine
+from raftkv.machine.summary import summary
+from raftkv.raft.messages import Entry, EntryKind
+from raftkv.redis.machine import RedisMachine
+from raftkv.storage.files import Files
+from raftkv.storage.interface import LogStore
+
+
+class SkipOperation:
+    """The decision to skip one entry. `entry`: this entry. `others`: ids of the other members, as far as this member
+    knows them."""
+
+    def __init__(self, data_dir: str, index: int) -> None:
+        """Raises YourFault when the log does not have the entry, or the member has already applied it and taken a
+        snapshot. Raises StorageCorrupt when the log must not be used, or the member is running."""
+        files = Files()
+        self.owner, self._wal = open_stopped(files, data_dir)
+        try:
+            self._skipped = SkippedEntries(files, data_dir)
+            snapshot = newest_snapshot(files, data_dir, self.owner)
+            self._check(index, 0 if snapshot is None else snapshot.index)
+            [found] = self._wal.read(index, index, 1)
+            self.entry = SkippedEntry(index, found.term, describe_entry(found, _machine(self.owner.machine)))
+            self.is_committed = index <= self._wal.recovered.hard_state.commit
+            self.is_skipped = self._skipped.terms.get(index) == found.term
+            known = self._wal.recovered.memberships
+            membership = newest_membership(files, data_dir, self.owner, snapshot, known)
+            members = set() if membership is None else membership.members
+            self.others = sorted(members - {self.owner.member_id})
+        except BaseException:
+            self.close()
+            raise
+
+    def execute(self, reason: str) -> None:
+        """Skip the entry. Durable on return. Raises OSError: then nothing was changed."""
+        self._skipped.add(msgspec.structs.replace(self.entry, reason=reason))
+
+    def close(self) -> None:
+        self._wal.close()
+
+    def _check(self, index: int, snapshot_index: int) -> None:
+        own_id, recovered = self.owner.member_id, self._wal.recovered
+        snapshot_index = max(snapshot_index, recovered.snapshot_position[0])
+        if 0 < index <= snapshot_index:
+            raise YourFault(
+                f"member {own_id} has already applied entry {index}: its snapshot goes up to entry"
+                f" {snapshot_index}. If other members crash at entry {index}, make them skip it. Then"
+                " start this member with --rebuild yes --join HOST:PORT"
+            )
+        if not 0 < index <= recovered.last_index:
+            raise YourFault(
+                f"member {own_id} has no entry {index}: its log ends at {recovered.last_index}. If the other members"
+                " skip that entry, simply start this one: it will skip the entry too"
+            )
+
+
+def describe_entry(entry: Entry, machine: StateMachine | None) -> list[str]:
+    """Describe what an entry does, as text."""
+    if entry.kind == EntryKind.MEMBERSHIP:
+        return ["a change of the members (it stays in force; only the state machine is not told)"]
+    if entry.kind != EntryKind.COMMANDS:
+        return ["the first entry of a new leader"]
+    return summary(msgspec.msgpack.decode(entry.data, type=Batch).commands, machine) or ["no commands, only the time"]
+
+
+def _machine(name: str) -> StateMachine | None:
+    """Return the state machine that knows which arguments of a command are keys. For other programs' machines: None."""
+    return RedisMachine() if name == RedisMachine.name else None
+
+
+def describe_entry_at(store: LogStore, index: int, machine: StateMachine) -> list[str]:
+    """Describe what entry `index` of an open log does, as text."""
+    if not store.recovered.snapshot_position[0] < index <= store.recovered.last_index:
+        return []
+    [entry] = store.read(index, index, 1)
+    return describe_entry(entry, machine)

@@ -1,0 +1,217 @@
+"""Decides whether a client may send a command now. No other file compares the command's spec with the client's state.
+
+A command can be unknown or wrong in itself, forbidden in the client's present state, or served by another member. All
+of this is decided before the command reaches the machine or a handler.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.acl.rights import Denial, Rights
+from raftkv.commands.command import DIRTY, LOCAL, WRITE, Command
+from raftkv.commands.glob import has_wildcard
+from raftkv.commands.keys import hash_slot
+from raftkv.commands.replies import Error, printable, unknown_command, wrong_arity
+from raftkv.frontend.cluster_view import host_and_port
+from raftkv.frontend.descriptions import line
+from raftkv.frontend.frontend import DIRTY_READS_DISABLED, ClientState, Frontend
+from raftkv.redis.differences import LEFT_OUT
+from raftkv.settings import Settings, is_on_this_machine, split_address
+from raftkv.wire.resp_parse import TooLarge
+
+ARGS_MAX: Final = 1024
+"""How many arguments one of the connection's own commands may have. CONFIG GET compares each setting with each pattern,
+and CLIENT KILL each client with each filter."""
+
+NOAUTH: Final = Error("NOAUTH Authentication required.")
+NOT_ALLOWED_IN_TRANSACTION: Final = Error("ERR Command not allowed inside a transaction")
+MONITOR_READS_NOTHING: Final = Error("ERR Replica can't interact with the keyspace")
+ADDRESS_UNKNOWN: Final = Error("CLUSTERDOWN The leader's address is not known yet; try again")
+DENIED: Final = Error(
+    "DENIED This member is in protected mode: no password is set, so it serves only clients that connect to 127.0.0.1."
+    " Set a password on all members (client.requirepass), or, if everybody who can reach this port may read and change"
+    " all data, client.protected_mode = false"
+)
+
+ONLY_TLS: Final = Error(
+    "ERR This member serves only clients with TLS, such as redis-cli --tls or raftkv --tls (tls.clients is required)"
+)
+NO_TLS: Final = Error(
+    "ERR Protocol error: this is the beginning of a TLS handshake, but this member has no TLS (tls.clients is off)"
+)
+
+
+def refusal(client: ClientState, spec: Command | None, argv: list[bytes]) -> Error | None:
+    """Why `client` may not send `argv` now. None: it may. `spec` is None for an unknown command."""
+    if spec is None:
+        if isinstance(argv, TooLarge):
+            return too_large(client.frontend.commands.bytes_max)
+        name = printable(argv[0]).lower()
+        return Error(f"ERR unknown command '{name}': {LEFT_OUT[name]}") if name in LEFT_OUT else unknown_command(argv)
+    if len(argv) != spec.arity and not spec.takes(len(argv)):
+        return wrong_arity(spec.name)
+    if spec.subcommands and len(argv) > 1 and isinstance(meant := spec.chosen(argv), Error):
+        reason = LEFT_OUT.get(f"{spec.name}|{printable(argv[1]).lower()}")
+        is_left_out = reason is not None and spec.subcommand(argv[1]) is None
+        return Error(f"ERR unknown subcommand '{printable(argv[1])}': {reason}") if is_left_out else meant
+    if len(argv) > ARGS_MAX and spec.kind is LOCAL and not spec.meant(argv).takes_many_words:
+        return Error(f"ERR '{spec.name}' takes at most {ARGS_MAX} words here, its name included")
+    if not client.authenticated and not spec.before_login:
+        return NOAUTH
+    if spec.is_system and spec.name == "raft.once":
+        inner = client.frontend.commands.lookup(argv[3])
+        if inner is None or inner.is_system:  # a thousand nested RAFT.ONCE would be too deep for the checks below
+            return unknown_command(argv[3:])
+    if client.account.rights is not None and (denied := _denial(client, client.account.rights, spec, argv)) is not None:
+        return denied
+    if client.subscriptions and not client.resp3 and not spec.while_subscribed:
+        return Error(
+            f"ERR Can't execute '{spec.meant(argv).name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT /"
+            " RESET are allowed in this context"
+        )
+    if spec.kind is not LOCAL and client in client.frontend.monitors.clients:
+        return MONITOR_READS_NOTHING
+    if spec.kind is DIRTY and not client.frontend.settings.client.dirty_reads:
+        return DIRTY_READS_DISABLED
+    return None
+
+
+CHANGED_SINCE: Final = (
+    "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. Nothing was"
+    " carried out. The first command that is no longer allowed: "
+)
+
+
+NO_USERS_YET: Final = Error(
+    "TRYAGAIN The users in client.users_file are not yet those of the cluster, because it has no leader. Until then,"
+    " users with restrictions can run no scripts. Nothing was carried out"
+)
+
+
+def _denial(client: ClientState, rights: Rights, spec: Command, argv: list[bytes]) -> Error | None:
+    """Why the user of `client` may not send `argv`. The commands of a transaction are looked at once more at EXEC, if
+    the rules have changed since they were queued."""
+    transaction = client.transaction
+    denial = rights.denial(argv, client.db if transaction is None else transaction.db)
+    if denial is not None:
+        note_refusal(client, denial)
+        return denial.error
+    if spec.name == "exec" and transaction is not None and transaction.rights is not rights:
+        db = client.db
+        for queued_spec, queued in transaction.queue:
+            denial = rights.denial(queued, db)
+            db = database_after(client, db, queued_spec, queued)
+            if denial is not None:
+                note_refusal(client, denial)
+                return Error(CHANGED_SINCE + denial.explanation)
+    if client.frontend.shared.users is None and client.account.limited(argv) != argv:
+        return NO_USERS_YET  # RAFT.ONCE takes no script with rights before there are users (`once_refusal`)
+    return None
+
+
+def database_after(client: ClientState, db: int, spec: Command, argv: list[bytes]) -> int:
+    """Return the database of the next command of a transaction, if this one has `db`. The handler of SELECT knows
+    which numbers are right, so it is called here."""
+    if spec.name != "select":
+        return db
+    before, client.db = client.db, db
+    client.execute(spec, argv)
+    db, client.db = client.db, before
+    return db
+
+
+def note_refusal(client: ClientState, denial: Denial, user: bytes | None = None) -> None:
+    """Remember for ACL LOG what was refused. `user`: whom the client has claimed to be, if that was wrong."""
+    context = "toplevel" if client.transaction is None else "multi"
+    frontend, name = client.frontend, client.account.name if user is None else user
+    frontend.users.note(name, denial, context, lambda: line(client).rstrip())
+    if frontend.audit is not None:
+        fields = {"reason": denial.reason, "what": printable(denial.what)}
+        if frontend.users.get(name) is None:  # a line for each name would let unauthenticated clients fill the disk
+            frontend.audit.count("refused", "", client.address, unknown_user=printable(name), **fields)
+        else:
+            frontend.audit.count("refused", printable(name), client.address, **fields)
+
+
+def transaction_refusal(client: ClientState, spec: Command, argv: list[bytes]) -> Error | None:
+    """Why MULTI may not queue `argv`. None: it may."""
+    if spec.in_transaction == "refused" or "no_multi" in spec.flags:
+        return NOT_ALLOWED_IN_TRANSACTION
+    return redirection(client, spec, argv)
+
+
+def is_quick(spec: Command, argv: list[bytes]) -> bool:
+    """Whether `argv` can be answered in the middle of a pipeline: see `Command.is_quick`.
+
+    A subcommand that takes any number of arguments is quick with one argument. COMMAND INFO without one takes 9 ms, and
+    a pipeline may have a thousand of them."""
+    if not spec.subcommands:
+        return spec.is_quick
+    meant = spec.meant(argv)
+    return meant.is_quick and len(argv) == (meant.arity if meant.arity > 0 else 3) and not has_wildcard(argv[-1])
+
+
+def too_large(bytes_max: int) -> Error:
+    """`bytes_max`: the largest command that members send to each other."""
+    return Error(
+        f"ERR the command is too large: members carry at most {bytes_max} bytes to each other (peer.frame_bytes_max)."
+        " It was not carried out"
+    )
+
+
+# ---- commands that another member serves
+
+
+def moved(frontend: Frontend, argv: list[bytes], leader_id: int) -> Error:
+    """Tell the client to send `argv` to the leader, as a node of Redis Cluster does."""
+    host, port = host_and_port(frontend.client_address_of(leader_id))
+    # An IPv6 address has no brackets: clients of Redis split the address at its last colon.
+    return Error(f"MOVED {_slot(frontend, argv)} {host}:{port}") if host else ADDRESS_UNKNOWN
+
+
+def _slot(frontend: Frontend, argv: list[bytes]) -> int:
+    """The Redis Cluster hash slot of the first key in `argv`; 0 without a key. EXEC has the keys of its transaction."""
+    for part in frontend.replica.machine.commands_in(argv):
+        spec = frontend.commands.lookup(part[0])
+        first = spec.meant(part).keys[0] if spec is not None else 0
+        if 0 < first < len(part):
+            return hash_slot(part[first])
+    return 0
+
+
+def redirection(client: ClientState, spec: Command, argv: list[bytes]) -> Error | None:
+    """Return the error MOVED if another member has to serve `argv`. A node of Redis Cluster refuses to queue such a
+    command, and to let a client wait for its keys."""
+    frontend = client.frontend
+    if frontend.settings.client.routing != "redirect":
+        return None
+    leader_id = frontend.replica.leader_id
+    if frontend.replica.leads or leader_id is None:
+        return None
+    if spec.kind is LOCAL or not spec.key_specs or (client.readonly and spec.kind is not WRITE):
+        return None
+    return moved(frontend, argv, leader_id)
+
+
+# ---- protected mode, as in Redis
+
+
+def is_open(settings: Settings) -> bool:
+    """Whether clients on other machines can reach the port."""
+    return not is_on_this_machine(settings.client.host)
+
+
+def is_denied(settings: Settings, address: str) -> bool:
+    """Whether a client at `address` is refused if no password is needed.
+
+    Unauthenticated clients find a port that was opened to a network by mistake within hours. They get an error that
+    says what to set, and so does an operator who meant to open it.
+    """
+    return is_open(settings) and protects_from(settings, address)
+
+
+def protects_from(settings: Settings, address: str) -> bool:
+    """Whether protected mode keeps `address` away from the data if no password is needed, whichever port it has
+    reached."""
+    return settings.client.protected_mode and not is_on_this_machine(split_address(address)[0])

@@ -1,0 +1,158 @@
+"""The client port: takes new clients in, or refuses them."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from typing import Final
+
+from raftkv.commands.replies import Error
+from raftkv.frontend.access import DENIED, NO_TLS, ONLY_TLS, is_denied, is_open
+from raftkv.frontend.connection import ClientConnection
+from raftkv.frontend.frontend import ClientState, Frontend
+from raftkv.frontend.parts.limits import clients_max, is_reserved
+from raftkv.frontend.tls_handshakes import Newcomer, SpeaksPlain, TlsHandshakes
+from raftkv.net.event_loop import EVENTS
+from raftkv.net.tls import TlsSocket, why_failed
+from raftkv.settings import DEFAULTS
+from raftkv.wire.resp_encode import encode
+
+TOO_MANY_CLIENTS: Final = Error("ERR max number of clients reached")
+
+
+class ClientPort:
+    def __init__(self, frontend: Frontend) -> None:
+        self._frontend = frontend
+        self._handshakes = TlsHandshakes(
+            frontend.event_loop, self._on_encrypted, self._on_handshake_failed, clients_max(frontend.settings)
+        )
+        frontend.on_tls_client = self._on_tls_client
+        self._last_client_id = 0
+        self._warn_operator()
+
+    def _warn_operator(self) -> None:
+        """Log at the start what an operator would otherwise hear from clients."""
+        frontend = self._frontend
+        client, served = frontend.settings.client, clients_max(frontend.settings)
+        if is_open(frontend.settings) and frontend.users.default.admits_all:
+            if client.protected_mode:
+                frontend.log.warning("protected_mode", reason=DENIED.text.removeprefix("DENIED "))
+            else:
+                frontend.log.warning("open_to_all", reason="no client.requirepass, and client.protected_mode is false")
+        if served < client.clients_max:
+            reason = "the process may not have more open files (ulimit -n, LimitNOFILE)"
+            is_wanted = client.clients_max != DEFAULTS.client.clients_max
+            say = frontend.log.warning if is_wanted else frontend.log.info
+            say("clients_max_lowered", wanted=client.clients_max, clients_max=served, reason=reason)
+
+    # ---- new clients
+
+    def accept(self, sock: socket.socket, address: str, local_address: str) -> None:
+        """Serve the client of a new connection, or refuse it with an error."""
+        frontend = self._frontend
+        refusal = self._refusal(sock, address)
+        context = frontend.certificates.for_clients
+        if context is not None and refusal in (DENIED, ONLY_TLS):  # with TLS, it may be welcome
+            self._handshakes.begin(Newcomer(sock, context, address, local_address))
+        elif refusal is not None:
+            self._refuse(sock, address, refusal)
+        else:
+            self._welcome(sock, address, local_address)
+
+    def accept_from_inside(self, sock: socket.socket, address: str) -> None:
+        """Serve a client in this process, such as the dashboard, for a user at `address`. Nobody can listen to this
+        connection, so it needs no TLS."""
+        refusal = self._refusal(sock, address)
+        if refusal is None or refusal is ONLY_TLS:
+            self._welcome(sock, address, "")
+        else:
+            self._refuse(sock, address, refusal)
+
+    def _refusal(self, sock: socket.socket | TlsSocket, address: str) -> Error | None:
+        """Why the client at `address` is not served. None: it is."""
+        frontend = self._frontend
+        if len(frontend.clients) >= clients_max(frontend.settings) or is_reserved(sock.fileno()):
+            return TOO_MANY_CLIENTS
+        # A CA that the operator trusts has signed a client's certificate, so such a client is authenticated.
+        is_known = isinstance(sock, TlsSocket) and bool(sock.certificate)
+        if not is_known and frontend.users.default.admits_all and is_denied(frontend.settings, address):
+            return DENIED
+        if isinstance(sock, TlsSocket):
+            return None
+        return ONLY_TLS if frontend.settings.tls.clients == "required" else None
+
+    def _welcome(self, sock: socket.socket | TlsSocket, address: str, local_address: str) -> ClientConnection:
+        frontend = self._frontend
+        frontend.stats.connections += 1
+        self._last_client_id += 1
+        client = ClientConnection(frontend, sock, self._last_client_id, address, local_address)
+        self._serve(client)
+        return client
+
+    def _refuse(self, sock: socket.socket | TlsSocket, address: str, error: Error) -> None:
+        if error is DENIED:
+            self._frontend.complain("client_denied", address, reason="client.protected_mode")
+        self._frontend.stats.rejected_connections += 1
+        with contextlib.suppress(OSError):  # the client may be gone already
+            sock.send(encode(error, False))
+        sock.close()
+
+    def _serve(self, client: ClientConnection) -> None:
+        frontend = self._frontend
+        frontend.clients[client.id] = client
+        if not client.authenticated:
+            frontend.limits.unauthenticated[client] = frontend.now_ms()
+        frontend.event_loop.add(client.fd, client, EVENTS)
+
+    # ---- clients with TLS
+
+    def _on_tls_client(self, client: ClientState, received: bytes) -> None:
+        """`client` has begun a TLS handshake, so it continues as another client. See `Frontend.on_tls_client`."""
+        context = self._frontend.certificates.for_clients
+        if context is None:
+            self._frontend.complain("tls_handshake_failed", client.address, reason=NO_TLS.text.removeprefix("ERR "))
+            client.close_when_sent = True
+            client.send_soon(encode(NO_TLS, False))
+            return
+        self._frontend.stats.connections -= 1  # it is counted again
+        assert isinstance(client.sock, socket.socket)
+        sock = socket.socket(fileno=client.sock.detach())
+        client.close("uses TLS")
+        self._handshakes.begin(Newcomer(sock, context, client.address, client.local_address, received))
+
+    def _on_encrypted(self, newcomer: Newcomer) -> None:
+        assert newcomer.tls is not None
+        refusal = self._refusal(newcomer.tls, newcomer.address)
+        if refusal is not None:
+            return self._refuse(newcomer.tls, newcomer.address, refusal)
+        return self._welcome(newcomer.tls, newcomer.address, newcomer.local_address).read_at_once()
+
+    def _on_handshake_failed(self, newcomer: Newcomer, error: Exception) -> None:
+        if isinstance(error, SpeaksPlain):
+            refusal = self._refusal(newcomer.sock, newcomer.address)
+            return self._refuse(newcomer.sock, newcomer.address, refusal or ONLY_TLS)
+        newcomer.sock.close()
+        self._frontend.stats.rejected_connections += 1
+        return self._frontend.complain("tls_handshake_failed", newcomer.address, reason=why_failed(error))
+
+    def close(self) -> None:
+        """End the TLS handshakes. Their sockets do not belong to the event loop yet."""
+        self._handshakes.close()
+
+    # ---- from one incarnation of the member to the next
+
+    def release_clients(self) -> list[ClientConnection]:
+        """Give all clients away, to the `adopt` of the next incarnation. This life forgets them."""
+        frontend = self._frontend
+        frontend.pause.end()
+        frontend.event_loop.send_all()
+        clients = [client for client in frontend.clients.values() if isinstance(client, ClientConnection)]
+        for client in clients:
+            frontend.event_loop.remove(client.fd)
+        frontend.clients.clear()
+        return clients
+
+    def adopt(self, client: ClientConnection) -> None:
+        self._last_client_id = max(self._last_client_id, client.id)
+        client.move_to(self._frontend)
+        self._serve(client)

@@ -1,0 +1,395 @@
+"""One client's connection: bytes in, commands out to the machine or to their handlers, replies back in order.
+
+The file follows the way of a command from top to bottom. A connection takes all complete commands that it has received
+as one *pipeline*, up to a limit, and works on one pipeline at a time. So the replies are in order, and a client with a
+deep pipeline cannot keep others waiting.
+
+A pipeline goes one way as a whole:
+
+- If any command writes, all commands for the machine go through the log, reads too, and keep their order.
+- Otherwise, if there is any linearizable read, all reads wait for one read round.
+- Otherwise there are only dirty reads, which are answered from the local state at once.
+
+A pipeline with other commands, such as the connection's own, is taken apart by `dispatcher.py`. Single commands and
+short pipelines take `fast_path.py`, together with those of other clients. A reply that is too long to be encoded at
+once leaves by `huge_replies.py`.
+
+As with Redis, a client may send for a long time before it reads any reply. Its replies then fill the socket, and it
+would wait for us to receive while we wait for it to receive. So while replies are stuck, the connection goes on
+receiving, but executes nothing. The client may take as long as it likes: a connection is closed for the memory that
+it takes (`client.query_buffer_bytes_max` for one client, `client.memory_max` for all), and never for being slow.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from raftkv.commands.command import DIRTY, KINDS, Kind
+from raftkv.commands.replies import Encoded, Error, Reply
+from raftkv.errors import ProtocolError
+from raftkv.frontend.access import ADDRESS_UNKNOWN, moved
+from raftkv.frontend.dispatcher import Dispatcher, ReplySlots, cut_pipeline
+from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath, FastPathClient
+from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
+from raftkv.frontend.parts.audit import AuditedCommand
+from raftkv.frontend.table import lowest_kind
+from raftkv.frontend.transaction import outcome_unknown
+from raftkv.group.request import STEP_BYTES
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.net.event_loop import DATA, ROOM
+from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
+from raftkv.wire.resp_encode import encode
+
+ENCODED_BYTES_AT_ONCE: Final = 1024 * 1024
+
+
+class ClientConnection(FastPathClient):
+    remote = False
+
+    __slots__ = ("_fast_path", "_receive", "_receive_bytes", "_scheduled", "_slots", "_unread")
+
+    def __init__(
+        self, frontend: Frontend, sock: socket.socket | TlsSocket, client_id: int, address: str, local_address: str
+    ) -> None:
+        super().__init__(frontend, sock, client_id, address, local_address)
+        self._fast_path: FastPath
+        """Chosen whenever `can_take_fast_path` becomes true."""
+
+        self._receive: Callable[[int], bytes] = sock.recv if isinstance(sock, TlsSocket) else self._receive_first
+        self._receive_bytes = RECEIVE_BYTES
+        self._unread = False
+        """Whether the kernel may have more data of this client. The kernel will not say so again."""
+
+        self._scheduled = False
+        """Whether the event loop is about to call `go_on`."""
+
+        self._slots: ReplySlots | None = None
+
+    # ---- bytes in
+
+    def _receive_first(self, count: int) -> bytes:
+        """The first call of `_receive`. Clients with and without TLS use the same port, and their first byte tells them
+        apart."""
+        data = self.sock.recv(count)
+        self._receive = self.sock.recv
+        if data.startswith(HANDSHAKE_BYTE):
+            self.frontend.on_tls_client(self, data)
+            raise BlockingIOError
+        return data
+
+    def read_at_once(self) -> None:
+        """Read what arrived before the event loop knew this socket."""
+        self._unread = True
+        self._look_for_more()
+
+    def on_event(self, events: int) -> None:
+        """Note that an idle client has sent something. `FastPath.go_on` does the rest, for all such clients together.
+        Hot."""
+        if events != DATA or not self.can_take_fast_path or self.busy:
+            self.can_take_fast_path = self.can_take_fast_path and events == ROOM
+            self.last_active_ms = self.event_loop.pass_ms
+            super().on_event(events)
+            if self.ending and (self.waiting is not None or self in self.frontend.pause.clients):
+                self.close("closed by client")  # as in Redis, a client that has closed its sending side does not wait
+            if self.memory_bytes:
+                self.weigh()
+            return
+        self.busy = True
+        self.last_active_ms = self.event_loop.pass_ms
+        fast_path = self._fast_path
+        if not fast_path.clients:
+            self.event_loop.call_soon(fast_path)
+        fast_path.clients.append(self)
+
+    def on_request(self, data: bytes | None) -> None:
+        self.busy = self.can_take_fast_path = False
+        if data is None:
+            self.on_readable()
+        elif not self.closed:
+            self._on_received(data, RECEIVE_BYTES)
+
+    def on_readable(self) -> None:
+        # While replies are stuck, receiving goes on; but a client that has not logged in must not fill our memory.
+        has_work = self.busy or bool(self.queued) or self.parser.pending
+        must_wait = not self.authenticated if self.has_kept else has_work
+        if must_wait:
+            self._unread = True
+            return None
+        if self.close_when_sent:
+            return None
+        try:
+            data = self._receive(self._receive_bytes)
+        except OSError as error:
+            self._unread = False
+            return None if isinstance(error, BlockingIOError) else self.close(f"receive failed: {error.strerror}")
+        return self._on_received(data, self._receive_bytes)
+
+    def _on_received(self, data: bytes, wanted_bytes: int) -> None:
+        if not data:
+            return self._on_end()
+        count = len(data)
+        self.traffic.received_bytes += count
+        self.frontend.stats.reads += 1
+        # A full buffer may mean that there is more, and the kernel reports each arrival only once (edge-triggered).
+        is_full = count == wanted_bytes
+        self._unread = is_full or self.ending
+        if is_full and self._receive_bytes < self.frontend.settings.client.turn_bytes:
+            self._receive_bytes = min(self._receive_bytes * 4, self.frontend.settings.client.turn_bytes)
+        try:
+            self.parser.feed(data)
+            if self.has_kept:
+                self._keep_input()
+            return self._look_for_more()
+        except Exception as error:
+            return self.fail(error)
+
+    def _on_end(self) -> None:
+        """The client has closed its sending side. It still gets all its replies."""
+        self.ending = True
+        self._unread = False
+        if self.busy or self.queued or self.parser.pending:
+            return  # this method is called again when they are done
+        if self.has_unsent:
+            self.close_when_sent = True
+        else:
+            self.close("closed by client")
+
+    def go_on(self) -> None:
+        """Do what was left over. The event loop calls this after `_look_for_more`."""
+        self._scheduled = False
+        if self.closed or self.close_when_sent:
+            return
+        if self.has_kept:
+            if self._unread:
+                self.on_readable()
+        elif self.busy:
+            return
+        elif self.queued or self.parser.pending:
+            try:
+                self._take_pipeline()
+            except Exception as error:
+                self.fail(error)
+        elif self._unread or self.ending:
+            self.on_readable()
+
+    def _take_pipeline(self) -> None:
+        if self.queued:
+            commands, self.queued = self.queued, []
+        else:
+            try:
+                commands = self.parser.parse(self.frontend.settings.client.turn_commands_max)
+            except ProtocolError as error:
+                self.frontend.complain("protocol_error", self.address, reason=str(error))
+                self.close_when_sent = True
+                return self.send_soon(encode(Error(f"ERR Protocol error: {error}"), self.resp3))
+            self.pipeline_bytes = self.parser.size_bytes
+        if commands:
+            self.last_active_ms = self.event_loop.pass_ms
+            size_bytes = self.pipeline_bytes
+            if self.transaction is not None:  # its EXEC may be in this pipeline
+                size_bytes += self.transaction.size_bytes
+            if size_bytes > self.frontend.commands.bytes_max and len(commands) > 1:
+                commands, self.queued = commands[:1], commands[1:]  # together they would not fit into one frame
+            self._run(commands)
+        else:
+            self._keep_input()
+        if not self.busy:
+            self._look_for_more()
+        return None
+
+    def _keep_input(self) -> None:
+        """Keep received data: the rest of its command is missing, or the client has to take its replies first."""
+        self.weigh()
+        if self.parser.buffered_bytes > self.frontend.settings.client.query_buffer_bytes_max:
+            self.frontend.stats.query_buffer_limit_disconnections += 1
+            self.close("query buffer limit reached")
+
+    def _look_for_more(self) -> None:
+        """Have the event loop call `go_on` when it is this connection's turn, if there is more to do.
+
+        Once only: a connection that stands in the event loop's list twice would put itself there four times in the next
+        pass, and its pipeline would push all others aside."""
+        if self._scheduled or self.closed:
+            return
+        has_more = self._unread
+        if not self.has_kept:
+            has_more = not self.busy and bool(has_more or self.queued or self.parser.pending or self.ending)
+        if has_more:
+            self._scheduled = True
+            self.event_loop.call_in_turn(self)
+
+    # ---- commands out
+
+    def _run(self, commands: list[list[bytes]]) -> None:
+        """Execute one pipeline. Hot: when all its commands are the machine's, this loop is the only look at them."""
+        frontend = self.frontend
+        lowest = None if frontend.watching else lowest_kind(commands, frontend.commands.kinds)
+        if (
+            lowest is not None  # no command needs the dispatcher
+            and self.special in ("", "tracking")  # nor does the client
+            # The user may certainly send them all.
+            and (self.account.rights is None or all(map(self.account.rights.passes, commands)))
+            # Last, because this notes the keys as read.
+            and (self.tracking is None or self.tracking.on_pipeline(commands, frontend.commands))
+        ):
+            self._slots = None
+            units = 0
+            if lowest < 0:
+                count, lowest, units = cut_pipeline(self, commands)
+                commands, self.queued = commands[:count], commands[count:] + self.queued
+            self.last_command = commands[-1][0]
+            databases = dict.fromkeys(range(len(commands)), self.db) if self.db else IN_DATABASE_0
+            return self._submit(KINDS[lowest], commands, databases, units=units)
+        return self._dispatch(commands)
+
+    def _dispatch(self, commands: list[list[bytes]]) -> None:
+        """Execute a pipeline in which not all commands are the machine's."""
+        dispatcher, meter = Dispatcher(self), self.frontend.meter
+        self.pipeline = commands
+        mark = meter.begin()
+        taken = dispatcher.take(commands)
+        meter.end(mark, dispatcher.own_commands, dispatcher.own_replies)
+        if self.closed:
+            return
+        self.queued = commands[taken:] + self.queued
+        self.frontend.stats.commands += taken - len(dispatcher.commands)
+        if self.busy:  # the last command is answered later
+            self.pipeline = []
+            if dispatcher.slots:
+                self.send_soon(b"".join([encode(reply, self.resp3) for reply in dispatcher.slots]))
+        elif dispatcher.commands:
+            self._slots = dispatcher.slots
+            self._submit(
+                dispatcher.kind, dispatcher.commands, dispatcher.databases, dispatcher.system, dispatcher.units
+            )
+        else:
+            self.show(dispatcher.slots, self.resp3)
+
+    def _submit(
+        self,
+        kind: Kind,
+        commands: list[list[bytes]],
+        databases: Mapping[int, int],
+        system: bool = False,
+        units: int = 0,
+    ) -> None:
+        frontend = self.frontend
+        frontend.stats.commands += len(commands)
+        self.pipeline = commands
+        if kind is DIRTY:
+            return self.on_replies(frontend.read_dirty(commands, databases), 0, len(commands))
+        self.busy = True
+        if self.pipeline_bytes >= HEAVY_BYTES:
+            self.weigh()
+        return frontend.replica.submit(
+            kind, commands, databases, self.pipeline_bytes + units * STEP_BYTES, self, system
+        )
+
+    # ---- replies back, from the Raft group (`Responder`)
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        """Send the machine's replies, and between them the replies that were known before."""
+        replies = replies[start:stop]
+        self.show(replies if self._slots is None else self._slots.filled(replies), self.resp3)
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        if self._slots is None and sum(map(len, replies)) < ENCODED_BYTES_AT_ONCE:
+            return self.finish(b"".join(replies))
+        return self.on_replies([Encoded(reply) for reply in replies], 0, len(replies))
+
+    def on_redirect(self, leader_id: int) -> None:
+        if self.frontend.client_address_of(leader_id) is None:
+            return self.on_not_done(ADDRESS_UNKNOWN)
+        return self._on_failure([moved(self.frontend, argv, leader_id) for argv in self.pipeline])
+
+    def on_not_done(self, error: Error) -> None:
+        self.frontend.stats.commands_not_done += len(self.pipeline)
+        self._on_failure([error] * len(self.pipeline))
+
+    def on_unknown(self, error: Error) -> None:
+        self.frontend.stats.commands_unknown += len(self.pipeline)
+        self._on_failure([outcome_unknown(argv, error) for argv in self.pipeline])
+
+    def _on_failure(self, errors: list[Error]) -> None:
+        """The machine has replied to nothing. `errors` are the client's replies, and need no translation."""
+        self.frontend.meter.count_error(errors[0], len(errors))
+        if self.disconnects_at(errors[0]):
+            return None
+        if self._slots is not None:
+            for position, translate in self._slots.translations.items():
+                if isinstance(translate, AuditedCommand):
+                    translate(errors[position])
+            self._slots.translations.clear()
+        return self.on_encoded([encode(error, self.resp3) for error in errors])
+
+    # ---- all replies to a pipeline, in order, and out
+
+    def finish(self, data: bytes) -> None:
+        self.busy = False
+        self._slots = None
+        self.pipeline = []  # an idle client must not keep a value of 60 MB in memory
+        if not self.queued:
+            self.pipeline_bytes = 0
+        if self.closed:
+            return
+        if data or self.close_when_sent:
+            self.send_soon(data)
+        if self.tracking is not None:
+            self.tracking.on_answered()
+        has_input = self.queued or self._unread or not self.parser.is_fresh
+        is_ending = self.ending or self.close_when_sent
+        self.can_take_fast_path = not (has_input or is_ending or self.has_kept or self.special)
+        if self.can_take_fast_path:
+            account = None if self.account.rights is None else self.account
+            paths, kind = (account or self.frontend).fast_paths, (self.resp3, self.readonly)
+            if kind not in paths:
+                paths[kind] = FastPath(self.frontend, self.resp3, self.readonly, account)
+            self._fast_path = paths[kind]
+        else:
+            self._look_for_more()
+        if self.memory_bytes or self.transaction is not None:
+            self.weigh()
+
+    # ---- a socket that is full
+
+    def on_drained(self) -> None:
+        if self.huge_reply is not None:
+            self.huge_reply.schedule()
+        else:
+            self._look_for_more()
+
+    def on_backpressure(self) -> None:
+        """Replies are stuck. Perhaps the client is stuck too, because it is still sending: receive from now on."""
+        self.can_take_fast_path = False
+        self.weigh()
+        if self.gets_messages:
+            self.frontend.limits.on_unread(self)
+        self._look_for_more()
+
+    # ---- changes and the end
+
+    def move_to(self, frontend: Frontend) -> None:
+        """Be served by `frontend` from now on, with everything that was received and is still to be answered."""
+        before = self.frontend
+        self.frontend, self.event_loop, self.traffic = frontend, frontend.event_loop, frontend.stats.traffic
+        for part, old_part in zip(frontend.parts, before.parts, strict=True):
+            part.adopt(self, old_part)
+        account = frontend.users.get(self.account.name)
+        if account is None:  # the user was deleted between two incarnations of this member
+            return self.close("the user was deleted")
+        self.account = account
+        self.can_take_fast_path = self._scheduled = False  # the old event loop makes no more calls
+        if self.huge_reply is not None:
+            self.huge_reply.is_scheduled = False
+            self.huge_reply.schedule()
+        if not self.busy:
+            self._look_for_more()
+        return None
+
+    def on_closed(self, reason: str) -> None:
+        self.can_take_fast_path = False
+        self.huge_reply = None
+        self.queued = []
+        self.frontend.on_client_closed(self, reason)

@@ -1,0 +1,273 @@
+"""The fast path: the commands of many clients, executed together.
+
+Most clients send a command, or a short pipeline, and wait for the replies. When many clients do, one pass of the event
+loop receives something from each. A request to the Raft group costs the same whether it has one command or a hundred,
+so the commands of all these clients go as one request::
+
+    client 1: GET a         -.
+    client 2: GET b, GET c  --+--> ClientBatch(GET a, GET b, GET c, GET d) --> Raft group --> its replies to each client
+    client 3: GET d         -'
+
+During the pass, `ClientConnection.on_event` only notes the client. At the end of the pass, `FastPath.go_on` receives
+the data of all these clients, parses the commands and sorts them by kind.
+
+The clients of a batch share the RESP version in which another member would encode their replies, and whether reads may
+go to another member (READONLY). So there are four `FastPath` objects, one for each combination. Each user with
+restrictions has four more.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Iterator, Sequence
+from typing import Final, TypeVar
+
+import msgspec
+
+from raftkv.commands.command import DIRTY, KINDS, LOCAL
+from raftkv.commands.replies import Error, Reply
+from raftkv.frontend.dispatcher import PIPELINE_COST_MAX
+from raftkv.frontend.frontend import ClientState, Frontend
+from raftkv.frontend.parts.publishing.subscriptions import CHANNEL
+from raftkv.frontend.parts.users import Account
+from raftkv.frontend.table import LONG_KIND, lowest_kind
+from raftkv.group.request import STEP_BYTES, Responder
+from raftkv.net.event_loop import End, EventLoop, receive_each, send_each
+from raftkv.wire.resp_encode import encode_separately, encode_shares
+from raftkv.wire.resp_parse import whole_commands
+
+T = TypeVar("T")
+
+RECEIVE_BYTES: Final = 16 * 1024
+"""The most that is received from a client at a time, until it has sent this much at once."""
+
+STEPS_MAX: Final = 1000
+"""A command of more cost units goes alone, so that other clients need not wait for it."""
+
+BATCH_BYTES_MAX: Final = 128 * 1024
+"""A larger batch is submitted, and the next one begins. A batch must fit into one message between members."""
+
+
+class FastPathClient(ClientState, Responder):
+    """A client that can also take the usual way, as the `Responder` of its own request."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def on_request(self, data: bytes | None) -> None:
+        """Take the usual way with `data`, which contains something else than short commands for the machine. None: the
+        data could not be received."""
+
+
+class FastPath:
+    """Collects the clients that have sent something during one pass of the event loop, and executes their commands
+    together."""
+
+    __slots__ = ("_account", "_frontend", "_readonly", "_resp3", "clients")
+
+    def __init__(self, frontend: Frontend, resp3: bool, readonly: bool, account: Account | None) -> None:
+        """`account`: the user of all these clients, if it has restrictions."""
+        self._frontend = frontend
+        self._account = account
+        self._resp3 = resp3
+        self._readonly = readonly
+        self.clients: list[FastPathClient] = []
+        """Clients whose data have arrived: nearly always one whole command. The connection that adds the first client
+        also asks the event loop to call `go_on`."""
+
+    def go_on(self) -> None:
+        """Execute what the pass has brought. Hot: the loop is everything that is done for each client."""
+        clients, self.clients = self.clients, []
+        frontend = self._frontend
+        parse = whole_commands if self._account is None else self._permitted_commands
+        steps_of = frontend.replica.machine.steps_of
+        batches: dict[int, ClientBatch] = {}
+        batch: ClientBatch | None = None
+        may_be_long = False
+        long_cost = 0
+        name: bytes | None = None  # of the previous command: most commands are like the one before
+        count = 0
+        requests = receive_each([client.end for client in clients], RECEIVE_BYTES)
+        for client, request in zip(clients, requests, strict=True):
+            commands = parse(request) if request and len(request) < RECEIVE_BYTES else None
+            if commands is None or request is None:
+                client.on_request(request)
+                continue
+            argv = commands[0]
+            if argv[0] != name or len(argv) != count or len(commands) > 1:
+                kind, may_be_long = self._kind_of(commands)
+                batch = None if kind is None else batches.get(kind)
+                if batch is None and kind is not None:
+                    batch = batches[kind] = ClientBatch(frontend.event_loop, self._resp3, self._readonly)
+                name, count = argv[0] if len(commands) == 1 else None, len(argv)
+            if batch is None:
+                client.on_request(request)
+                continue
+            if may_be_long:
+                units = steps_of(argv, client.db)
+                long_cost += units
+                if units > STEPS_MAX or long_cost > PIPELINE_COST_MAX:  # ten thousand clients may have sent one each
+                    client.on_request(request)
+                    continue
+                batch.units += units
+            batch.add(client, commands)
+            batch.size_bytes += len(request)
+            if batch.size_bytes > BATCH_BYTES_MAX:
+                self._submit(batches)
+                batches, name = {}, None
+        self._submit(batches)
+
+    def _kind_of(self, commands: list[list[bytes]]) -> tuple[int | None, bool]:
+        """The kind of the batch to which a client's commands belong, and whether they may take long. None: they have to
+        take the usual way, because they are not all for the machine, or because a pipeline may take long."""
+        frontend, argv = self._frontend, commands[0]
+        if frontend.watching:
+            return None, False
+        if len(commands) > 1:
+            lowest = lowest_kind(commands, frontend.commands.kinds)
+            return None if lowest is None or lowest < 0 else lowest, False
+        arity, kind = frontend.commands.kinds.get(argv[0], (0, 0))
+        length = len(argv)
+        if length != arity and (arity >= 0 or length < -arity):
+            is_publish = length == 3 and argv[0] in (b"PUBLISH", b"publish")
+            return LOCAL if is_publish and frontend.publishing.takes_many else None, False
+        return (kind + LONG_KIND, True) if kind < 0 else (kind, False)
+
+    def _permitted_commands(self, request: bytes) -> list[list[bytes]] | None:
+        """Like `whole_commands`, for a user with restrictions. Commands that are not certainly allowed take the usual
+        way, where `access.py` finds out why."""
+        commands = whole_commands(request)
+        rights = None if self._account is None else self._account.rights
+        return commands if commands is None or rights is None or all(map(rights.passes, commands)) else None
+
+    def _submit(self, batches: dict[int, ClientBatch]) -> None:
+        """Have the commands executed, those that write first."""
+        frontend = self._frontend
+        for kind in sorted(batches):
+            batch = batches[kind]
+            commands = batch.commands
+            if not commands:  # its only command was too long to join
+                continue
+            stats, clients = frontend.stats, len(batch.clients)
+            stats.commands += len(commands)
+            stats.reads += clients
+            stats.traffic.received_bytes += batch.size_bytes
+            if kind == DIRTY:
+                batch.on_replies(frontend.read_dirty(commands, batch.databases), 0, len(commands))
+            elif kind == LOCAL:
+                mark = frontend.meter.begin()
+                replies: list[Reply] = [frontend.publishing.publish(CHANNEL, argv) for argv in commands]
+                frontend.meter.end(mark, commands)
+                batch.on_replies(replies, 0, len(commands))
+            else:
+                size_bytes = batch.size_bytes + batch.units * STEP_BYTES
+                frontend.replica.submit(KINDS[kind], commands, batch.databases, size_bytes, batch, clients=clients)
+
+
+class ClientBatch(msgspec.Struct, eq=False):
+    """Clients that have sent commands, and the `Responder` for all of them. The commands have the clients' order.
+
+    While the batch is in flight, a client may close its connection, send more, or get a message. It then no longer
+    `can_take_fast_path`, and gets its replies the usual way.
+
+    counts: how many of the commands each client has sent.
+    encoded: what to send to each client. None: the client has got its replies already.
+    prepared: the replies that `encoded` was made from, before anybody knew whether they may be sent.
+    """
+
+    event_loop: EventLoop
+    resp3: bool
+    readonly: bool
+    remote: bool = False
+    clients: list[FastPathClient] = []
+    commands: list[list[bytes]] = []
+    databases: dict[int, int] = {}
+    size_bytes: int = 0
+    units: int = 0
+    counts: list[int] = []
+    encoded: list[bytes | None] = []
+    prepared: list[Reply] | None = None
+
+    def add(self, client: FastPathClient, commands: list[list[bytes]]) -> None:
+        """Add the commands of one more client. Hot."""
+        count = len(commands)
+        client.last_command = commands[-1][0]
+        if client.db:
+            start = len(self.commands)
+            self.databases.update(dict.fromkeys(range(start, start + count), client.db))
+        self.clients.append(client)
+        self.counts.append(count)
+        self.commands += commands
+
+    def _shares(self, items: Sequence[T]) -> Iterator[Sequence[T]]:
+        """Divide `items`, of which there is one for each command, among the clients."""
+        start = 0
+        for count in self.counts:
+            yield items[start : start + count]
+            start += count
+
+    def on_read_ahead(self, replies: list[Reply], start: int, stop: int) -> None:
+        """Encode the replies while the read round is still in flight: this process would only wait. See
+        `SharedResponder`."""
+        self._encode(replies[start:stop])
+        self.prepared = replies
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        if replies is not self.prepared:
+            self._encode(replies[start:stop])
+        if None in self.encoded:
+            for client, share, data in zip(self.clients, self._shares(replies[start:stop]), self.encoded, strict=True):
+                if data is None:
+                    client.on_replies(list(share), 0, len(share))
+        self.event_loop.send_at_end(self)
+
+    def _encode(self, replies: list[Reply]) -> None:
+        try:
+            if len(replies) == len(self.clients):
+                self.encoded = encode_separately(replies, self.resp3)
+            else:
+                self.encoded = encode_shares(replies, self.counts, self.resp3)
+        except Exception:  # one of them cannot be encoded: each client encodes its own, and only one has to pay
+            self.encoded = [None] * len(self.clients)
+
+    def send_what_is_due(self) -> None:
+        """Send the replies at the end of the pass. Hot."""
+        clients, encoded = self.clients, self.encoded
+        ends: list[End | None] = []
+        for client, data in zip(clients, encoded, strict=True):
+            if data is not None and client.can_take_fast_path:
+                client.busy = False
+                ends.append(client.end)
+            else:
+                ends.append(None)
+                if data is not None:
+                    client.on_encoded([data])
+        sent_bytes, rest = send_each(ends, encoded)
+        if clients:
+            clients[0].traffic.sent_bytes += sent_bytes
+        for position, sent in rest:
+            data = encoded[position]
+            assert data is not None
+            clients[position].send(data[sent:])
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        for client, share in zip(self.clients, self._shares(replies), strict=True):
+            client.on_encoded(share)
+
+    def on_redirect(self, leader_id: int) -> None:
+        for client, _ in self.each():
+            client.on_redirect(leader_id)
+
+    def on_not_done(self, error: Error) -> None:
+        for client, _ in self.each():
+            client.on_not_done(error)
+
+    def on_unknown(self, error: Error) -> None:
+        for client, _ in self.each():
+            client.on_unknown(error)
+
+    def each(self) -> Iterator[tuple[FastPathClient, int]]:
+        """See `SharedResponder`."""
+        for client, share in zip(self.clients, self._shares(self.commands), strict=True):
+            client.pipeline = list(share)
+            yield client, len(share)

@@ -1,0 +1,84 @@
+"""What happens to a command that may wait for a key, such as BLPOP, outside of MULTI.
+
+    BLPOP q 5 ──> an element is there    an ordinary write takes it (`_FirstTry`)
+              └─> otherwise              the client waits (parts/waiting/clients.py)
+
+This member's state may be behind. So it may see an element that is gone already. Then the write finds nothing, and the
+client waits, too. Or it may not see an element that is there. Then the leader serves the client as soon as it hears
+that the client waits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftkv.commands.command import READ, Command
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import Encoded, Error, NullArray, Reply
+from raftkv.frontend.access import redirection
+from raftkv.frontend.frontend import ClientState
+from raftkv.frontend.internal_requests import InternalRequest
+from raftkv.frontend.no_reply import NoReply
+from raftkv.machine.interface import waiting_of
+
+_NULLS: Final = frozenset({b"$-1\r\n", b"*-1\r\n", b"_\r\n"})
+
+
+def wait_ms_of(client: ClientState, spec: Command, argv: list[bytes]) -> int | Error | None:
+    """Return how many milliseconds the client wants to wait for a key. 0 means for ever, and None not at all, as with
+    an XREAD without BLOCK. An Error is the reply to a malformed command.
+
+    If the command in a RAFT.ONCE may have to wait, so may the whole. Its reply is kept, so that a repeated command gets
+    the same element again."""
+    if spec.name == "raft.once":
+        inner = client.frontend.commands.lookup(argv[3])
+        argv = argv[3:]
+        if inner is None or not inner.takes(len(argv)):
+            return None
+        spec = inner
+    try:
+        return None if spec.wait_ms is None else spec.wait_ms(argv)
+    except Refused as refused:
+        return refused.reply
+
+
+def execute(client: ClientState, spec: Command, argv: list[bytes], timeout_ms: int) -> Reply | NoReply:
+    """Execute a command whose client wants to wait."""
+    replica = client.frontend.replica
+    if spec.kind is READ or waiting_of(replica.machine).can_answer(argv, client.db):
+        # The client waits for what is new to this member. If the leader answered, this member could still be behind,
+        # and take an older entry for one that came after the `$` of XREAD.
+        first_try = _FirstTry(client, spec, argv, timeout_ms)
+        return first_try.submit(spec.kind, argv, sum(map(len, argv)))
+    return redirection(client, spec, argv) or _wait(client, spec, argv, timeout_ms)
+
+
+def _wait(client: ClientState, spec: Command, argv: list[bytes], timeout_ms: int) -> NoReply:
+    if client.tracking is not None:
+        client.tracking.on_blocked(spec, argv)
+    return client.frontend.waiting.begin(client, argv, timeout_ms, only_reads=spec.kind is READ)
+
+
+class _FirstTry(InternalRequest):
+    """The command as an ordinary write, because there seems to be an element. Another client may be faster. Then
+    the reply is null, and the client begins to wait. A command that only reads always begins like this."""
+
+    def __init__(self, client: ClientState, spec: Command, argv: list[bytes], timeout_ms: int) -> None:
+        super().__init__(client, argv)
+        self._spec = spec
+        self._timeout_ms = timeout_ms
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
+        reply = replies[start]
+        self._answer(reply, is_null=reply is None or isinstance(reply, NullArray))
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self._answer(Encoded(replies[0]), is_null=replies[0] in _NULLS)
+
+    def _answer(self, reply: Reply, *, is_null: bool) -> None:
+        client = self.client
+        if is_null and not client.closed:
+            _wait(client, self._spec, self.argv, self._timeout_ms)
+        else:
+            client.answer(reply, self.resp3)

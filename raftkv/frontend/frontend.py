@@ -1,0 +1,513 @@
+"""A member with its clients (`Frontend`), and one of these clients (`ClientState`).
+
+Every handler of the connection's own commands is a function `(client, argv) -> reply`, and `client.frontend` is the
+member. `connection.py` inherits from `ClientState`, and adds the way of a command: receive, parse, dispatch, submit.
+
+A client is *busy* while a command of it is in flight. It may also *wait* for a key (`parts/waiting/`), or be *paused*
+by CLIENT PAUSE (`parts/pause.py`).
+"""
+
+from __future__ import annotations
+
+import socket
+from abc import ABC, abstractmethod
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from raftkv.acl.rights import Rights
+from raftkv.commands.command import Command, Kind
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import Error, Push, Reply
+from raftkv.errors import Fatal
+from raftkv.frontend.huge_replies import HugeReplySender, kept_bytes
+from raftkv.frontend.no_reply import NO_REPLY, NoReply
+from raftkv.frontend.part import FrontendPart
+from raftkv.frontend.parts.audit import Audit, AuditedCommand
+from raftkv.frontend.parts.copies import RdbCopies
+from raftkv.frontend.parts.housekeeping import ServerCron
+from raftkv.frontend.parts.latency import Latency
+from raftkv.frontend.parts.limits import LIGHT_BYTES, Limits
+from raftkv.frontend.parts.monitors import Monitors
+from raftkv.frontend.parts.pause import Pause
+from raftkv.frontend.parts.polling import Poll, Polling
+from raftkv.frontend.parts.publishing.publishing import Publishing
+from raftkv.frontend.parts.publishing.subscriptions import Subscriptions
+from raftkv.frontend.parts.staleness import Staleness
+from raftkv.frontend.parts.statistics import Stats
+from raftkv.frontend.parts.tracking import Tracking, TrackingTable
+from raftkv.frontend.parts.usage import Usage
+from raftkv.frontend.parts.users import Account, Accounts
+from raftkv.frontend.parts.waiting.clients import BlockedClients, WaitingClient
+from raftkv.frontend.table import CommandTable
+from raftkv.group.events import Event
+from raftkv.machine.internal_commands import WATCH, on_behalf_command
+from raftkv.net.event_loop import Transport
+from raftkv.net.rate_limit import RateLimit
+from raftkv.net.tls import TlsSocket
+from raftkv.runtime.disk_watch import DiskWatch
+from raftkv.runtime.member import Member
+from raftkv.runtime.shared_settings import SharedSettings
+from raftkv.settings import Settings
+from raftkv.wire.resp_encode import HugeReply, encode, encode_in_pieces, encode_together
+from raftkv.wire.resp_parse import RequestParser
+
+HEAVY_BYTES: Final = 64 * 1024
+"""A pipeline of this size or more is counted in the memory that clients take up. Such a message is sent at once."""
+
+FAILOVER_ERRORS: Final = ("UNKNOWN ", "TRYAGAIN ", "CLUSTERDOWN ")
+"""How the replies begin that say: the group could not execute the command, or nobody knows whether it did."""
+
+ALL_REPLIES: Final = -1
+"""See `ClientState.hidden_replies`."""
+
+DIRTY_READS_DISABLED: Final = Error("ERR Dirty reads are disabled on this member (client.dirty_reads)")
+INTERNAL_ERROR: Final = Error(
+    "ERR internal error: this is a defect of raftkv, not of your command. This member's log has the details"
+)
+MUST_NOT_WAIT: Final = Error(
+    "ERR this member does not know the answer yet, and a transaction cannot wait for it: send the command without MULTI"
+)
+
+
+class Transaction(msgspec.Struct, eq=False):
+    """The commands that a client has queued since MULTI. `transaction.py` queues them and executes them.
+
+    queue: spec and arguments of each command.
+    size_bytes: the size of all their arguments.
+    rights: what the user was allowed to do when they were queued.
+    db: the database of the next one.
+    own_commands: how many this member answers itself, without the machine.
+    slow_commands: how many of those take longer than microseconds.
+    is_broken: a command was refused, so EXEC will refuse the whole transaction.
+    """
+
+    rights: Rights | None
+    db: int
+    queue: list[tuple[Command, list[bytes]]] = []
+    size_bytes: int = 0
+    own_commands: int = 0
+    slow_commands: int = 0
+    is_broken: bool = False
+
+
+class Frontend(Member):
+    """A member with its clients, and with the parts that serve them (`part.py`)."""
+
+    def __init__(self, settings: Settings, *, commands: Mapping[bytes, Command], **of_member: Any) -> None:
+        """`commands`: all that clients may send, as `command_table.commands_of` makes it."""
+        super().__init__(settings, **of_member)
+        self.commands = CommandTable(self, commands)
+        self.meter.know(commands)
+        self.clients: dict[int, ClientState] = {}
+        self.fast_paths: dict[tuple[bool, bool], Any] = {}
+        """Like `Account.fast_paths`, for all users without restrictions together."""
+
+        self.key_walker: ClientState | None = None
+        """The client for which a walk over all keys is in flight (`cluster_keys.py`)."""
+
+        self.unused_settings: dict[str, str] = {}
+        """Redis's settings that are no settings of raftkv (`unused_names.py`), as clients have set them."""
+
+        self.on_tls_client: Callable[[ClientState, bytes], None]
+        """Called for a client that begins with a TLS handshake, and with its first bytes. Set by `ClientPort`."""
+
+        self.disk_watch = DiskWatch(self)
+        self.shared = SharedSettings(self)
+        self.stats = Stats(self)
+        self.monitors = Monitors(self)
+        self.users = Accounts(self, self.shared, self.clients, self.monitors.clients, self.commands.lookup)
+        self.auditing = Audit(self)
+        self.latency = Latency(self, self.clients, self.commands)
+        self.usage = Usage(self, self.latency, self.commands.find)
+        self.staleness = Staleness(self)
+        self.publishing = Publishing(self)
+        self.tracking = TrackingTable(self, self.clients, self.staleness)
+        self.pause = Pause(self)
+        self.waiting = BlockedClients(self, self.tracking.report_also)
+        self.copies = RdbCopies(self)
+        self.polling = Polling(self)
+        self.limits = Limits(self, self.clients, self.stats)
+        self.parts: tuple[FrontendPart[ClientState], ...] = (
+            self.stats,
+            ServerCron(self, self.shared),  # early: the others work by the newest settings
+            self.users,  # closes the clients that have lost a right, before any part sends them more
+            self.auditing,
+            self.latency,
+            self.usage,
+            self.monitors,
+            self.staleness,
+            self.publishing,
+            self.tracking,  # before `waiting`: caches hear of a change before a reply shows it
+            self.pause,
+            self.waiting,
+            self.copies,
+            self.polling,  # late: the replies depend on what the others have done in this tick
+            self.limits,  # last: counts the memory of all that the others have sent
+        )
+        self.shared.hooks = [part.on_settings for part in self.parts]
+        self._handlers: defaultdict[type, list[Callable[[Any], object]]] = defaultdict(list)
+        for part in self.parts:
+            for kind, handler in part.events().items():
+                self._handlers[kind].append(handler)
+        self._logged: defaultdict[str, RateLimit] = defaultdict(RateLimit)
+        """Event of the log -> how often it is written."""
+
+    def read_dirty(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Reply]:
+        """Answer reads from this member's present state."""
+        if not self.settings.client.dirty_reads:
+            return [DIRTY_READS_DISABLED] * len(commands)
+        return self.replica.read_dirty(commands, databases, self.now_ms())
+
+    def on_event(self, event: Event) -> None:
+        """Pass an event of the Raft group on to the parts that it concerns."""
+        for handler in self._handlers[type(event)]:
+            handler(event)
+
+    def on_tick(self) -> None:
+        now_ms = self.now_ms()
+        for part in self.parts:
+            self.awake.discard(part)
+            if part.on_tick(now_ms):
+                self.awake.add(part)
+
+    def report_failure(self, error: Exception, client: ClientState, command: str) -> None:
+        """Log an unexpected exception that was raised for one client. `command`: its name, if one command is to blame.
+        Raises the exception again if the whole member must stop."""
+        if isinstance(error, Fatal):
+            raise error
+        self.stats.internal_errors += 1
+        if count := self._logged["client_failed"].count(self.now_ms()):
+            self.log.error("client_failed", client=client.address, command=command, failures=count, exc_info=error)
+
+    def complain(self, event: str, address: str, **more: object) -> None:
+        """Log something that clients can cause as often as they like. Each event gets at most one line in ten seconds,
+        with the number of times since the line before."""
+        if count := self._logged[event].count(self.now_ms()):
+            self.log.warning(event, client=address, count=count, **more)
+
+    def on_client_closed(self, client: ClientState, reason: str) -> None:
+        self.clients.pop(client.id, None)
+        for part in self.parts:
+            part.on_closed(client)
+        if "limit" in reason:
+            self.complain("client_cut_off", client.address, reason=reason)
+        else:
+            self.log.debug("client_closed", client=client.address, reason=reason)
+
+
+class ClientState(Transport, ABC):
+    """One connected client: its name, its database, its protocol version, and all else that commands ask for or
+    change."""
+
+    __slots__ = (
+        "account",
+        "address",
+        "audited",
+        "authenticated",
+        "busy",
+        "can_take_fast_path",
+        "capabilities",
+        "connected_ms",
+        "db",
+        "frontend",
+        "hidden_replies",
+        "huge_reply",
+        "id",
+        "last_active_ms",
+        "last_command",
+        "library",
+        "local_address",
+        "memory_bytes",
+        "name",
+        "parser",
+        "pipeline",
+        "pipeline_bytes",
+        "queued",
+        "readonly",
+        "resp3",
+        "subscriptions",
+        "tracking",
+        "transaction",
+        "waiting",
+        "watched",
+    )
+
+    def __init__(
+        self, frontend: Frontend, sock: socket.socket | TlsSocket, client_id: int, address: str, local_address: str
+    ) -> None:
+        super().__init__(frontend.event_loop, sock, frontend.stats.traffic)
+        self.frontend = frontend
+        self.id = client_id
+        self.address = address
+        self.local_address = local_address
+        self.connected_ms = self.last_active_ms = frontend.now_ms()
+        self.name = b""
+        self.library = (b"", b"")
+        """Name and version of the client's library."""
+
+        self.capabilities = b""
+        """The letters of what the client has announced by CLIENT CAPA."""
+
+        self.last_command = b""
+        self.db = 0
+        """The selected database."""
+
+        self.resp3 = False
+        self.readonly = False
+        self.subscriptions: Subscriptions | None = None
+        self.tracking: Tracking | None = None
+        """Not None while the client caches keys (CLIENT TRACKING)."""
+
+        self.account = frontend.users.default
+        """The user with which the client has logged in."""
+
+        self.authenticated = self.account.admits_all
+        self.audited: AuditedCommand | None = None
+        """The command that is answered later, if the audit trail shows its outcome."""
+
+        self.hidden_replies = 0
+        """How many of the next replies the client does not want to see (CLIENT REPLY), or ALL_REPLIES."""
+
+        self.transaction: Transaction | None = None
+        """Not None between MULTI and EXEC."""
+
+        self.watched: dict[tuple[int, bytes], int | None] = {}
+        """(database, key) -> the stamp of its WATCH (redis/engine/watches.py). None until the machine has answered."""
+
+        self.parser = RequestParser(command_bytes_max=frontend.commands.bytes_max)
+        self.parser.authenticated = self.authenticated
+        self.pipeline: list[list[bytes]] = []
+        """The commands for the machine that are in flight."""
+
+        self.queued: list[list[bytes]] = []
+        """Parsed commands that belong to the next pipeline."""
+
+        self.pipeline_bytes = 0
+        """The size of the pipeline that is being executed, at most."""
+
+        self.busy = False
+        """Whether a command is in flight. The client's next commands wait until this one is answered."""
+
+        self.waiting: WaitingClient | None = None
+        """Not None while the client waits for a key."""
+
+        self.can_take_fast_path = False
+        """Whether the client is not `special`, and has neither input nor output left over."""
+
+        self.memory_bytes = 0
+        """The memory that this client takes up, as the server was last told by `weigh`. Small amounts count as 0."""
+
+        self.huge_reply: HugeReplySender | None = None
+
+    @property
+    def special(self) -> str:
+        """Why the commands of this client have to be looked at one by one. Empty: the client is ordinary. No other
+        place decides this. A user with restrictions is ordinary, because `Rights.passes` is quick."""
+        if not self.authenticated:
+            return "login"
+        if self.hidden_replies:
+            return "replies"
+        if self.subscriptions is not None:
+            return "subscriptions"
+        if self.transaction is not None:
+            return "transaction"
+        return "" if self.tracking is None else "tracking"  # last, because it can also look at a whole pipeline
+
+    # ---- answers
+
+    @abstractmethod
+    def finish(self, data: bytes) -> None:
+        """The pipeline is answered with `data`. Be ready for the next one."""
+
+    def show(self, replies: Sequence[Reply], resp3: bool) -> None:
+        """Send all replies to a pipeline."""
+        try:
+            data = encode_together(replies, resp3)
+        except HugeReply:
+            return self._send_in_pieces(encode_in_pieces(replies, resp3), sum(map(kept_bytes, replies)))
+        except Exception as error:
+            return self.fail(error)
+        return self.finish(data)
+
+    def answer(self, reply: Reply, resp3: bool) -> None:
+        """Send the reply to a command whose handler has returned `answer_later()`."""
+        if self.audited is not None:
+            self.audited(reply)
+            self.audited = None
+        self.frontend.usage.on_late_reply(self, reply)
+        self.show([reply] if self.shows_next_reply() else [], resp3)
+
+    def end_wait(self, reply: Reply) -> None:
+        """Like `answer`, for a reply that may be an error of the group, such as -UNKNOWN."""
+        if not (isinstance(reply, Error) and self.disconnects_at(reply)):
+            self.answer(reply, self.resp3)
+
+    def disconnects_at(self, error: Error) -> bool:
+        """If `client.failover_reply` says so, end the connection instead of sending `error`, and return True. Earlier
+        replies are still sent. Later commands are not executed."""
+        if self.frontend.settings.client.failover_reply != "disconnect" or not error.text.startswith(FAILOVER_ERRORS):
+            return False
+        self.queued = []
+        self.close_when_sent = True
+        self.finish(b"")
+        return True
+
+    def answer_in_pieces(self, pieces: Iterator[bytes], reply_bytes: int) -> NoReply:
+        """Like `answer`, for a reply that is encoded piece by piece. Each piece is the work of a few milliseconds. The
+        `poll` of `answer_when` may return the result."""
+        self.frontend.polling.clients.pop(self, None)
+        if self.audited is not None:
+            self.audited.end("done")
+            self.audited = None
+        self._send_in_pieces(pieces if self.shows_next_reply() else iter(()), reply_bytes)
+        return NO_REPLY
+
+    def _send_in_pieces(self, pieces: Iterator[bytes], reply_bytes: int) -> None:
+        """The client's next commands wait until all pieces are sent."""
+        if not self.closed:
+            self.can_take_fast_path, self.busy = False, True
+            self.huge_reply = HugeReplySender(self, pieces, reply_bytes, self._on_pieces_sent, self.fail)
+            self.weigh()
+            self.huge_reply.go_on()
+
+    def _on_pieces_sent(self, messages: bytes) -> None:
+        self.huge_reply = None
+        self.finish(messages)
+
+    @property
+    def has_more(self) -> bool:
+        return self.huge_reply is not None
+
+    @property
+    def may_wait(self) -> bool:
+        """Whether a command may be answered later. Inside EXEC it may not: its reply is one item of an array."""
+        return self.transaction is None
+
+    def answer_later(self) -> NoReply:
+        """Return this from a handler that will call `answer` later."""
+        self.busy = True
+        return NO_REPLY
+
+    def answer_when(self, poll: Poll, timeout_reply: Callable[[], Reply] | None = None) -> Reply | NoReply:
+        """Answer as soon as `poll` returns a reply. Return the result from a handler.
+
+        `poll` is called at once, and then at every tick. Inside a transaction nothing waits, so the reply is an error
+        if `poll` does not know it at once.
+
+        timeout_reply: returns the reply if CLIENT UNBLOCK ends the waiting. None: it cannot.
+        """
+        reply = poll()
+        if not isinstance(reply, NoReply):
+            return reply
+        if not self.may_wait:
+            return MUST_NOT_WAIT
+        self.frontend.polling.clients[self] = poll, timeout_reply
+        self.frontend.polling.wake()
+        return self.answer_later()
+
+    def push(self, message: Push) -> None:
+        """Send a message that is not the reply to a command."""
+        self.send_message(encode(message, self.resp3))
+
+    def send_message(self, data: bytes) -> None:
+        """Like `push`, for a message that is encoded already."""
+        self.can_take_fast_path = False
+        if self.huge_reply is None:
+            self.send_soon(data)
+            if len(data) >= HEAVY_BYTES:
+                self.send_what_is_due()  # a client with ten thousand patterns gets as many copies in one pass
+        else:
+            self.huge_reply.messages += data
+            self.frontend.limits.on_unread(self)
+
+    @property
+    def unread_bytes(self) -> int:
+        return self.out_bytes + (0 if self.huge_reply is None else len(self.huge_reply.messages))
+
+    def shows_next_reply(self) -> bool:
+        """Whether the client wants to see the next reply (CLIENT REPLY). Call this once for each reply."""
+        if self.hidden_replies <= 0:
+            return not self.hidden_replies
+        self.hidden_replies -= 1
+        return False
+
+    # ---- commands
+
+    def execute(self, spec: Command, argv: list[bytes]) -> Reply | NoReply:
+        """Run the handler of one of the connection's own commands. An exception in it costs this command only."""
+        was_busy = self.busy
+        try:
+            reply: Reply | NoReply = spec.handler(self, argv)
+        except Refused as refused:
+            return refused.reply
+        except Exception as error:
+            self.frontend.report_failure(error, self, spec.name)
+            if self.busy and not was_busy:  # a late answer may still come, and nobody could tell to which command
+                self.close("internal error")
+            return INTERNAL_ERROR
+        return reply
+
+    def signed(self, kind: Kind, argv: list[bytes]) -> list[bytes]:
+        """Return a command for the machine as it enters the log. A script takes the rights of its user along. If this
+        client does not want to hear of its own changes (CLIENT TRACKING with NOLOOP), the command says whose it is. The
+        client may be at another member than the one that leads, so both must be in the log."""
+        argv = self.account.limited(argv)
+        tracking = self.tracking
+        if tracking is None or not tracking.signs or kind is not Kind.WRITE or argv[0] == WATCH:
+            return argv
+        return on_behalf_command(tracking.ticket, argv)
+
+    @property
+    def gets_messages(self) -> bool:
+        """Whether this client gets messages without asking for each of them."""
+        return (
+            self.subscriptions is not None
+            or self.tracking is not None
+            or self.id in self.frontend.tracking.targets
+            or self in self.frontend.monitors.clients
+        )
+
+    def end_transaction(self) -> None:
+        """Forget the queued commands and the watched keys, however the transaction has ended."""
+        self.transaction = None
+        self.watched = {}
+        if self.tracking is not None:
+            self.tracking.is_marked = False  # a CLIENT CACHING in the transaction ends with it
+
+    def log_in(self, account: Account, *, authenticated: bool = True) -> None:
+        self.account = account
+        self.authenticated = authenticated
+        self.can_take_fast_path = False  # the fast path does not ask who has logged in
+        if authenticated:
+            self.frontend.limits.unauthenticated.pop(self, None)
+        else:
+            self.frontend.limits.unauthenticated[self] = self.frontend.now_ms()
+        self.parser.authenticated = authenticated  # the parser takes less from clients that have not logged in
+
+    # ---- memory, and the end
+
+    def weigh(self) -> None:
+        """Tell the server how much memory this client takes up."""
+        memory_bytes = self.parser.buffered_bytes + self.unread_bytes
+        if self.busy or self.queued:
+            memory_bytes += self.pipeline_bytes
+        if self.huge_reply is not None:
+            memory_bytes += self.huge_reply.size_bytes
+        if self.transaction is not None:
+            memory_bytes += self.transaction.size_bytes
+        if self.tracking is not None:
+            memory_bytes += sum(map(len, self.tracking.prefixes))
+        if self.subscriptions is not None:
+            memory_bytes += self.subscriptions.size_bytes
+        memory_bytes += sum(map(len, (self.name, *self.library, self.last_command)))
+        if not self.closed and (self.memory_bytes or memory_bytes >= LIGHT_BYTES):
+            self.frontend.limits.on_weighed(self, memory_bytes)
+
+    def fail(self, error: Exception) -> None:
+        """Close this connection after an unexpected exception outside of a single command. Nobody knows which replies
+        the client has seen, so it cannot go on. Other clients are not affected."""
+        self.frontend.report_failure(error, self, "")
+        self.close("internal error")

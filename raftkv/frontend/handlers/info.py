@@ -1,0 +1,444 @@
+"""INFO and MODULE LIST. Each section of INFO is a function from the server to its fields. The fields have Redis's names
+where the thing exists here.
+
+Fields of things that do not exist here, such as modules, are left out, except a few that monitoring tools need.
+"""
+
+from __future__ import annotations
+
+import importlib.metadata
+import os
+import resource
+import sys
+from collections.abc import Callable, Mapping
+from functools import cache
+from typing import Final
+
+from raftkv import compiled
+from raftkv.commands.replies import Reply, Verbatim
+from raftkv.frontend.cluster_view import (
+    forty_digits,
+    host_and_port,
+    is_cluster,
+    leader_address,
+    mode,
+    peers,
+    redis_version,
+)
+from raftkv.frontend.frontend import ClientState, Frontend
+from raftkv.frontend.handlers.snapshots import last_save
+from raftkv.frontend.handlers.unused_names import PERCENTILES, value_of
+from raftkv.frontend.parts.limits import clients_max
+from raftkv.frontend.parts.publishing.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
+from raftkv.frontend.specs import LocalSpecs
+from raftkv.group.status import GroupStatus
+from raftkv.runtime.memory import PROGRAM, available_bytes, resident_bytes
+
+command: Final = LocalSpecs("server")
+
+
+NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types"})
+EVERYTHING: Final = frozenset({"all", "everything"})
+TYPES_KEYS_MAX: Final = 2000
+
+
+@command("info", -1, "loading stale", acl="dangerous", quick_with=frozenset({b"server", b"SERVER"}))
+def info(client: ClientState, argv: list[bytes]) -> Reply:
+    wanted = {arg.decode("utf-8", "replace").lower() for arg in argv[1:]}
+    if wanted & EVERYTHING:
+        wanted = set(SECTIONS)
+    elif not wanted or "default" in wanted:
+        wanted |= SECTIONS.keys() - NOT_BY_DEFAULT
+    texts = []
+    for name, fields in SECTIONS.items():
+        if name in wanted:
+            lines = [f"{field}:{value}\r\n" for field, value in fields(client.frontend).items()]
+            texts.append(f"# {name.capitalize() if name != 'cpu' else 'CPU'}\r\n{''.join(lines)}")
+    return Verbatim("\r\n".join(texts).encode("utf-8", "surrogateescape"))
+
+
+@command("module|list", 2, "admin noscript")
+def list_modules(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return []
+
+
+def fields_of(frontend: Frontend, *sections: str) -> Fields:
+    """Return the fields of some sections."""
+    return {name: value for section in sections for name, value in SECTIONS[section](frontend).items()}
+
+
+def databases_of(frontend: Frontend) -> dict[str, dict[str, str]]:
+    """Return the fields of each database that has keys, such as {"db0": {"keys": "1", "expires": "0"}}."""
+    keyspace = fields_of(frontend, "keyspace")
+    return {name: dict(pair.split("=") for pair in str(value).split(",")) for name, value in keyspace.items()}
+
+
+Fields = Mapping[str, object]
+
+_SECONDS_PER_DAY: Final = 86_400
+_LRU_CLOCK_SECONDS: Final = 2**24
+_UNITS: Final = "KMGTP"
+
+
+@cache
+def raftkv_version() -> str:
+    try:
+        return importlib.metadata.version("raftkv")
+    except importlib.metadata.PackageNotFoundError:
+        return "unknown"  # run from a source tree that is not installed
+
+
+def _frontend(frontend: Frontend) -> Fields:
+    system = os.uname()
+    uptime_s = (frontend.now_ms() - frontend.started_ms) // 1000
+    return {
+        "redis_version": redis_version(frontend),
+        "redis_mode": mode(frontend),
+        "raftkv_version": raftkv_version(),
+        "raftkv_compiled": compiled.STATUS,
+        "os": f"{system.sysname} {system.release} {system.machine}",
+        "arch_bits": 64 if sys.maxsize > 2**32 else 32,
+        "multiplexing_api": "epoll",
+        "python_version": sys.version.split()[0],
+        "process_id": os.getpid(),
+        "run_id": forty_digits(
+            f"{frontend.cluster_id} {frontend.settings.node.id} {os.getpid()} {frontend.started_ms}"
+        ),
+        "tcp_port": frontend.settings.client.port,
+        **({} if (days := frontend.certificates.days_left) is None else {"tls_certificate_days_left": days}),
+        "server_time_usec": frontend.date_us(),
+        "uptime_in_seconds": uptime_s,
+        "uptime_in_days": uptime_s // _SECONDS_PER_DAY,
+        **dict.fromkeys(("hz", "configured_hz"), value_of("hz", frontend.unused_settings)),
+        "lru_clock": frontend.date_us() // 1_000_000 % _LRU_CLOCK_SECONDS,
+        "executable": sys.executable,
+        "config_file": "",
+    }
+
+
+def _clients(frontend: Frontend) -> Fields:
+    return {
+        "connected_clients": len(frontend.clients),
+        "cluster_connections": 0,
+        "maxclients": clients_max(frontend.settings),
+        "client_recent_max_input_buffer": max(
+            (each.parser.buffered_bytes for each in frontend.clients.values()), default=0
+        ),
+        "client_recent_max_output_buffer": max((each.out_bytes for each in frontend.clients.values()), default=0),
+        "blocked_clients": len(frontend.polling.clients) + len(frontend.waiting) + len(frontend.pause.clients),
+        "tracking_clients": len(frontend.tracking.trackings),
+    }
+
+
+def _memory(frontend: Frontend) -> Fields:
+    """`used_memory` is an estimate: see `runtime/memory.py`."""
+    used_bytes, in_ram_bytes = frontend.memory.used_bytes(), resident_bytes()
+    peak_bytes = max(in_ram_bytes, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
+    system_bytes = available_bytes()
+    limit_bytes = frontend.settings.redis.memory_bytes_max
+    beside = overhead(frontend)
+    beside_bytes = sum(each if isinstance(each, int) else sum(each.values()) for each in beside.values())
+    dataset_bytes = max(0, used_bytes - beside_bytes)
+    return {
+        "used_memory": used_bytes,
+        "used_memory_human": human(used_bytes),
+        "used_memory_rss": in_ram_bytes,
+        "used_memory_rss_human": human(in_ram_bytes),
+        "used_memory_peak": peak_bytes,
+        "used_memory_peak_human": human(peak_bytes),
+        "used_memory_peak_perc": f"{100 * used_bytes / peak_bytes:.2f}%",
+        "used_memory_overhead": beside_bytes,
+        "used_memory_startup": PROGRAM.size_bytes,
+        "used_memory_dataset": dataset_bytes,
+        "used_memory_dataset_perc": f"{100 * dataset_bytes / max(1, used_bytes - PROGRAM.size_bytes):.2f}%",
+        **frontend.replica.machine.info().get("Memory", {}),
+        "total_system_memory": system_bytes,
+        "total_system_memory_human": human(system_bytes),
+        "maxmemory": limit_bytes,
+        "maxmemory_human": human(limit_bytes),
+        "maxmemory_policy": frontend.settings.redis.eviction_policy,
+        "mem_not_counted_for_evict": beside["replication.backlog"],
+        "mem_replication_backlog": beside["replication.backlog"],
+        "mem_clients_slaves": 0,
+        "mem_clients_normal": frontend.limits.clients_bytes,
+        "mem_fragmentation_ratio": f"{in_ram_bytes / used_bytes:.2f}",
+        "mem_fragmentation_bytes": in_ram_bytes - used_bytes,
+        "mem_allocator": "python",
+    }
+
+
+def overhead(frontend: Frontend) -> dict[str, int | Mapping[str, int]]:
+    """The bytes of everything but keys and values, with the names of MEMORY STATS."""
+    return {
+        "startup.allocated": PROGRAM.size_bytes,
+        "replication.backlog": frontend.replica.status().uncounted_bytes,
+        "clients.slaves": 0,
+        "clients.normal": frontend.limits.clients_bytes,
+        "cluster.links": 0,
+        "aof.buffer": 0,
+        **frontend.replica.machine.overhead(),
+    }
+
+
+def human(size_bytes: int) -> str:
+    """A size for people, as Redis writes it: 1.50M."""
+    if size_bytes < 1024:
+        return f"{size_bytes}B"
+    power = min((size_bytes.bit_length() - 1) // 10, len(_UNITS))
+    return f"{size_bytes / 1024**power:.2f}{_UNITS[power - 1]}"
+
+
+def _persistence(frontend: Frontend) -> Fields:
+    """The log is what Redis calls the append-only file. It is always on, and if it had failed, nobody would answer."""
+    status, snapshots = frontend.replica.status(), frontend.replica.snapshots
+    return {
+        "loading": 0,
+        "async_loading": 0,
+        "rdb_changes_since_last_save": 0,
+        "rdb_bgsave_in_progress": int(snapshots.is_taking),
+        "rdb_last_save_time": last_save(frontend),
+        "rdb_last_bgsave_status": "err" if snapshots.last_failed else "ok",
+        "rdb_last_bgsave_time_sec": -1,
+        "rdb_current_bgsave_time_sec": -1,
+        "rdb_saves": snapshots.taken,
+        "aof_enabled": 1,
+        "aof_rewrite_in_progress": 0,
+        "aof_rewrite_scheduled": 0,
+        "aof_last_bgrewrite_status": "ok",
+        "aof_last_write_status": "ok",
+        "log_fsync": frontend.settings.storage.fsync,
+        "log_entries_unsynced": status.last - status.synced,
+        **_disk(frontend),
+        **_backups(frontend, status),
+        "scrub_last_time": (frontend.scrub.ended_ms or 0) // 1000,
+        "scrub_last_bytes": frontend.scrub.read_bytes,
+        "scrub_last_status": "err" if frontend.scrub.damage else "ok",
+    }
+
+
+def _backups(frontend: Frontend, status: GroupStatus) -> Fields:
+    plan = status.backups
+    if plan is None:
+        return {"backup_enabled": 0}
+    return {
+        "backup_enabled": 1,
+        "backup_member": plan.member,
+        "backup_safe_index": plan.index,
+        "backup_safe_time": plan.safe_ms // 1000,
+        "backup_safe_age_seconds": max(0, frontend.date_us() // 1000 - (plan.safe_ms or frontend.started_date_ms))
+        // 1000,
+        "backup_is_failing": int(bool(plan.problem)),
+        "backup_problem": " ".join(plan.problem.split()),
+    }
+
+
+def _disk(frontend: Frontend) -> Fields:
+    """Empty until the disk was measured for the first time."""
+    found = frontend.disk_watch.found
+    if found is None:
+        return {}
+    return {
+        "disk_free_bytes": found.free,
+        "disk_reserve_bytes": found.reserve,
+        "disk_is_full": int(not frontend.replica.status().has_disk_room),
+    }
+
+
+NO_KEYS: Final = dict.fromkeys(("expired_keys", "evicted_keys", "keyspace_hits", "keyspace_misses"), 0)
+"""For machines that do not count their keys."""
+
+
+def _stats(frontend: Frontend) -> Fields:
+    stats, memory = frontend.stats, frontend.memory
+    full_ms, rates = memory.full_for_ms(frontend.now_ms()), stats.rates(frontend.now_ms())
+    links = frontend.links.traffic
+    audiences = frontend.publishing.audiences.of
+    return {
+        "total_connections_received": stats.connections,
+        "total_commands_processed": stats.commands,
+        "instantaneous_ops_per_sec": round(rates.commands),
+        "total_net_input_bytes": stats.traffic.received_bytes,
+        "total_net_output_bytes": stats.traffic.sent_bytes,
+        "total_net_repl_input_bytes": links.received_bytes,
+        "total_net_repl_output_bytes": links.sent_bytes,
+        "instantaneous_input_kbps": f"{rates.received_bytes / 1024:.2f}",
+        "instantaneous_output_kbps": f"{rates.sent_bytes / 1024:.2f}",
+        "rejected_connections": stats.rejected_connections,
+        "commands_not_done": stats.commands_not_done,
+        "commands_outcome_unknown": stats.commands_unknown,
+        "client_query_buffer_limit_disconnections": stats.query_buffer_limit_disconnections,
+        "client_output_buffer_limit_disconnections": stats.output_buffer_limit_disconnections,
+        **NO_KEYS,
+        **frontend.replica.machine.info().get("Stats", {}),
+        "evicted_clients": stats.evicted_clients,
+        "total_eviction_exceeded_time": memory.exceeded_ms + full_ms,
+        "current_eviction_exceeded_time": full_ms,
+        "latest_fork_usec": 0,
+        "total_forks": 0,
+        "total_error_replies": sum(frontend.meter.errors.values()),
+        "total_reads_processed": stats.reads,
+        "acl_access_denied_auth": stats.rejected_logins,
+        "internal_errors": stats.internal_errors,
+        "pubsub_channels": len(audiences[CHANNEL]),
+        "pubsub_patterns": len(audiences[PATTERN]),
+        "pubsubshard_channels": len(audiences[SHARD_CHANNEL]),
+        "tracking_total_keys": len(frontend.tracking),
+        "tracking_total_items": frontend.tracking.items,
+        "tracking_total_prefixes": len(frontend.tracking.prefixes),
+    }
+
+
+def _replication(frontend: Frontend) -> Fields:
+    """An offset is an index of the log. What Redis calls the backlog is the log, so its length counts entries."""
+    status = frontend.replica.status()
+    common = {
+        "master_failover_state": "no-failover",
+        "master_replid": forty_digits(frontend.cluster_id),
+        "master_repl_offset": status.commit,
+        "repl_backlog_active": 1,
+        "repl_backlog_size": value_of("repl-backlog-size", frontend.unused_settings),
+        "repl_backlog_first_byte_offset": status.first,
+        "repl_backlog_histlen": status.last - status.first + 1 if status.first else 0,
+    }
+    if not frontend.replica.leads:
+        host, port = host_and_port(leader_address(frontend))
+        silence_ms = next((peer.silence_ms for peer in peers(frontend) if peer.id == status.leader_id), None)
+        down_s = (frontend.now_ms() - frontend.publishing.leader_watch.seen_ms) // 1000
+        followed = {
+            "role": "slave",
+            "master_host": host,
+            "master_port": port,
+            "master_link_status": "down" if silence_ms is None else "up",
+            "master_last_io_seconds_ago": -1 if silence_ms is None else silence_ms // 1000,
+            "master_sync_in_progress": int(frontend.replica.snapshots.receiver.reception is not None),
+            "slave_read_repl_offset": status.last,
+            "slave_repl_offset": status.applied,
+            **({"master_link_down_since_seconds": down_s} if silence_ms is None else {}),
+            "slave_priority": value_of("replica-priority", frontend.unused_settings),
+            "slave_read_only": 0,
+            "replica_announced": 1,
+            "connected_slaves": 0,
+        }
+        return followed | common
+    replicas = [peer for peer in peers(frontend) if peer.is_connected]
+    lines = {}
+    for number, peer in enumerate(replicas):
+        host, port = peer.client_host_and_port
+        lag_s = (peer.silence_ms or 0) // 1000
+        lines[f"slave{number}"] = f"ip={host},port={port},state=online,offset={peer.offset},lag={lag_s}"
+    return {"role": "master", "connected_slaves": len(replicas), **lines, **common}
+
+
+def _cpu(frontend: Frontend) -> Fields:  # noqa: ARG001
+    own = resource.getrusage(resource.RUSAGE_SELF)
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return {
+        "used_cpu_sys": f"{own.ru_stime:.6f}",
+        "used_cpu_user": f"{own.ru_utime:.6f}",
+        "used_cpu_sys_children": f"{children.ru_stime:.6f}",
+        "used_cpu_user_children": f"{children.ru_utime:.6f}",
+    }
+
+
+def _nothing(frontend: Frontend) -> Fields:  # noqa: ARG001
+    return {}
+
+
+def _commandstats(frontend: Frontend) -> Fields:
+    fields = {}
+    for name, figures in frontend.meter.commands.items():
+        calls, usec = figures.durations.count, figures.durations.total_ns // 1000
+        fields[f"cmdstat_{name}"] = (
+            f"calls={calls},usec={usec},usec_per_call={usec / max(calls, 1):.2f},"
+            f"rejected_calls={figures.rejected},failed_calls={figures.failed}"
+        )
+    return fields
+
+
+def _errorstats(frontend: Frontend) -> Fields:
+    return {f"errorstat_{kind}": f"count={count}" for kind, count in frontend.meter.errors.items()}
+
+
+def _latencystats(frontend: Frontend) -> Fields:
+    percents = value_of(PERCENTILES, frontend.unused_settings).split()
+    return {
+        f"latency_percentiles_usec_{name}": ",".join(
+            f"p{percent}={figures.durations.percentile_ns(float(percent)) / 1000:.3f}" for percent in percents
+        )
+        for name, figures in frontend.meter.commands.items()
+        if figures.durations.count
+    }
+
+
+def _cluster(frontend: Frontend) -> Fields:
+    return {"cluster_enabled": int(is_cluster(frontend))}
+
+
+def _raft(frontend: Frontend) -> Fields:
+    status = frontend.replica.status()
+    offsets_ms, membership = status.clock_offsets_ms, status.membership
+    return {
+        "raft_id": status.member_id,
+        "raft_role": status.role,
+        "raft_term": status.term,
+        "raft_leader_id": "" if status.leader_id is None else status.leader_id,
+        "raft_leader_address": leader_address(frontend) or "",
+        "raft_commit": status.commit,
+        "raft_applied": status.applied,
+        "raft_last": status.last,
+        "raft_synced": status.synced,
+        "raft_voters": ",".join(map(str, sorted(membership.all_voters))),
+        "raft_quorum": status.quorum,
+        "raft_cluster_id": frontend.cluster_id,
+        "raft_proposals_waiting": status.proposals_waiting,
+        "raft_forwards_waiting": status.forwards_waiting,
+        **_verified(status),
+        "raft_follower_reads": status.follower_reads,
+        "raft_clock_offset_ms": offsets_ms[status.member_id],
+        "raft_clock_offsets_ms": ",".join(f"{member}={offset_ms}" for member, offset_ms in offsets_ms.items()),
+    }
+
+
+def _verified(status: GroupStatus) -> Fields:
+    """Return the results of RAFT.VERIFY while this member led. A member with another state is named until its state is
+    equal again."""
+    last, alarms = status.verdict, status.differing
+    if last is None:
+        return {}
+    return {
+        "raft_verified_index": last.index,
+        "raft_verified_time": last.time_ms // 1000,
+        "raft_state_differs": ",".join(map(str, sorted(alarms))) or "no",
+        "raft_state_differs_index": max(alarms.values(), default=0),
+    }
+
+
+def _keyspace(frontend: Frontend) -> Fields:
+    return frontend.replica.machine.info().get("Keyspace", {})
+
+
+def _types(frontend: Frontend) -> Fields:
+    """How many of some thousand keys are of each type. To count all would take too long."""
+    return {f"type_{name}": count for name, count in frontend.replica.machine.count_types(TYPES_KEYS_MAX).items()}
+
+
+SECTIONS: Final[Mapping[str, Callable[[Frontend], Fields]]] = {
+    "server": _frontend,
+    "clients": _clients,
+    "memory": _memory,
+    "persistence": _persistence,
+    "stats": _stats,
+    "replication": _replication,
+    "cpu": _cpu,
+    "modules": _nothing,
+    "commandstats": _commandstats,
+    "errorstats": _errorstats,
+    "latencystats": _latencystats,
+    "cluster": _cluster,
+    "raft": _raft,
+    "keyspace": _keyspace,
+    "types": _types,
+}
+
+
+command.container("module")

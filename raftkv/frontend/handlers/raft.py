@@ -1,0 +1,104 @@
+"""RAFT.STATUS, RAFT.VERIFY and RAFT.STALENESS: where this member stands, whether all members have the same state, and
+how old this member's state may be."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.commands.replies import Reply
+from raftkv.frontend.cluster_view import PeerView, leader_address, peers
+from raftkv.frontend.frontend import ClientState, Frontend
+from raftkv.frontend.handlers.members import ask_leader
+from raftkv.frontend.no_reply import NO_REPLY, NoReply
+from raftkv.frontend.specs import LocalSpecs
+
+command: Final = LocalSpecs("server", in_transaction="refused")
+
+
+@command("raft.status", 1, "loading stale fast")
+def raft_status(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return status_of(client.frontend)
+
+
+@command("raft.history", 1, "loading stale", acl="dangerous")
+def history(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    """One array for each interval of two seconds, oldest first. `statistics.Moment` explains the numbers."""
+    return [list(moment) for moment in client.frontend.stats.history]
+
+
+def status_of(frontend: Frontend) -> Reply:
+    """The fields of RAFT.STATUS."""
+    status = frontend.replica.status()
+    offsets_ms = status.clock_offsets_ms
+    return {
+        b"id": status.member_id,
+        b"role": status.role,
+        b"term": status.term,
+        b"leader": status.leader_id,
+        b"leader_address": leader_address(frontend),
+        b"commit": status.commit,
+        b"applied": status.applied,
+        b"last": status.last,
+        b"synced": status.synced,
+        b"first": status.first,
+        b"quorum": status.quorum,
+        b"cluster_id": frontend.cluster_id,
+        b"founders": {b"%d" % member: address for member, address in sorted(frontend.founders.items())},
+        b"voters": list(status.membership.voters),
+        b"outgoing": list(status.membership.outgoing),
+        b"learners": list(status.membership.learners),
+        b"transferring_to": status.transferring_to,
+        b"snapshot": status.snapshot,
+        b"verified": None if status.verdict is None else status.verdict.reply(),
+        b"uptime_ms": frontend.now_ms() - frontend.started_ms,
+        b"clock_offset_ms": offsets_ms[status.member_id],
+        b"machine": frontend.replica.machine.name.encode(),
+        b"machine_version": status.machine_version,
+        b"machine_version_effective": status.machine_version_in_force,
+        b"sessions": status.sessions,
+        b"outbox": status.outbox,
+        b"effects_run": frontend.effects.run,
+        b"effects_failed": frontend.effects.failed,
+        b"effects_dropped": frontend.effects.dropped,
+        b"peers": [
+            _peer_status(peer, status.last, status.peers[peer.id].machine_version, offsets_ms.get(peer.id))
+            for peer in peers(frontend)
+        ],
+    }
+
+
+def _peer_status(peer: PeerView, last_index: int, machine_version: int | None, clock_offset_ms: int | None) -> Reply:
+    """lag: how many entries the peer lacks, as far as is known. machine_version: as of the last connection between this
+    member and the peer. clock_offset_ms: how far the peer's clock is ahead of the median of all clocks."""
+    return {
+        b"id": peer.id,
+        b"address": peer.peer_address,
+        b"client_address": peer.client_address,
+        b"match": peer.match,
+        b"next": peer.next,
+        b"lag": None if peer.match is None else last_index - peer.match,
+        b"connected": int(peer.is_connected),
+        b"last_heard_ms": peer.silence_ms,
+        b"machine_version": machine_version,
+        b"clock_offset_ms": clock_offset_ms,
+    }
+
+
+@command("raft.staleness", 1, "loading stale fast")
+def staleness(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
+    """Ask the leader, and answer how old this member's data may be. If the leader does not answer in time, the reply is
+    the last known value."""
+    frontend = client.frontend
+    now_ms = frontend.now_ms()
+    due_ms = now_ms + frontend.settings.raft.no_leader_wait_ms
+    frontend.staleness.want()
+
+    def poll() -> Reply | NoReply:
+        fresh_ms = frontend.staleness.fresh_ms
+        is_known = fresh_ms is not None and fresh_ms >= now_ms
+        return frontend.staleness.ms if is_known or frontend.is_stopping or frontend.now_ms() >= due_ms else NO_REPLY
+
+    return client.answer_when(poll)
+
+
+command("raft.verify", 1, "admin noscript")(ask_leader)

@@ -1,0 +1,106 @@
+"""SAVE, BGSAVE, LASTSAVE and RAFT.SNAPSHOT: the snapshots of this member. They are taken in slices while clients are
+served. Even SAVE delays only its own client."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX
+from raftkv.commands.replies import OK, Error, Reply, Simple
+from raftkv.errors import StorageCorrupt
+from raftkv.frontend.frontend import ClientState, Frontend
+from raftkv.frontend.no_reply import NO_REPLY, NoReply
+from raftkv.frontend.specs import LocalSpecs
+
+command: Final = LocalSpecs("server")
+
+
+CHUNK_BYTES_MAX: Final = 4 * 1024 * 1024
+
+
+@command("raft.snapshot|now", 2, "admin noscript", in_transaction="refused")
+def snapshot_now(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
+    """Answer with the last entry in the snapshot, when the snapshot is on disk."""
+    return _when_taken(client)
+
+
+@command("save", 1, "admin noscript no_async_loading no_multi")
+def save(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
+    return _when_taken(client, OK)
+
+
+def _when_taken(client: ClientState, reply: Reply = None) -> Reply | NoReply:
+    snapshots = client.frontend.replica.snapshots
+    number = snapshots.request(client.frontend.replica.applied)
+
+    def poll() -> Reply | NoReply:
+        outcome = snapshots.outcome_of(number)
+        if outcome is None:
+            return NO_REPLY
+        return Error(f"ERR the snapshot failed: {outcome}") if isinstance(outcome, str) else reply or outcome
+
+    return client.answer_when(poll)
+
+
+@command("bgsave", -1, "admin noscript no_async_loading")
+def bgsave(client: ClientState, argv: list[bytes]) -> Reply:
+    replica = client.frontend.replica
+    scheduled = len(argv) == 2 and argv[1].lower() == b"schedule"
+    if len(argv) > 1 and not scheduled:
+        return SYNTAX
+    is_taking = replica.snapshots.is_taking
+    if is_taking and not scheduled:
+        return Error("ERR Background save already in progress")
+    replica.snapshots.request(replica.applied)
+    return Simple("Background saving scheduled" if is_taking else "Background saving started")
+
+
+@command("lastsave", 1, "loading stale fast", acl="admin dangerous")
+def lastsave(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return last_save(client.frontend)
+
+
+def last_save(frontend: Frontend) -> int:
+    """Return the second of the newest snapshot. Without one, it is the second in which the member started, as in
+    Redis: clients take 0 for no answer, or for fifty years without a snapshot."""
+    newest = frontend.replica.snapshots.newest
+    return (frontend.started_date_ms if newest is None else newest.meta.taken_ms) // 1000
+
+
+@command("raft.snapshot|list", 2, "admin noscript loading stale", in_transaction="refused")
+def snapshot_list(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return [
+        {
+            b"index": info.meta.index,
+            b"term": info.meta.term,
+            b"time_ms": info.meta.taken_ms,
+            b"bytes": info.size_bytes,
+        }
+        for info in client.frontend.replica.snapshots.stored
+    ]
+
+
+@command("raft.snapshot|read", 5, "admin noscript loading stale", in_transaction="refused")
+def snapshot_read(client: ClientState, argv: list[bytes]) -> Reply:
+    """Read a part of a snapshot's file, for `raftkv backup`."""
+    index, offset, length = (parse_integer(arg) for arg in argv[2:])
+    if index is None or offset is None or length is None or offset < 0 or not 0 <= length <= CHUNK_BYTES_MAX:
+        return NOT_AN_INTEGER
+    snapshots = client.frontend.replica.snapshots
+    info = next((each for each in snapshots.stored if each.meta.index == index), None)
+    try:
+        reader = None if info is None else snapshots.open(info)
+    except OSError:
+        reader = None
+    if reader is None:
+        return Error(f"ERR there is no sound snapshot at entry {index} (any more); ask for a new one")
+    try:
+        return reader.read(offset, length)
+    except StorageCorrupt as error:  # the disk cannot read it
+        return Error(f"ERR {error}")
+    finally:
+        reader.close()
+
+
+command.container("raft.snapshot", in_transaction="refused")

@@ -1,0 +1,102 @@
+"""SYNC: a copy of all data as an RDB file, for ``redis-cli --rdb`` and tools that do the same.
+
+A Redis that wants to be a replica also begins with this copy, and then waits for the changes, which raftkv does not
+send. So it is refused before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Final
+
+from raftkv.commands.replies import OK, Error, Reply
+from raftkv.errors import NotDone
+from raftkv.frontend.frontend import ClientState
+from raftkv.frontend.no_reply import NO_REPLY, NoReply
+from raftkv.frontend.specs import LocalSpecs
+from raftkv.runtime.rdb_copy import RdbCopy
+from raftkv.storage.snapshot_format import SnapshotFile
+
+command: Final = LocalSpecs("server")
+
+
+_NO_REPLICAS: Final = Error(
+    "ERR a Redis cannot be a replica of raftkv. For a copy of all data, use raftkv export or redis-cli --rdb"
+)
+_FROM_REPLICAS: Final = frozenset({b"listening-port", b"ip-address", b"ack"})
+"""Options of REPLCONF that only replicas send."""
+
+_ONE_AT_A_TIME: Final = Error(
+    "BUSY this member is making a copy for another client. Try again later, or ask another member"
+)
+
+
+@command("replconf", -1, "admin noscript loading stale allow_busy")
+def replconf(client: ClientState, argv: list[bytes]) -> Reply:
+    """Accept what redis-cli says about itself before SYNC."""
+    options = {arg.lower() for arg in argv[1::2]}
+    if options & _FROM_REPLICAS:
+        client.close_when_sent = True  # a replica would try SYNC next
+        return _NO_REPLICAS
+    if b"rdb-filter-only" in options:
+        if [arg.lower() for arg in argv[1:]] != [b"rdb-filter-only", b"functions"]:
+            return Error("ERR raftkv sends a complete copy, or only functions")
+        client.frontend.copies.only_functions.add(client)
+    return OK
+
+
+@command("psync", -3, "admin noscript no_async_loading no_multi")
+def psync(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    client.close_when_sent = True
+    return _NO_REPLICAS
+
+
+@command("sync", 1, "admin noscript no_async_loading no_multi")
+def sync(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
+    """Take a snapshot, let another process make an RDB file of it, and send this file."""
+    snapshots = client.frontend.replica.snapshots
+    number = snapshots.request(client.frontend.replica.applied)
+
+    def poll() -> Reply | NoReply:
+        copy = client.frontend.copies.copy
+        if copy is None:
+            outcome = snapshots.outcome_of(number)
+            return NO_REPLY if outcome is None else _begin(client, outcome)
+        if copy.owner is not client:
+            return _ONE_AT_A_TIME
+        try:
+            if not copy.is_ready:
+                return NO_REPLY
+        except NotDone as error:
+            client.frontend.copies.end(client)
+            return Error(f"ERR the copy has failed: {error}")
+        return client.answer_in_pieces(_reply(client, copy), copy.size_bytes)
+
+    return client.answer_when(poll)
+
+
+def _begin(client: ClientState, snapshot: int | str) -> Reply | NoReply:
+    """Begin a copy. `snapshot`: the index of the snapshot, or why there is none."""
+    frontend = client.frontend
+    found = [info for info in frontend.replica.snapshots.stored if info.meta.index == snapshot]
+    try:
+        if not found:
+            return Error(f"ERR there is no snapshot: {snapshot}")
+        with closing(frontend.replica.snapshots.open(found[0])) as reader:
+            if not isinstance(reader, SnapshotFile):
+                return Error("ERR this member keeps its snapshots in memory")
+            only_functions = client in frontend.copies.only_functions
+            frontend.copies.copy = RdbCopy(client, reader.path, frontend.settings.node.data_dir, only_functions)
+    except OSError as error:
+        return Error(f"ERR the copy cannot begin: {error}")
+    return NO_REPLY
+
+
+def _reply(client: ClientState, copy: RdbCopy) -> Iterator[bytes]:
+    """Yield the file after its size, and let the connection end: a client may also wait for changes, as after the SYNC
+    of a Redis, and none will come."""
+    yield b"$%d\r\n" % copy.size_bytes
+    yield from copy.pieces()
+    client.frontend.copies.end(client)
+    client.close_when_sent = True

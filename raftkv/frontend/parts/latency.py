@@ -1,0 +1,159 @@
+"""Remembers slow commands for SLOWLOG, and slow events for LATENCY.
+
+The `Meter` calls this file only when a command or an event has taken longer than a limit.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final
+
+import msgspec
+
+from raftkv.commands.command import Command
+from raftkv.frontend.part import FrontendPart, PartClient
+from raftkv.frontend.redaction import redacted
+from raftkv.machine.meter import NEVER_NS
+from raftkv.runtime.member import Member
+
+ARGS_MAX: Final = 32
+ARG_BYTES_MAX: Final = 128
+"""SLOWLOG keeps so much of a command, as in Redis."""
+
+SAMPLES_MAX: Final = 160
+"""LATENCY keeps so many samples of each event, as in Redis."""
+
+COMMAND: Final = "command"
+"""The event of a slow command. The other events are in `machine/meter.py`."""
+
+LOOKED_AT_US: Final = 1000
+"""With a lower limit, nearly every command may be a slow one. Then the hot loops execute no commands, because SLOWLOG
+could not find the clients of these commands."""
+
+SEARCHED_MAX: Final = 100_000
+"""To find out who has sent slow commands, one pass looks at this many clients and commands at the most. This takes a
+millisecond or two."""
+
+
+class LoggedCommand(msgspec.Struct, frozen=True):
+    """An entry of SLOWLOG or COMMANDLOG.
+
+    amount: microseconds, or bytes.
+    args: the beginning of the command.
+    address, name: of the client. They are empty if it is connected to another member.
+    """
+
+    id: int
+    unix_s: int
+    amount: int
+    args: list[bytes]
+    address: str
+    name: bytes
+
+
+class CommandLog:
+    """The last commands that were slow or large. entries: the newest first."""
+
+    def __init__(self, member: Member) -> None:
+        self.entries: deque[LoggedCommand] = deque()
+        self._member = member
+        self._ids = itertools.count()
+
+    def keep(self, length: int) -> None:
+        self.entries = deque(itertools.islice(self.entries, length), length)
+
+    def add(self, amount: int, argv: list[bytes], address: str, name: bytes) -> None:
+        unix_s = self._member.date_us() // 1_000_000
+        self.entries.appendleft(LoggedCommand(next(self._ids), unix_s, amount, list(_shown(argv)), address, name))
+
+
+class Samples(msgspec.Struct):
+    """The slow events of one kind. all: (Unix time, milliseconds), the longest of each second."""
+
+    all: deque[tuple[int, int]] = msgspec.field(default_factory=lambda: deque(maxlen=SAMPLES_MAX))
+    longest_ms: int = 0
+
+
+class Latency(FrontendPart[PartClient]):
+    """slow_log: the last slow commands that this member has executed.
+    samples: by the name of their event. Only events that have taken long at least once are there."""
+
+    def __init__(self, member: Member, clients: Mapping[int, PartClient], commands: Mapping[bytes, Command]) -> None:
+        super().__init__(member)
+        self.slow_log = CommandLog(member)
+        self.on_each: Callable[[list[bytes], int], None] | None = None
+        """Who wants to hear of every command and its nanoseconds. Call `on_settings` after a change."""
+
+        self.samples: dict[str, Samples] = {}
+        self._clients = clients
+        self._commands = commands
+        self._searched = (0, 0)
+        """The last pass of the event loop in which a client was searched, and how much was looked at."""
+
+        member.meter.on_slow, member.meter.on_long_event = self.on_slow, self.on_long_event
+        self.on_settings()
+
+    def on_settings(self) -> None:
+        """Tell the meter its limits. For commands, this is the lower one of the limits of SLOWLOG and LATENCY."""
+        settings, meter = self.member.settings.log, self.member.meter
+        meter.long_event_ns_min = settings.latency_ms_min * 1_000_000 or NEVER_NS
+        slow_ns_min = settings.slow_us_min * 1000 if settings.slow_us_min >= 0 else NEVER_NS
+        meter.slow_ns_min = 0 if self.on_each else min(slow_ns_min, meter.long_event_ns_min)
+        self.watch(0 <= settings.slow_us_min < LOOKED_AT_US)
+        self.slow_log.keep(settings.slow_commands_max)
+
+    def on_slow(self, argv: list[bytes], duration_ns: int) -> None:
+        """A command has taken long. Called while the machine may still be in the middle of a log entry."""
+        if self.on_each is not None:
+            self.on_each(argv, duration_ns)
+        self.on_long_event(COMMAND, duration_ns)
+        limit_us = self.member.settings.log.slow_us_min
+        if limit_us < 0 or duration_ns < limit_us * 1000:
+            return
+        spec = self._commands.get(argv[0].lower())
+        if spec is not None and "skip_slowlog" in spec.flags:
+            return
+        self.slow_log.add(duration_ns // 1000, argv, *self._client_of(argv))
+
+    def _client_of(self, argv: list[bytes]) -> tuple[str, bytes]:
+        """Return the address and the name of the client that waits for this command. They are empty if it is connected
+        to another member, or if the search would take too long: if an operator calls all commands slow, a log entry may
+        have fifty thousand of them."""
+        pass_ms, count = self._searched
+        if pass_ms != self.member.event_loop.pass_ms:
+            pass_ms, count = self.member.event_loop.pass_ms, 0
+        for client in self._clients.values():
+            if count > SEARCHED_MAX:
+                break
+            count += 1 + len(client.pipeline)
+            if any(each is argv for each in client.pipeline):
+                self._searched = pass_ms, count
+                return client.address, client.name
+        self._searched = pass_ms, count
+        return "", b""
+
+    def on_long_event(self, event: str, duration_ns: int) -> None:
+        duration_ms, limit_ms = duration_ns // 1_000_000, self.member.settings.log.latency_ms_min
+        if not limit_ms or duration_ms < limit_ms:
+            return
+        samples = self.samples.setdefault(event, Samples())
+        samples.longest_ms = max(samples.longest_ms, duration_ms)
+        unix_s = self.member.date_us() // 1_000_000
+        if samples.all and samples.all[-1][0] == unix_s:
+            duration_ms = max(duration_ms, samples.all.pop()[1])
+        samples.all.append((unix_s, duration_ms))
+
+
+def _shown(argv: list[bytes]) -> Iterator[bytes]:
+    """Yield the arguments of a command for SLOWLOG, without secrets, and shortened as in Redis."""
+    argv = redacted(argv)
+    count = min(len(argv), ARGS_MAX)
+    for position, arg in enumerate(argv[:count]):
+        if position == count - 1 and len(argv) > ARGS_MAX:
+            yield b"... (%d more arguments)" % (len(argv) - ARGS_MAX + 1)
+        elif len(arg) > ARG_BYTES_MAX:
+            yield b"%b... (%d more bytes)" % (arg[:ARG_BYTES_MAX], len(arg) - ARG_BYTES_MAX)
+        else:
+            yield arg

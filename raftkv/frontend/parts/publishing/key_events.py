@@ -1,0 +1,72 @@
+"""Keyspace notifications: has the machine publish what happens to keys, while clients of this member listen.
+
+The setting `redis.notify_keyspace_events` is the same on all members. But each member makes the messages itself, for
+its own subscribers (`redis/notifications.py`). While none of them can get such a message, the machine makes none, and
+writes cost nothing more.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from raftkv.frontend.parts.publishing.subscriptions import CHANNEL, PATTERN, NameKind
+from raftkv.machine.interface import changes_of
+from raftkv.runtime.member import Member
+
+_CHANNELS: Final = (b"__keyspace@", b"__keyevent@")
+"""How the names of all these channels begin."""
+
+_FIRST_WILDCARD: Final = re.compile(rb"[*?\[\\]")
+
+Message = tuple[bytes, bytes, bool]
+"""As in `Context.published`."""
+
+
+class KeyEvents:
+    def __init__(self, member: Member, deliver: Callable[[list[Message]], None]) -> None:
+        """`deliver`: sends messages to the subscribers of this member."""
+        self._member = member
+        self._deliver = deliver
+        self._names: set[tuple[NameKind, bytes]] = set()
+        """The channels and patterns of this member's subscribers that such messages can reach."""
+
+        self._reported = ""
+        self._missed: list[Message] = []
+
+    def on_audience_changed(self, kind: NameKind, name: bytes, has_clients: bool) -> None:
+        """Clients of this member have subscribed to a name, or have ended their subscriptions."""
+        if may_get_key_events(kind, name):
+            (self._names.add if has_clients else self._names.discard)((kind, name))
+            self.look()
+
+    def look(self) -> None:
+        """Tell the machine which events to publish. Called when the setting has changed."""
+        wanted = self._member.settings.redis.notify_keyspace_events if self._names else ""
+        if wanted != self._reported:
+            self._reported = wanted
+            changes_of(self._member.replica.machine).report_events(wanted, self._on_miss)
+
+    def _on_miss(self, channel: bytes, message: bytes) -> None:
+        """A read has not found its key. Reads are no part of an entry, so there is no event of the group."""
+        if not self._missed:
+            self._member.event_loop.call_soon(self)
+        self._missed.append((channel, message, False))
+
+    def go_on(self) -> None:
+        """Send the messages about missing keys. The event loop calls this in its next pass."""
+        messages, self._missed = self._missed, []
+        self._deliver(messages)
+
+
+def may_get_key_events(kind: NameKind, name: bytes) -> bool:
+    """Whether a client that has subscribed to `name` may get notifications about keys."""
+    if name.startswith(_CHANNELS):
+        return kind in (CHANNEL, PATTERN)
+    wildcard = _FIRST_WILDCARD.search(name)
+    return (
+        kind is PATTERN
+        and wildcard is not None
+        and any(each.startswith(name[: wildcard.start()]) for each in _CHANNELS)
+    )

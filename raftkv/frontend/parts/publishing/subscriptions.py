@@ -1,0 +1,190 @@
+"""Who has subscribed to what: the names of one client, and the audience of each name.
+
+There are three kinds of names. Channels and shard channels are separate: SPUBLISH reaches nobody who has sent
+SUBSCRIBE. A pattern stands for all channels that it matches, but for no shard channel.
+
+An `Audience` has the clients of this member. It also knows how many clients of the other members have subscribed, so
+that PUBLISH and PUBSUB can count them.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple, Protocol
+
+import msgspec
+
+from raftkv.commands.glob import must_search, steady_matcher
+from raftkv.commands.replies import Error, Push
+from raftkv.frontend.part import PartClient
+from raftkv.wire.resp_encode import encode
+
+NAME_BYTES_MAX: Final = 1024
+"""The longest name of a channel or pattern. Each message is compared with all patterns."""
+
+NAME_TOO_LONG: Final = Error(f"ERR the name of a channel can have at most {NAME_BYTES_MAX} bytes")
+
+
+class NameKind(enum.IntEnum):
+    """The kinds of names that clients subscribe to. Members send these numbers to each other."""
+
+    CHANNEL = 0
+    PATTERN = 1
+    SHARD_CHANNEL = 2
+
+
+CHANNEL: Final = NameKind.CHANNEL
+PATTERN: Final = NameKind.PATTERN
+SHARD_CHANNEL: Final = NameKind.SHARD_CHANNEL
+
+
+class Publication(NamedTuple):
+    """A message to a channel. kind: CHANNEL or SHARD_CHANNEL."""
+
+    kind: int
+    channel: bytes
+    message: bytes
+
+
+class Subscriptions(msgspec.Struct, eq=False):
+    """The names that one client has subscribed to, in the order of its commands. (A dict is a set with an order.)
+
+    size_bytes: about how much memory they take.
+    """
+
+    channels: dict[bytes, None] = {}
+    patterns: dict[bytes, None] = {}
+    shard_channels: dict[bytes, None] = {}
+    size_bytes: int = 0
+
+    def __len__(self) -> int:
+        return len(self.channels) + len(self.patterns) + len(self.shard_channels)
+
+    def of(self, kind: NameKind) -> dict[bytes, None]:
+        return (self.channels, self.patterns, self.shard_channels)[kind]
+
+    def names(self) -> Iterator[tuple[NameKind, bytes]]:
+        return ((kind, name) for kind in NameKind for name in self.of(kind))
+
+    def counted_with(self, kind: NameKind) -> int:
+        """Return the number in the reply to SUBSCRIBE and related commands. Shard channels are counted alone."""
+        return len(self.shard_channels) if kind is SHARD_CHANNEL else len(self.channels) + len(self.patterns)
+
+
+class Subscriber(PartClient, Protocol):
+    subscriptions: Subscriptions | None
+
+
+class Audience(msgspec.Struct, eq=False):
+    """All who have subscribed to one name.
+
+    clients: the clients of this member, in the order of their commands.
+    elsewhere: how many clients of the other members there are, as far as this member has heard.
+    """
+
+    clients: dict[Subscriber, None] = {}
+    elsewhere: int = 0
+
+    def __len__(self) -> int:
+        return len(self.clients) + self.elsewhere
+
+    def send(self, message: Push) -> None:
+        """Send a message to the clients of this member. It is encoded once for each version of RESP."""
+        encoded: list[bytes | None] = [None, None]
+        for client in list(self.clients):  # a client that does not read is closed here
+            data = encoded[client.resp3]
+            if data is None:
+                data = encoded[client.resp3] = encode(message, client.resp3)
+            client.send_message(data)
+
+
+class Audiences:
+    """The audience of every name in the cluster.
+
+    on_changed: called when a name has more or fewer clients of this member than before.
+    """
+
+    def __init__(self, on_changed: Callable[[NameKind, bytes], None]) -> None:
+        self.of: dict[int, dict[bytes, Audience]] = {kind: {} for kind in NameKind}
+        self._matchers: dict[bytes, Callable[[bytes], bool]] = {}
+        """Pattern -> a function that tells whether a channel matches."""
+
+        self.slow_patterns = 0
+        """How many patterns there are for which `must_search` is true."""
+
+        self._on_changed = on_changed
+        self._pairs = 0
+        """How many pairs of a name and a client of this member there are."""
+
+    def add(self, client: Subscriber, kind: NameKind, name: bytes) -> None:
+        """Raises Refused if `name` is a pattern that is too long."""
+        clients = self._made(kind, name).clients
+        if client not in clients:
+            clients[client] = None
+            self._pairs += 1
+            self._on_changed(kind, name)
+
+    def remove(self, client: Subscriber, kind: NameKind, name: bytes) -> None:
+        audience = self.of[kind].get(name)
+        if audience is not None and client in audience.clients:
+            del audience.clients[client]
+            self._pairs -= 1
+            self._drop_if_empty(kind, name, audience)
+            self._on_changed(kind, name)
+
+    @property
+    def has_clients(self) -> bool:
+        """Whether any client of this member has subscribed to anything."""
+        return self._pairs > 0
+
+    def change_elsewhere(self, kind: NameKind, name: bytes, change: int) -> None:
+        """The other members have `change` more clients that have subscribed to `name`."""
+        audience = self._made(kind, name)
+        audience.elsewhere += change
+        self._drop_if_empty(kind, name, audience)
+
+    def _made(self, kind: NameKind, name: bytes) -> Audience:
+        audience = self.of[kind].get(name)
+        if audience is None:
+            if kind is PATTERN:
+                self._matchers[name] = steady_matcher(name)
+                self.slow_patterns += must_search(name)
+            audience = self.of[kind][name] = Audience()
+        return audience
+
+    def _drop_if_empty(self, kind: NameKind, name: bytes, audience: Audience) -> None:
+        if not len(audience):
+            del self.of[kind][name]
+            if kind is PATTERN:
+                del self._matchers[name]
+                self.slow_patterns -= must_search(name)
+
+    def reached_by(self, kind: int, channel: bytes) -> list[tuple[bytes | None, Audience]]:
+        """Return the audiences of a message: (the pattern that matches, or None for the channel itself, audience)."""
+        found: list[tuple[bytes | None, Audience]] = []
+        audience = self.of[kind].get(channel)
+        if audience is not None:
+            found.append((None, audience))
+        if kind == CHANNEL and self._matchers:
+            patterns = self.of[PATTERN]
+            found += [(pattern, patterns[pattern]) for pattern, fits in self._matchers.items() if fits(channel)]
+        return found
+
+
+_MESSAGE: Final = {CHANNEL: b"message", SHARD_CHANNEL: b"smessage"}
+
+
+def send_to(audiences: list[tuple[bytes | None, Audience]], publication: Publication) -> Iterator[int]:
+    """Send a message to those clients of this member that `Audiences.reached_by` has found. Yields how many copies were
+    sent, after each audience. As in Redis, a client gets one for the channel, and one for each pattern."""
+    kind, channel, message = publication
+    for pattern, audience in audiences:
+        copies = len(audience.clients)
+        if not copies:
+            continue
+        if pattern is None:
+            audience.send(Push([_MESSAGE[NameKind(kind)], channel, message]))
+        else:
+            audience.send(Push([b"pmessage", pattern, channel, message]))
+        yield copies

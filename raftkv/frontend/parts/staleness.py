@@ -1,0 +1,130 @@
+"""How old this member's state may be: for DIRTYGET with MAXLAG, for RAFT.STALENESS, and for the caches of clients.
+
+**The promise.** A staleness of S ms means: this member has every write that was acknowledged to any client more than S
+ms ago. It may have newer ones, too.
+
+**How the member knows.** It asks the leader for its read index, like a linearizable read without commands
+(`raft/reads.py`). The leader confirms with a quorum that it leads, and answers with an index at or above everything
+that was committed before the question. Once this member has applied that index, it has everything that was acknowledged
+before it *asked*. So S is the time since the newest question whose answer is applied, by this member's own clock. No
+two clocks are compared, and messages may be as late as they like.
+
+**Why not the time since the leader was last heard?** Its message may have waited in a socket while this process was
+stopped. The leader may have been deposed without knowing it. And it never tells a follower a commit index beyond the
+follower's own log, so a follower that is a million entries behind would count as up to date.
+
+The member asks while somebody wants to know, and for a while after. Otherwise this costs nothing. One question is in
+flight at a time: while the member catches up, S grows until it has caught up with the last question.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftkv.commands.command import Command, Kind
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.replies import Error, Reply
+from raftkv.frontend.part import FrontendPart, PartClient
+from raftkv.group.request import OwnResponder
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.runtime.member import Member
+
+WANTED_MS: Final = 10_000
+"""How long the member goes on asking the leader after a client has asked. So the next client gets its answer at once.
+"""
+
+
+class Staleness(FrontendPart[PartClient], OwnResponder):
+    """Asks the leader for its read index, and remembers the answer. It is the `Responder` of its own questions."""
+
+    readonly = True
+
+    def __init__(self, member: Member) -> None:
+        super().__init__(member)
+        self._wanted_until_ms = 0
+        self._asked_ms = 0
+        self._is_asking = False
+        self._index: int | None = None
+        """The answer to the newest question, until it is applied."""
+
+        self._fresh_ms: int | None = None
+
+    @property
+    def fresh_ms(self) -> int | None:
+        """All writes that were acknowledged before this time are applied here. None: no such time is known."""
+        self._is_applied()
+        return self._fresh_ms
+
+    def _is_applied(self) -> bool:
+        """Whether the last answer is applied, if there was one."""
+        if self._index is not None and self.member.replica.applied >= self._index:
+            self._fresh_ms, self._index = self._asked_ms, None
+        return self._index is None
+
+    @property
+    def ms(self) -> int | None:
+        """The staleness now, rounded up. None: not known."""
+        fresh_ms = self.fresh_ms
+        return None if fresh_ms is None else self.member.now_ms() - fresh_ms + 1
+
+    def is_within(self, lag_ms: int) -> bool:
+        known_ms = self.ms
+        return known_ms is not None and known_ms <= lag_ms
+
+    def refusal(self, lag_ms: int) -> Error:
+        """The reply to a read that needs a newer state."""
+        known_ms = self.ms
+        age = "is not known yet" if known_ms is None else f"may be {known_ms} ms"
+        return Error(
+            f"STALE The age of this member's data {age}; you allow {lag_ms} ms. Nothing was read: ask another member,"
+            " or use GET"
+        )
+
+    # ---- asking
+
+    def want(self) -> None:
+        """Somebody wants to know: begin to ask, or go on."""
+        now_ms = self.member.now_ms()
+        self._wanted_until_ms = now_ms + WANTED_MS
+        self.wake()
+        self.on_tick(now_ms)
+
+    def on_tick(self, now_ms: int) -> bool:
+        if now_ms >= self._wanted_until_ms:
+            return False
+        if now_ms - self._asked_ms >= self.member.settings.client.staleness_interval_ms:
+            self.ask(now_ms)
+        return True
+
+    def ask(self, now_ms: int) -> None:
+        """Ask once, unless the last question is not answered and applied yet."""
+        if not self._is_asking and self._is_applied():
+            self._asked_ms = now_ms
+            self._is_asking = True
+            self.member.replica.submit(Kind.READ, [], IN_DATABASE_0, 0, self)
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
+        """This member leads. Everything that it has applied by now is at or above the read index."""
+        self._on_answer(self.member.replica.applied)
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self._on_answer(int(replies[0]))
+
+    def _on_answer(self, index: int) -> None:
+        self._is_asking = False
+        self._index = index
+
+    def on_failed(self, error: Error) -> None:  # noqa: ARG002
+        self._is_asking = False
+
+
+def max_lag_ms(spec: Command, argv: list[bytes]) -> int | None:
+    """The limit that a dirty read sets by MAXLAG at its end. None: there is none, or it is malformed, which the machine
+    will say."""
+    if spec.kind is not Kind.DIRTY or not spec.takes(len(argv) - 2) or argv[-2].lower() != b"maxlag":
+        return None
+    if not any(argument.get("token") == "MAXLAG" for argument in spec.arguments):
+        return None
+    lag_ms = parse_integer(argv[-1])
+    return lag_ms if lag_ms is not None and lag_ms >= 0 else None

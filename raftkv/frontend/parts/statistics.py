@@ -1,0 +1,107 @@
+"""Counters of a member's clients, for INFO and other tools. The `Meter` measures the commands."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, NamedTuple
+
+from raftkv.frontend.part import FrontendPart, PartClient
+from raftkv.machine.meter import COMMIT, READ_ROUND, Durations
+from raftkv.net.event_loop import Traffic
+from raftkv.runtime.member import Member
+
+SAMPLE_INTERVAL_MS: Final = 100
+SAMPLES: Final = 16
+HISTORY_INTERVAL_MS: Final = 2000
+HISTORY_MOMENTS: Final = 300
+
+
+class Rates(NamedTuple):
+    """Commands per second, and bytes per second from and to clients."""
+
+    commands: float = 0
+    received_bytes: float = 0
+    sent_bytes: float = 0
+
+
+class StatisticsSample(NamedTuple):
+    """The figures of this member for one interval of the history.
+
+    unix_s: the end of the interval. commands_per_s: of this member's clients.
+    write_us, read_us: how long 99 % of the entries and read rounds took at most, on the leader. 0: there were none.
+    memory_bytes: the memory that the data and all else take up.
+    """
+
+    unix_s: int
+    commands_per_s: int
+    write_us: int
+    read_us: int
+    memory_bytes: int
+
+
+class Stats(FrontendPart[PartClient]):
+    """Counters since the start, or since CONFIG RESETSTAT.
+
+    traffic: of all clients. history: the last ten minutes, for the dashboard.
+    """
+
+    def __init__(self, member: Member) -> None:
+        super().__init__(member)
+        self.traffic = Traffic()
+        self.history: deque[StatisticsSample] = deque(maxlen=HISTORY_MOMENTS)
+        self._before = (0, 0, self._durations())
+        """Time, commands and durations at the end of the last interval of the history."""
+
+        self.reset()
+
+    def reset(self) -> None:
+        self.connections = 0
+        self.rejected_connections = 0
+        self.commands = 0
+        self.reads = 0
+        """How often bytes were read from a client."""
+
+        self.commands_not_done = 0
+        self.commands_unknown = 0
+        self.output_buffer_limit_disconnections = 0
+        self.query_buffer_limit_disconnections = 0
+        self.evicted_clients = 0
+        self.rejected_logins = 0
+        self.internal_errors = 0
+        self.traffic.reset()
+        self._samples: deque[tuple[int, Rates]] = deque(maxlen=SAMPLES)
+        """(time, counters at that time)"""
+
+    def on_tick(self, now_ms: int) -> bool:
+        if not self._samples or now_ms - self._samples[-1][0] >= SAMPLE_INTERVAL_MS:
+            self._samples.append((now_ms, self._counters()))
+        if now_ms - self._before[0] >= HISTORY_INTERVAL_MS:
+            self._end_interval(now_ms)
+        return False
+
+    def _durations(self) -> tuple[Durations, Durations]:
+        return self.member.meter.events[COMMIT].copy(), self.member.meter.events[READ_ROUND].copy()
+
+    def _end_interval(self, now_ms: int) -> None:
+        then_ms, old_commands, old_durations = self._before
+        durations = self._durations()
+        self._before = now_ms, self.commands, durations
+        if then_ms:
+            write_us, read_us = (
+                new.since(old).percentile_ns(99) // 1000 for new, old in zip(durations, old_durations, strict=True)
+            )
+            per_s = max(0, self.commands - old_commands) * 1000 // (now_ms - then_ms)
+            unix_s = self.member.date_us() // 1_000_000
+            self.history.append(StatisticsSample(unix_s, per_s, write_us, read_us, self.member.memory.used_bytes()))
+
+    def _counters(self) -> Rates:
+        return Rates(self.commands, self.traffic.received_bytes, self.traffic.sent_bytes)
+
+    def rates(self, now_ms: int) -> Rates:
+        """Return the mean rates of about the last two seconds."""
+        if not self._samples or now_ms <= self._samples[0][0]:
+            return Rates()
+        then_ms, then = self._samples[0]
+        return Rates(
+            *(1000 * (new - old) / (now_ms - then_ms) for new, old in zip(self._counters(), then, strict=True))
+        )

@@ -1,0 +1,315 @@
+"""The users as one member sees them: who may log in, what each may do, and what was refused.
+
+Each user has one `Account`, and every client has the account with which it has logged in. When an entry changes a user,
+the account changes with it, and so its clients have their new rights at once. A user without any restriction has no
+`Account.rights`, and so its commands need no check.
+
+Redis closes the clients of a deleted user, and those that have subscribed to a channel which their user may not hear
+any more. So does a member. If the rules of a user change, the member also closes the clients that would otherwise keep
+a right which the user has lost: clients that show all commands (MONITOR), that wait for a key (BLPOP), or that hear of
+all changed keys (CLIENT TRACKING with BCAST).
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections import deque
+from collections.abc import Callable, Container, Mapping
+from itertools import count
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from raftkv.acl.rights import SCRIPTS, Denial, Rights
+from raftkv.acl.rules import DEFAULT_USER, BadRule, Find, Unclosed, User, default_user, sha256, user_of
+from raftkv.commands.replies import Error, printable
+from raftkv.frontend.part import FrontendPart
+from raftkv.frontend.parts.publishing.subscriptions import PATTERN
+from raftkv.frontend.parts.tracking import TrackingClient
+from raftkv.frontend.parts.waiting.clients import WaitingClient
+from raftkv.group.request import Request
+from raftkv.machine.internal_commands import as_sent, limited_command, prepared_in
+from raftkv.runtime import users_file
+from raftkv.runtime.member import Member
+from raftkv.runtime.shared_settings import SharedSettings
+
+LOG_MAX: Final = 128
+"""How many denials ACL LOG remembers."""
+
+_COMPARED_MAX: Final = 10
+_TOGETHER_MS: Final = 60_000
+"""A new denial only raises the count of an equal entry of ACL LOG. This entry must be one of the newest ten, and at
+most a minute older."""
+
+_OBJECT_BYTES_MAX: Final = 256
+"""ACL LOG cuts longer names. A client must not fill the memory with them."""
+
+
+class Account(msgspec.Struct, eq=False):
+    """A user, and what its clients share.
+
+    rights: None if the user may do everything.
+    limits: the same as text, for scripts (`limited_command`).
+    is_deleted: whether the cluster has no such user any more.
+    fast_paths: (RESP3, READONLY) -> the fast path of this user's clients, if the user has restrictions.
+    """
+
+    name: bytes
+    text: bytes = b""
+    user: User = msgspec.field(default_factory=User)
+    rights: Rights | None = None
+    limits: bytes = b""
+    is_deleted: bool = False
+    fast_paths: dict[tuple[bool, bool], Any] = {}
+
+    def use(self, text: bytes, find: Find) -> None:
+        """Follow new rules. Rules that nobody can read come from a faulty member, and allow nothing."""
+        try:
+            self.text, self.user = text, user_of(text)
+        except (BadRule, Unclosed):
+            self.text, self.user = text, User()
+        self.rights = None if self.user.may_do_everything else Rights(self.user, find)
+        self.limits = msgspec.structs.replace(self.user, passwords=(), payloads=b"").text()
+
+    def delete(self, find: Find) -> None:
+        self.is_deleted = True
+        self.use(User().text(), find)
+
+    def refusal(self, argv: list[bytes], db: int = 0) -> Error | None:
+        """Why this user may not send a command. None: the user may. Ask again for a command that has waited, because
+        the rules may have changed."""
+        denial = None if self.rights is None else self.rights.denial(argv, db)
+        return None if denial is None else denial.error
+
+    def limited(self, argv: list[bytes]) -> list[bytes]:
+        """Return a command for the machine as it enters the log. A script takes the rights of its user along."""
+        if self.rights is None:
+            return argv
+        name = argv[0].lower()
+        if name == b"raft.once":
+            return [*argv[:3], *self.limited(argv[3:])]
+        return limited_command(self.limits, argv) if name.decode("latin-1") in SCRIPTS else argv
+
+    def still_allows(self, argv: list[bytes], db: int) -> bool:
+        """Whether a command for the machine, which was prepared by older rules, fits the present ones, too. A script
+        has taken the rights of its user along (`limited`), so these must not have changed."""
+        rights = self.rights
+        if rights is None:
+            return True
+        commands, databases = prepared_in(argv, db)
+        for position, prepared in enumerate(commands):
+            is_numbered = prepared[0].lower() == b"raft.once"
+            sent = [*prepared[:3], *as_sent(prepared[3:])] if is_numbered else as_sent(prepared)
+            if rights.denial(sent, databases.get(position, 0)) is not None or self.limited(sent) != prepared:
+                return False
+        return True
+
+    def may_see(self, prefix: bytes) -> bool:
+        """Whether figures may show this user the keys that begin with `prefix`."""
+        return self.rights is None or self.rights.may_hear_of_keys(prefix)
+
+    @property
+    def admits_all(self) -> bool:
+        """Whether nobody needs a password for this user."""
+        return self.user.is_on and self.user.needs_no_password
+
+
+class AccountHolder(TrackingClient, Protocol):
+    account: Account
+    authenticated: bool
+    can_take_fast_path: bool
+    db: int
+    waiting: WaitingClient | None
+
+    @property
+    def gets_messages(self) -> bool: ...
+
+    def log_in(self, account: Account, *, authenticated: bool = True) -> None: ...
+
+
+class AclLogEntry:
+    """An entry of ACL LOG: something that a user was not allowed to do."""
+
+    def __init__(self, denial: Denial, context: str, user: bytes, now_ms: int) -> None:
+        self.denial = denial._replace(what=denial.what[:_OBJECT_BYTES_MAX], position=0)
+        self.context = context
+        self.user = user[:_OBJECT_BYTES_MAX]
+        self.count = 0
+        self.id = 0
+        self.created_ms = self.time_ms = now_ms
+        self.client = b""
+
+    def is_like(self, other: AclLogEntry) -> bool:
+        is_same = (self.denial, self.context, self.user) == (other.denial, other.context, other.user)
+        return is_same and other.time_ms - self.time_ms <= _TOGETHER_MS
+
+
+class Accounts(FrontendPart[AccountHolder]):
+    """clients: those of this member. monitors: which of them see all commands. find: finds the specs of commands."""
+
+    def __init__(
+        self,
+        member: Member,
+        shared: SharedSettings,
+        clients: Mapping[int, AccountHolder],
+        monitors: Container[Any],
+        find: Find,
+    ) -> None:
+        super().__init__(member)
+        self._shared = shared
+        self._clients = clients
+        self._monitors = monitors
+        self._find = find
+        self.default = Account(DEFAULT_USER)
+        self.texts: Mapping[bytes, bytes] = {}
+        """The rules of all users: name -> text. The names are in order."""
+
+        self._used = {DEFAULT_USER: self.default}
+        """The accounts that somebody has asked for. There may be 10,000 users, and reading the rules of all of them
+        would hold up the clients for many seconds."""
+
+        self.asking: set[AccountHolder] = set()
+        """Clients whose own ACL command is in flight. They get its reply, even if they have deleted their user."""
+
+        self.acl_log: deque[AclLogEntry] = deque(maxlen=LOG_MAX)
+        """What ACL LOG shows, newest first."""
+
+        self._entry_ids = count()
+        self._read_file()
+        self.on_settings()
+        shared.on_password_changed = self.on_password_changed
+        shared.judge_requests(self._is_still_allowed)
+
+    def _read_file(self) -> None:
+        """Read the users that a new cluster begins with. If the file is wrong, nobody can log in until the cluster has
+        users: otherwise everybody could do everything. The member does not stop, because a cluster that has users needs
+        no file."""
+        shared, path = self._shared, self.member.settings.client.users_file
+        if not path:
+            return
+        try:
+            shared.users_of_file = users_file.read(path, self._find)
+        except users_file.BadUsersFile as error:
+            self.member.log.warning("users_file_wrong", reason=str(error))
+            shared.users_of_file, shared.may_found_users = {DEFAULT_USER: User().text()}, False
+
+    def get(self, name: bytes) -> Account | None:
+        account = self._used.get(name)
+        if account is None and name in self.texts:
+            account = self._used[name] = Account(name)
+            account.use(self.texts[name], self._find)
+        return account
+
+    def on_closed(self, client: AccountHolder) -> None:
+        self.asking.discard(client)
+
+    def on_password_changed(self) -> None:
+        """Clients have logged in with a password that the cluster had already replaced."""
+        default = self.default
+        for client in [client for client in self._clients.values() if client.account is default]:
+            client.log_in(default, authenticated=default.admits_all)
+            if not default.admits_all and (client.waiting is not None or client.gets_messages):
+                client.close("the password has changed")  # it would go on hearing of the data
+
+    def on_settings(self) -> None:
+        """Use the newest rules."""
+        shared = self._shared
+        password = self.member.settings.client.requirepass.encode("utf-8", "surrogateescape")
+        users = shared.users_of_file if shared.users is None else shared.users
+        texts = {DEFAULT_USER: default_user(password).text(), **users}
+        before, self.texts = self.texts, {name: texts[name] for name in sorted(texts)}
+        changed = {name for name, _ in before.items() ^ texts.items()}
+        accounts = {account for name in changed if (account := self._used.get(name)) is not None}
+        for account in accounts:
+            if account.name in texts:
+                account.use(texts[account.name], self._find)
+            else:
+                del self._used[account.name]
+                account.delete(self._find)
+        if changed:
+            if self.member.audit is not None:
+                self.member.audit.write("users_changed", users=sorted(map(printable, changed)))
+            self._look_at_clients(accounts)
+
+    def _is_still_allowed(self, request: Request) -> bool:
+        """Whether a request that has waited fits the newest rules. For the request of several clients, False may also
+        mean that one of them may not send a command of another one. Ask again for each client then."""
+        clients = getattr(request.responder, "clients", None) or [request.responder]
+        accounts: set[Account | None] = {getattr(client, "account", None) for client in clients}
+        return all(
+            account.still_allows(argv, request.databases.get(position, 0))
+            for account in accounts
+            if account is not None
+            for position, argv in enumerate(request.commands)
+        )
+
+    def _look_at_clients(self, changed: set[Account]) -> None:
+        is_open = self.default.admits_all
+        for client in list(self._clients.values()):
+            if not client.authenticated:
+                if is_open:
+                    client.log_in(self.default)
+            elif client.account in changed:
+                client.can_take_fast_path = False  # it may be the one without checks
+                if client.account.is_deleted and client not in self.asking:
+                    client.close("the user was deleted")
+                elif not self._may_go_on_hearing(client):
+                    client.close("the user may no longer hear what this client waits for")
+
+    def _may_go_on_hearing(self, client: AccountHolder) -> bool:
+        rights, subscriptions = client.account.rights, client.subscriptions
+        if rights is None:
+            return True
+        if client in self._monitors and rights.denial([b"monitor"]) is not None:
+            return False
+        if client.waiting is not None and rights.denial(client.waiting.argv, client.db) is not None:
+            return False
+        if client.tracking is not None and not all(map(rights.may_hear_of_keys, client.tracking.prefixes)):
+            return False
+        return subscriptions is None or all(
+            rights.may_hear(name, is_pattern=kind is PATTERN) for kind, name in subscriptions.names()
+        )
+
+    # ---- passwords
+
+    def fits(self, name: bytes, password: bytes, client: AccountHolder) -> bool | None:
+        """Whether a client may log in as the user `name` with this password. None: a slow check is in progress
+        (`runtime/passwords.py`), ask again in a moment."""
+        account = self.get(name)
+        user = User() if account is None else account.user
+        # The time of an answer must not tell whether there is such a user, or how near a guess was.
+        hash_ = sha256(password)
+        is_right = sum(hmac.compare_digest(hash_, each) for each in user.passwords) > 0
+        if not user.is_on:
+            return False
+        if is_right or user.needs_no_password:
+            return True
+        checks = self._shared.passwords
+        verdicts = [
+            checks.is_right(password, each.decode(), client) for each in user.passwords if len(each) > len(hash_)
+        ]
+        return True if True in verdicts else None if None in verdicts else False
+
+    # ---- refusals
+
+    def note(self, user: bytes, denial: Denial, context: str, describe: Callable[[], bytes]) -> None:
+        """Remember a refusal for ACL LOG. A similar one within a minute only counts.
+
+        context: "toplevel" or "multi".
+        describe: returns the client as CLIENT LIST shows it.
+        """
+        now_ms = self.member.now_ms()
+        new = AclLogEntry(denial, context, user, now_ms)
+        for position, old in enumerate(self.acl_log):
+            if position == _COMPARED_MAX:
+                break
+            if old.is_like(new):
+                del self.acl_log[position]
+                new = old
+                break
+        if not new.count:
+            new.id = next(self._entry_ids)
+        new.count += 1
+        if not new.client or now_ms > new.time_ms:  # a client may be refused a thousand times in a pipeline
+            new.time_ms, new.client = now_ms, describe()
+        self.acl_log.appendleft(new)

@@ -1,0 +1,259 @@
+"""Clients whose command waits for a key, such as BLPOP on an empty list. Redis calls them *blocked*.
+
+`first_try.py` decides whether a client has to wait. `Replica.waiting` tells the group, and one of its events the end:
+
+    ClientServed   another client has pushed an element: send the reply
+    WaitEnded      the time limit has passed: reply null
+    WaitLost       nobody knows whether the client was served: reply an error
+
+A client that stops waiting may still be served by an entry that is in flight. So it gets its null only with the event
+WaitEnded, which comes when this is certain.
+
+**A client that is gone.** An entry may serve a client that has closed its connection. The element is then put back at
+the end that it came from, by an ordinary write. This is only done if the client certainly never got the reply. If the
+write fails, the element is lost, as it would be in Redis.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Container
+from heapq import heapify, heappop, heappush
+from sys import getsizeof
+from typing import Final, Protocol
+
+import msgspec
+
+from raftkv.commands.command import Kind
+from raftkv.commands.replies import NULL_ARRAY, Error, Reply
+from raftkv.frontend.no_reply import NoReply
+from raftkv.frontend.part import EventHandlers, FrontendPart
+from raftkv.frontend.parts.waiting.repeated_reads import RepeatedReads
+from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
+from raftkv.group.request import ErrorResponder
+from raftkv.machine.interface import IN_DATABASE_0, waiting_of
+from raftkv.net.rate_limit import RateLimit
+from raftkv.runtime import clock
+from raftkv.runtime.member import Member
+
+LOST_MAX: Final = 10_000
+LOST_BYTES_MAX: Final = 16 << 20
+"""If nobody knows whether a client was served, this member remembers the client, because it may still turn out. These
+are the limits for the number of such clients, and for the size of their commands together. Above that, the oldest ones
+are forgotten. An element that was taken for a forgotten client cannot be put back."""
+
+WAIT_MS_MIN: Final = 20
+"""The shortest time that a client waits. Redis always looks at the key before it waits. Here the leader looks, and only
+hears of the client meanwhile. With `BLPOP q 0.001`, a client would otherwise get nothing from a long queue."""
+
+_STALE_SPARE: Final = 1000
+"""The heap of time limits may always have this many entries more than it needs."""
+
+
+class BlockedClient(Protocol):
+    """A `ClientState`, or a call from a task of this process (`calls.py`)."""
+
+    waiting: WaitingClient | None
+    db: int
+    ending: bool
+    resp3: bool
+
+    @property
+    def may_wait(self) -> bool: ...
+
+    def answer_later(self) -> NoReply: ...
+
+    def answer(self, reply: Reply, resp3: bool) -> None: ...
+
+    def end_wait(self, reply: Reply) -> None: ...
+
+    def close(self, reason: str) -> None: ...
+
+
+class WaitingClient(msgspec.Struct, eq=False):
+    """One client that waits, or has waited until its connection was closed.
+
+    ticket: names the client in the whole cluster.
+    client: None if it is gone.
+    last_reply: what the client gets if it is not served: null, or the error of CLIENT UNBLOCK.
+    is_leaving: the client does not want to wait any longer.
+    asker: the client that has sent CLIENT UNBLOCK and waits for the outcome.
+    only_reads: the command changes nothing, so only this member knows of the client (`repeated_reads.py`).
+    """
+
+    ticket: int
+    client: BlockedClient | None
+    argv: list[bytes]
+    database: int
+    only_reads: bool
+    last_reply: Reply = NULL_ARRAY
+    is_leaving: bool = False
+    asker: BlockedClient | None = None
+
+    @property
+    def size_bytes(self) -> int:
+        """About how much memory the command takes."""
+        return sum(map(getsizeof, self.argv))
+
+
+class BlockedClients(FrontendPart[BlockedClient]):
+    """All clients of this member that wait for a key."""
+
+    def __init__(self, member: Member, report_changes: Callable[[Container[bytes] | None], None]) -> None:
+        """`report_changes`: see `RepeatedReads`."""
+        super().__init__(member)
+        self.reads = RepeatedReads(member, lambda *served: self.on_event(ClientServed(*served)), report_changes)
+        self._last_ticket = clock.new_instance()
+        self._clients: dict[int, WaitingClient] = {}
+        """Ticket -> client. It also has clients that are gone, until it is certain that they were not served."""
+
+        self._lost: OrderedDict[int, WaitingClient] = OrderedDict()
+        """Clients of which nobody knows whether they were served. It may still turn out."""
+
+        self._lost_bytes = 0
+
+        self.deadlines: list[tuple[int, int]] = []
+        """Heap of (time, ticket). It may have entries of clients that no longer wait."""
+
+        self._returns = RateLimit()
+
+    def __len__(self) -> int:
+        """How many connected clients wait."""
+        return sum(waiting.client is not None for waiting in self._clients.values())
+
+    def new_ticket(self) -> int:
+        """Return a number for a client that begins to wait. The numbers begin at a random one, so that no other member
+        gives the same number, and neither does this member after a restart."""
+        self._last_ticket += 1
+        return self._last_ticket
+
+    # ---- the beginning
+
+    def begin(self, client: BlockedClient, argv: list[bytes], timeout_ms: int, *, only_reads: bool = False) -> NoReply:
+        """Have the client wait for the keys of its command. A `timeout_ms` of 0 means for ever."""
+        member = self.member
+        waiting = client.waiting = WaitingClient(self.new_ticket(), client, argv, client.db, only_reads)
+        self._clients[waiting.ticket] = waiting
+        if timeout_ms:
+            heappush(self.deadlines, (member.now_ms() + max(timeout_ms, WAIT_MS_MIN), waiting.ticket))
+            if len(self.deadlines) > 2 * len(self._clients) + _STALE_SPARE:
+                self.deadlines = [each for each in self.deadlines if each[1] in self._clients]
+                heapify(self.deadlines)
+        no_reply = client.answer_later()
+        (self.reads.begin if only_reads else member.replica.waiting.begin)(waiting.ticket, waiting.database, argv)
+        # As in Redis, a client that has closed its sending side does not wait.
+        if client.ending and client.waiting is waiting:
+            client.close("closed by client")
+        return no_reply
+
+    # ---- the end
+
+    def stop(self, waiting: WaitingClient) -> None:
+        """The client does not want to wait any longer. An event will tell whether it was served nevertheless."""
+        if not waiting.is_leaving:
+            waiting.is_leaving = True
+            if waiting.only_reads:
+                self.reads.stop(waiting.ticket)
+                self.on_event(WaitEnded(waiting.ticket))
+            else:
+                self.member.replica.waiting.stop(waiting.ticket)
+
+    def on_closed(self, client: BlockedClient) -> None:
+        """The client's connection is closed."""
+        if client.waiting is not None:
+            client.waiting.client = None
+            self.stop(client.waiting)
+            client.waiting = None
+
+    def events(self) -> EventHandlers:
+        return {KeysChanged: self.reads.on_changed, **dict.fromkeys((ClientServed, WaitEnded, WaitLost), self.on_event)}
+
+    def on_event(self, event: ClientServed | WaitEnded | WaitLost) -> None:
+        waiting = self._clients.pop(event.ticket, None)
+        if isinstance(event, ClientServed):
+            self._on_served(waiting or self._forget_lost(event.ticket), event.reply)
+        elif waiting is None:
+            return
+        elif isinstance(event, WaitEnded):
+            self._answer(waiting, event.refusal or waiting.last_reply, was_served=False)
+        else:
+            self._answer(waiting, event.error, was_served=True)
+            self._lost[waiting.ticket] = waiting
+            self._lost_bytes += waiting.size_bytes
+            while len(self._lost) > LOST_MAX or self._lost_bytes > LOST_BYTES_MAX:
+                self._forget_lost(next(iter(self._lost)))
+
+    def _forget_lost(self, ticket: int) -> WaitingClient | None:
+        waiting = self._lost.pop(ticket, None)
+        if waiting is not None:
+            self._lost_bytes -= waiting.size_bytes
+        return waiting
+
+    def _on_served(self, waiting: WaitingClient | None, reply: Reply) -> None:
+        """An entry has served a client. If `waiting` is None, this is a client of another member, or this member was
+        started again and applies an old entry."""
+        if waiting is None:
+            return
+        if waiting.client is None:
+            self.give_back(waiting.argv, waiting.database, reply)
+        self._answer(waiting, reply, was_served=True)
+
+    def _answer(self, waiting: WaitingClient, reply: Reply, *, was_served: bool) -> None:
+        client, asker = waiting.client, waiting.asker
+        waiting.client = waiting.asker = None
+        if client is not None:
+            client.waiting = None
+            if self.member.is_stopping and not was_served:
+                client.close("stopping")  # client libraries then connect to another member, and wait there
+            else:
+                client.end_wait(reply)
+        if asker is not None:
+            asker.answer(int(not was_served), asker.resp3)
+
+    def unblock(self, waiting: WaitingClient, reply: Reply, asker: BlockedClient) -> Reply | NoReply:
+        """Have a client stop waiting, and answer it with `reply`. Answer the asker 1, or 0 if the client has been
+        served meanwhile. Inside a transaction the asker cannot wait for the outcome, and gets 1 at once."""
+        if waiting.is_leaving:
+            return 0
+        waiting.last_reply = reply
+        self.stop(waiting)
+        if not asker.may_wait or waiting.ticket not in self._clients:
+            return 1
+        waiting.asker = asker
+        return asker.answer_later()
+
+    # ---- time
+
+    def on_tick(self, now_ms: int) -> bool:
+        """End the waiting of clients whose time limit has passed, or of all if this member stops."""
+        if self.member.is_stopping:
+            for waiting in list(self._clients.values()):
+                self.stop(waiting)
+        while self.deadlines and self.deadlines[0][0] <= now_ms:
+            late = self._clients.get(heappop(self.deadlines)[1])
+            if late is not None:
+                self.stop(late)
+        return False
+
+    # ---- elements that nobody got
+
+    def give_back(self, argv: list[bytes], database: int, reply: Reply) -> None:
+        """Put back what `argv` has taken for a client that is gone."""
+        replica = self.member.replica
+        command = waiting_of(replica.machine).give_back(argv, reply)
+        if command is not None:
+            databases = {0: database} if database else IN_DATABASE_0
+            replica.submit(
+                Kind.WRITE, [command], databases, sum(map(len, command)), ErrorResponder(self._report_return)
+            )
+
+    def _report_return(self, error: Error | None) -> None:
+        """Log that an element was put back, or is lost."""
+        if count := self._returns.count(self.member.now_ms()):
+            log = self.member.log
+            if error is None:
+                log.info("element_put_back", reason="the client was gone when it was served", elements=count)
+            else:
+                log.warning(
+                    "element_lost", reason="its client was gone, and it could not be put back", error=error.text
+                )

@@ -1,0 +1,93 @@
+"""The table of all commands that the clients of a member may send. `command_table.py` collects its specs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from raftkv.commands.command import DIRTY, LOCAL, Command
+from raftkv.compiled import has_compiled
+from raftkv.frontend.parts.audit import is_audited
+from raftkv.runtime.member import Member
+from raftkv.settings import FRAME_SLACK_BYTES, Settings
+
+LONG_KIND: Final = 10
+"""See `CommandTable.kinds`."""
+
+
+def command_bytes_max(settings: Settings) -> int:
+    """The largest command that is executed. It has to fit into a frame between members."""
+    return settings.peer.frame_bytes_max - FRAME_SLACK_BYTES
+
+
+class CommandTable(dict[bytes, Command]):
+    """Name -> spec. Every name is there in upper and in lower case."""
+
+    def __init__(self, member: Member, commands: Mapping[bytes, Command]) -> None:
+        super().__init__(commands)
+        self._of_group = member.replica.commands
+        self.specs = tuple({spec.name: spec for spec in commands.values()}.values())
+        self.bytes_max = command_bytes_max(member.settings)
+        machine = member.replica.machine
+        self.kinds = {
+            name: (
+                abs(spec.arity) if spec.kind is DIRTY else spec.arity,
+                int(spec.kind) - LONG_KIND * (name.lower() in machine.long_commands),
+            )
+            for name, spec in commands.items()
+            if spec.kind is not LOCAL
+            and spec.wait_ms is None
+            and name in machine.commands
+            and not (member.audit is not None and is_audited(spec))
+        }
+        """The index for the hot loops: name -> (arity, kind), for the commands that need no dispatcher.
+
+        The kind of a command that may take long is lower by LONG_KIND, and so negative. The pipeline is then examined
+        again. A dirty read with more arguments than it must have, as by MAXLAG, does not fit its arity here."""
+
+        self.checked_in_multi = frozenset(
+            name
+            for name, spec in commands.items()
+            if spec.kind is DIRTY or spec.subcommands or spec.in_transaction != "queued" or "no_multi" in spec.flags
+        )
+        """The names that MULTI does not queue without a closer look."""
+
+    def lookup(self, name: bytes) -> Command | None:
+        """The spec of a command, in whatever case its name is written."""
+        return self.get(name) or self.get(name.lower())
+
+    def find(self, argv: list[bytes]) -> Command | None:
+        """The spec that [name] or [container, subcommand, ...] means. Further arguments are arguments."""
+        spec = self.lookup(argv[0])
+        return spec.subcommand(argv[1]) if spec is not None and spec.subcommands and len(argv) > 1 else spec
+
+    def with_subcommands(self) -> list[Command]:
+        """All specs, each followed by those of its subcommands."""
+        return [each for spec in self.specs for each in (spec, *spec.subcommands)]
+
+    def spec_of(self, argv: list[bytes]) -> Command | None:
+        """The spec by which `argv` is executed."""
+        spec = self.lookup(argv[0])
+        if spec is None or not spec.is_divided or len(argv) == 1:
+            return spec
+        meant = spec.subcommand(argv[1])
+        return spec if meant is None or meant.kind is LOCAL else self._of_group[spec.name.encode()]
+
+
+@has_compiled
+def lowest_kind(commands: list[list[bytes]], specs: dict[bytes, tuple[int, int]]) -> int | None:
+    """Return the lowest kind of `commands`, which decides how they are executed together. None: at least one of them
+    is not in `specs` (`CommandTable.kinds`), or has a wrong number of arguments. Hot."""
+    find = specs.get
+    lowest = int(DIRTY)
+    for argv in commands:
+        found = find(argv[0])
+        if found is None:
+            return None
+        arity, kind = found
+        length = len(argv)
+        if length != arity and (arity > 0 or length < -arity):
+            return None
+        if kind < lowest:
+            lowest = kind
+    return lowest

@@ -1,0 +1,200 @@
+"""The TLS handshakes of clients, in a thread of their own.
+
+A handshake takes 0.4 to 4 ms of processor time, a hundred times as long as a command. In the event loop, a few hundred
+unauthenticated clients per second would hold up everybody. OpenSSL needs no interpreter lock while it computes, so the
+event loop goes on meanwhile. When a handshake is done, the event loop gets the client.
+
+    event loop --begin--> thread: receive, compute, send, receive ... --> event loop: `on_done` or `on_failed`
+
+Unauthenticated clients cannot take up everything. There are at most `HANDSHAKES_MAX` at a time, and at most half as
+many as clients. A new one ends the oldest. Each has `HANDSHAKE_MS_MAX`. While there is a lot to do, the thread rests as
+long as it works, so that the other processes of this machine get their turn.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import socket
+import ssl
+import threading
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from queue import Empty, SimpleQueue
+from typing import Final
+
+from raftkv.net.event_loop import EventLoop, Waker
+from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
+from raftkv.runtime import clock
+
+HANDSHAKES_MAX: Final = 4096
+"""Enough for the clients of a member that has just failed. A half handshake takes up about 25 KB."""
+
+WAITING_MAX: Final = 1000
+"""How many clients may wait for the thread to look at them. When unauthenticated clients send more handshakes than the
+thread can do, these clients would otherwise take up all the files that the process may open."""
+
+HANDSHAKE_MS_MAX: Final = 10_000
+LOOK_INTERVAL_S: Final = 1.0
+EVENTS_AT_ONCE: Final = 16
+REST_MS_MIN: Final = 5
+"""After more work than this without a pause, the thread rests."""
+
+
+@dataclass(slots=True, eq=False)
+class Newcomer:
+    """A client that has no TLS yet.
+
+    received: what it has sent already.
+    """
+
+    sock: socket.socket
+    context: ssl.SSLContext
+    address: str
+    local_address: str
+    received: bytes = b""
+    due_ms: int = 0
+    tls: TlsSocket | None = None
+
+    def go_on(self) -> int:
+        """Do the next part of the handshake. Returns what `TlsSocket.shake_hands` returns. Raises OSError, and
+        SpeaksPlain for a client without TLS."""
+        if self.tls is None:
+            # A client that says nothing costs no more than its socket.
+            first = self.received[:1] or self.sock.recv(1, socket.MSG_PEEK)
+            if not first:
+                raise ConnectionResetError(None, "closed before the handshake")
+            if first != HANDSHAKE_BYTE:
+                raise SpeaksPlain
+            self.tls = TlsSocket(self.sock, self.context, server_side=True, received=self.received)
+        return self.tls.shake_hands()
+
+
+class SpeaksPlain(Exception):
+    """The client has sent something else than the beginning of a handshake."""
+
+
+class TlsHandshakes:
+    """on_done: gets each client whose handshake is done. Called in the event loop, like `on_failed`.
+
+    on_failed: gets each other client with the reason, and closes its socket.
+    """
+
+    def __init__(
+        self,
+        event_loop: EventLoop,
+        on_done: Callable[[Newcomer], None],
+        on_failed: Callable[[Newcomer, Exception], None],
+        clients_max: int,
+    ) -> None:
+        self._in_flight_max = max(1, min(HANDSHAKES_MAX, clients_max // 2))
+        self._waiting_max = min(WAITING_MAX, (clients_max + 1) // 2)
+        self._on_done, self._on_failed = on_done, on_failed
+        self._new: SimpleQueue[Newcomer | None] = SimpleQueue()
+        self._ended: deque[tuple[Newcomer, Exception | None]] = deque()
+        self._waker = Waker(event_loop, self._on_wake)
+        self._epoll = select.epoll()
+        self._bell = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        """Wakes the thread."""
+
+        self._epoll.register(self._bell, select.EPOLLIN)
+        self._thread: threading.Thread | None = None
+        self._in_flight: dict[int, Newcomer] = {}
+        """Descriptor -> client, the oldest first. Only the thread uses it."""
+
+    def begin(self, newcomer: Newcomer) -> None:
+        if self._new.qsize() >= self._waiting_max:
+            return self._on_failed(newcomer, TimeoutError(None, "too many handshakes are ahead of this one"))
+        if self._thread is None:
+            self._thread = threading.Thread(target=self._run, name="tls", daemon=True)
+            self._thread.start()
+        self._new.put(newcomer)
+        os.eventfd_write(self._bell, 1)
+        return None
+
+    def _on_wake(self) -> None:
+        while self._ended:
+            newcomer, error = self._ended.popleft()
+            if error is None:
+                self._on_done(newcomer)
+            else:
+                self._on_failed(newcomer, error)
+
+    def close(self) -> None:
+        """End the thread, and close the sockets of all handshakes that are in flight."""
+        if self._thread is not None:
+            self._new.put(None)
+            os.eventfd_write(self._bell, 1)
+            self._thread.join()
+        for newcomer in (*self._in_flight.values(), *(newcomer for newcomer, _ in self._ended)):
+            newcomer.sock.close()
+        self._waker.close()
+        self._epoll.close()
+        os.close(self._bell)
+
+    # ---- in the thread
+
+    def _run(self) -> None:
+        rested_ms = 0
+        """The processor time of this thread when it last had nothing to do, or last rested."""
+
+        while True:
+            events = self._epoll.poll(0, EVENTS_AT_ONCE)
+            if not events:
+                rested_ms = clock.computed_ms()
+                events = self._epoll.poll(LOOK_INTERVAL_S, EVENTS_AT_ONCE)
+            now_ms = clock.now_ms()
+            for fd, _ in events:
+                if fd == self._bell:
+                    if not self._take_new(now_ms):
+                        return
+                elif fd in self._in_flight:  # a new client may have needed its place just now
+                    self._go_on(self._in_flight[fd])
+            self._end_late(now_ms)
+            worked_ms = clock.computed_ms() - rested_ms
+            if worked_ms >= REST_MS_MIN:
+                clock.sleep(worked_ms / 1000)
+                rested_ms += worked_ms
+
+    def _take_new(self, now_ms: int) -> bool:
+        """Returns False when the thread must end."""
+        os.eventfd_read(self._bell)
+        with contextlib.suppress(Empty):
+            while (newcomer := self._new.get_nowait()) is not None:
+                newcomer.due_ms = now_ms + HANDSHAKE_MS_MAX
+                self._in_flight[newcomer.sock.fileno()] = newcomer
+                self._epoll.register(newcomer.sock, select.EPOLLIN)
+                if newcomer.received:
+                    self._go_on(newcomer)
+                if len(self._in_flight) > self._in_flight_max:
+                    self._end(
+                        next(iter(self._in_flight.values())), TimeoutError(None, "newer clients needed its place")
+                    )
+            return False
+        return True
+
+    def _go_on(self, newcomer: Newcomer) -> None:
+        try:
+            event = newcomer.go_on()
+        except Exception as error:  # an exception costs one client
+            self._end(newcomer, error)
+        else:
+            if event:
+                self._epoll.modify(newcomer.sock, event)
+            else:
+                self._end(newcomer, None)
+
+    def _end_late(self, now_ms: int) -> None:
+        while self._in_flight:
+            oldest = next(iter(self._in_flight.values()))
+            if oldest.due_ms > now_ms:
+                return
+            self._end(oldest, TimeoutError(None, "the handshake took too long"))
+
+    def _end(self, newcomer: Newcomer, error: Exception | None) -> None:
+        del self._in_flight[newcomer.sock.fileno()]
+        self._epoll.unregister(newcomer.sock)
+        self._ended.append((newcomer, error))
+        self._waker.wake()

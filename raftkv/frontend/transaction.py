@@ -1,0 +1,280 @@
+"""MULTI, WATCH and EXEC: how a connection queues commands, and how the whole transaction is executed.
+
+The connection refuses at once whatever Redis refuses at once; EXEC then answers EXECABORT. All other commands wait for
+EXEC, the connection's own commands too. A check that another member may judge differently, such as the memory limit, is
+repeated by the leader when EXEC comes.
+
+EXEC and WATCH become one internal command each, which the machine executes among the client's other commands. Most
+transactions have only commands for the machine, and the machine's array is EXEC's reply. Otherwise the transaction goes
+alone (`TransactionRequest`): once the machine has certainly executed its commands, the connection executes its
+own ones, and puts their replies between the machine's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
+from operator import itemgetter
+from typing import Final
+
+from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
+from raftkv.frontend.access import database_after, is_quick, too_large, transaction_refusal
+from raftkv.frontend.frontend import ClientState, Frontend, Transaction
+from raftkv.frontend.internal_requests import InternalRequest
+from raftkv.frontend.no_reply import ForMachine, NoReply
+from raftkv.frontend.table import lowest_kind
+from raftkv.group.request import LEADERSHIP_LOST, OUT_OF_MEMORY, REPLY_TOO_LARGE
+from raftkv.machine.internal_commands import WATCH, exec_command, watch_command
+from raftkv.wire.limits import command_bytes
+from raftkv.wire.resp_encode import encode
+from raftkv.wire.resp_interleave import interleave
+
+QUEUED: Final = Simple("QUEUED")
+TOO_MANY: Final = Error("ERR the transaction has too many commands (client.transaction_commands_max)")
+TOO_LARGE: Final = Error("ERR the transaction is too large to be replicated (peer.frame_bytes_max)")
+OWN_COMMANDS_MAX: Final = 16
+"""How many of the connection's own commands a transaction may have, without quick ones like PING. EXEC executes
+all of them at once, and COMMAND or CLIENT LIST take some milliseconds each."""
+
+TOO_MANY_OWN: Final = Error(
+    f"ERR the transaction has more than {OWN_COMMANDS_MAX} commands that are about the server or the connection"
+)
+_NULL_ARRAYS: Final = (b"*-1\r\n", b"_\r\n")
+_REPLY_TOO_LARGE: Final = encode(REPLY_TOO_LARGE, False)
+_NO_REFUSALS: Final = (REPLY_TOO_LARGE.text, "UNKNOWN ", "ERR internal error in ")
+"""How the errors begin after which a transaction was executed, or may have been. EXECABORT would deny that."""
+
+
+# ---- between MULTI and EXEC
+
+
+def queue(client: ClientState, transaction: Transaction, spec: Command, argv: list[bytes]) -> Reply:
+    """Queue a command for EXEC. A refused command breaks the transaction."""
+    size_bytes = command_bytes(argv)
+    is_own = spec.kind is LOCAL
+    is_slow = is_own and not is_quick(spec, argv)
+    refusal = transaction_refusal(client, spec, argv)
+    refusal = refusal or _limit_refusal(client.frontend, transaction, size_bytes, is_slow=is_slow)
+    if refusal is not None:
+        transaction.is_broken = True
+        return refusal
+    if not transaction.is_broken:  # EXEC will refuse a broken one, so its commands need not be kept
+        transaction.queue.append((spec, argv))
+        transaction.db = database_after(client, transaction.db, spec, argv)
+        transaction.size_bytes += size_bytes
+        transaction.own_commands += is_own
+        transaction.slow_commands += is_slow
+    return QUEUED
+
+
+def _limit_refusal(frontend: Frontend, transaction: Transaction, size_bytes: int, *, is_slow: bool) -> Error | None:
+    if is_slow and transaction.slow_commands >= OWN_COMMANDS_MAX:
+        return TOO_MANY_OWN
+    if frontend.replica.memory_is_full:  # a queued command takes memory here, whatever it does at EXEC
+        return OUT_OF_MEMORY
+    if len(transaction.queue) >= frontend.settings.client.transaction_commands_max:
+        return TOO_MANY
+    return TOO_LARGE if transaction.size_bytes + size_bytes > frontend.commands.bytes_max else None
+
+
+_ENDS: Final = {b"MULTI": [b"EXEC"], b"multi": [b"exec"]}
+
+
+def whole_transaction(client: ClientState, commands: list[list[bytes]], start: int) -> tuple[int, ForMachine] | None:
+    """Take a transaction that has come as a whole, as most libraries send it: MULTI, short commands for the machine,
+    and EXEC. Returns how many commands are between the two, and the request to the machine. None: the transaction is
+    not like this, so its commands must be looked at one by one.
+
+    start: the position of MULTI, which this client may send now.
+    """
+    frontend, settings = client.frontend, client.frontend.settings.client
+    try:
+        queued = commands[start + 1 : commands.index(_ENDS[commands[start][0]], start)]
+    except (KeyError, ValueError):
+        return None
+    lowest = None if frontend.watching or client.special else lowest_kind(queued, frontend.commands.kinds)
+    if (
+        lowest is None  # the client is special, or the dispatcher has to see a command
+        or lowest < 0  # a command may take long
+        or not frontend.commands.checked_in_multi.isdisjoint(map(itemgetter(0), queued))  # MULTI may refuse one
+        or not 0 < len(queued) <= settings.transaction_commands_max  # nothing for the machine, or too much
+        or client.watched  # EXEC needs the stamps
+        or client.account.rights is not None  # a command may be forbidden
+        or frontend.replica.memory_is_full  # nothing may be queued
+        or settings.routing == "redirect"  # a command may get MOVED
+    ):
+        return None
+    argv = exec_command(queued, dict.fromkeys(range(len(queued)), client.db) if client.db else {}, [])
+    if len(argv[1]) > frontend.commands.bytes_max:
+        return None
+    frontend.stats.commands += len(queued)
+    return len(queued), ForMachine(KINDS[lowest], argv, _exec_reply)
+
+
+# ---- WATCH
+
+
+def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
+    """Have the machine watch keys. The reply is a stamp, by which EXEC will know whether a key has changed."""
+    watched = client.watched  # UNWATCH replaces this dictionary, so a stamp that comes later has no effect
+    database = client.db
+    for key in keys:
+        watched[database, key] = None
+
+    def note(reply: Reply) -> Reply:
+        stamp = parse_integer(reply.data[1:-2]) if isinstance(reply, Encoded) else reply
+        if not isinstance(stamp, int):
+            return reply
+        for key in keys:
+            if watched[database, key] is None:
+                watched[database, key] = stamp
+        return OK
+
+    return ForMachine(WRITE, watch_command(keys), note)
+
+
+def outcome_unknown(argv: list[bytes], error: Error) -> Error:
+    """The reply to `argv` when nobody knows whether the machine has executed it. A WATCH without a stamp has no
+    effect, so the client can safely repeat it."""
+    return LEADERSHIP_LOST if argv[0] == WATCH else error
+
+
+# ---- EXEC
+
+
+def _plan(client: ClientState, transaction: Transaction) -> tuple[Kind, list[list[bytes]], dict[int, int], int]:
+    """The part of a transaction that goes to the machine: kind, commands, and databases as in `Batch`. The last item is
+    how much work the commands are (`StateMachine.steps_of`)."""
+    db, steps_of = client.db, client.frontend.replica.machine.steps_of
+    kind, units = READ, 0
+    commands: list[list[bytes]] = []
+    databases: dict[int, int] = {}
+    for spec, argv in transaction.queue:
+        if spec.name == "select":
+            db = database_after(client, db, spec, argv)
+        elif spec.kind is not LOCAL:
+            if db:
+                databases[len(commands)] = db
+            commands.append(argv)
+            units += steps_of(argv, db)
+            if spec.kind is WRITE:
+                kind = WRITE
+    return kind, commands, databases, units
+
+
+def must_go_alone(client: ClientState) -> bool:
+    """Whether EXEC has to wait for the replies to the commands before it: because one of them is a WATCH, whose stamp
+    it needs, or because the transaction has commands of the connection itself."""
+    transaction = client.transaction
+    return transaction is not None and (transaction.own_commands > 0 or None in client.watched.values())
+
+
+def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
+    """Execute the queued commands."""
+    frontend = client.frontend
+    frontend.stats.commands += len(transaction.queue)
+    kind, commands, databases, units = _plan(client, transaction)
+    watched = [(database, key, stamp) for (database, key), stamp in client.watched.items() if stamp is not None]
+    if not commands and not watched:
+        replies: list[Reply] = []
+        for spec, argv in transaction.queue:  # HELLO changes the protocol of its reply and of the later ones
+            reply = _own_reply(client, spec, argv)
+            replies.append(Encoded(encode(reply, client.resp3)))
+        client.end_transaction()
+        return replies
+    argv = exec_command(list(map(client.account.limited, commands)), databases, watched)
+    if len(argv[1]) > frontend.commands.bytes_max:
+        client.end_transaction()
+        return exec_abort(too_large(frontend.commands.bytes_max))
+    if transaction.own_commands:
+        return TransactionRequest(client, transaction).submit(kind, argv, len(argv[1]))
+    client.end_transaction()
+    return ForMachine(kind, argv, _exec_reply, units)
+
+
+def exec_abort(refusal: Error) -> Error:
+    """EXEC's reply when EXEC itself is refused."""
+    return Error(f"EXECABORT Transaction discarded because of: {refusal.text.removeprefix('ERR ')}")
+
+
+def _exec_reply(reply: Reply) -> Reply:
+    """EXEC's reply, made from the machine's reply."""
+    if isinstance(reply, Encoded) and reply.data.startswith(b"-"):
+        reply = Error(reply.data[1:-2].decode(errors="replace"))
+    return exec_abort(reply) if isinstance(reply, Error) and not reply.text.startswith(_NO_REFUSALS) else reply
+
+
+def _own_reply(client: ClientState, spec: Command, argv: list[bytes]) -> Reply:
+    reply = client.execute(spec, argv)
+    return None if isinstance(reply, NoReply) else reply
+
+
+class TransactionRequest(InternalRequest):
+    """An EXEC whose transaction has commands of the connection itself. The client keeps its transaction until the reply
+    is there."""
+
+    def __init__(self, client: ClientState, transaction: Transaction) -> None:
+        super().__init__(client, next((argv for spec, argv in transaction.queue if spec.key_specs), [b"exec"]))
+        self._transaction = transaction
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
+        reply = replies[start]
+        if isinstance(reply, list):
+            self._answer_together(reply)
+        else:
+            self._answer(_exec_reply(reply))
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        [encoded] = replies
+        if encoded == _REPLY_TOO_LARGE:
+            list(self._execute_own())
+            self._answer(Encoded(encoded))
+        elif encoded.startswith(b"-") or encoded in _NULL_ARRAYS:
+            self._answer(_exec_reply(Encoded(encoded)))
+        else:
+            self._answer_interleaved(encoded)
+
+    def fail(self, error: Error) -> None:
+        self.client.end_transaction()
+        super().fail(error)
+
+    def _answer(self, reply: Reply) -> None:
+        self.client.end_transaction()
+        self.client.answer(reply, self.resp3)
+
+    def _answer_together(self, machine_replies: Sequence[Reply]) -> None:
+        if not self.client.closed:
+            remaining = iter(machine_replies)
+            slots = self._execute_own()
+            self._answer([self._in_protocol(next(remaining)) if own is None else Encoded(own) for own in slots])
+
+    def _in_protocol(self, reply: Reply) -> Reply:
+        """Return a reply of the machine in the protocol that a HELLO before it has chosen."""
+        resp3 = self.client.resp3
+        return reply if resp3 == self.resp3 else Encoded(encode(reply, resp3))
+
+    def _answer_interleaved(self, machine_replies: bytes) -> None:
+        if self.client.closed:
+            return
+        pieces = interleave(machine_replies, list(self._execute_own()))
+        start = list(islice(pieces, 2))
+        if len(start) == 1:
+            self._answer(Encoded(start[0]))
+        else:
+            self.client.end_transaction()
+            self.client.answer_in_pieces(chain(start, pieces), len(machine_replies))
+
+    def _execute_own(self) -> Iterator[bytes | None]:
+        """The machine has executed its part, so now the connection does. Yields the connection's replies, with None
+        in the places of the machine's. Each reply is encoded at once, because HELLO changes the protocol version."""
+        client, has_new_tracking = self.client, False
+        for spec, argv in self._transaction.queue:
+            if spec.kind is LOCAL:
+                has_new_tracking |= spec.name == "client" and argv[1].lower() in (b"tracking", b"caching")
+                yield encode(_own_reply(client, spec, argv), client.resp3)
+            else:
+                if has_new_tracking and client.tracking is not None:  # the machine has read before this was in force
+                    client.tracking.on_untracked(spec, argv)
+                yield None

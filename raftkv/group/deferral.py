@@ -1,0 +1,101 @@
+"""Commands that the machine has deferred, because those before them in the entry were too much work.
+
+Members estimate the work of commands, and cut long pipelines by that. But a script that was always short may suddenly
+be endless, and a pipeline may make a value large before it copies the value twenty times. So the machine counts the
+real work, and all members stop at the same command (`machine.interface.DEFERRED`). The member that has the client then
+submits the rest again, and other clients come in between::
+
+    entry 7    EVAL  EVAL  EVAL  INCR of another client       reply  PUT_OFF  PUT_OFF  PUT_OFF
+    entry 8    INCR of the other client
+    entry 9    EVAL  EVAL                                     reply  PUT_OFF
+    entry 10   EVAL                                           reply            the client gets all three replies
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+import msgspec
+
+from raftkv.commands.command import Kind
+from raftkv.commands.replies import Encoded, Error, Reply
+from raftkv.group.request import LEADERSHIP_LOST, LONG_BYTES, STEP_BYTES, Request, Responder, apart, between
+from raftkv.machine.interface import DEFERRED
+from raftkv.wire.resp_encode import encode
+
+Submit = Callable[[Kind, list[list[bytes]], Mapping[int, int], int, Responder, bool], None]
+"""See `Replica.submit`."""
+
+
+def estimating(submit: Submit, steps_of: Callable[[list[bytes], int], int]) -> Submit:
+    """Return a `submit` that first estimates the work anew: the member knows more about these commands by now."""
+
+    def submit_again(
+        kind: Kind, commands: list[list[bytes]], databases: Mapping[int, int], size: int, to: Responder, system: bool
+    ) -> None:
+        units = sum(steps_of(argv, databases.get(position, 0)) for position, argv in enumerate(commands))
+        submit(kind, commands, databases, max(size, units * STEP_BYTES), to, system)
+
+    return submit_again
+
+
+def continued(requests: Iterable[Request], submit: Submit) -> list[Request]:
+    """Return the same requests with responders that submit again what was deferred. Other members do that
+    themselves for their clients."""
+    found = []
+    for request in (part for whole in requests for part in apart(whole)):
+        if not request.responder.remote and not isinstance(request.responder, _Continuation):
+            request = msgspec.structs.replace(request, responder=_Continuation(request, submit))
+        found.append(request)
+    return found
+
+
+class _Continuation:
+    """Collects the replies to one client's commands from several entries. `clients`: see `Users` in `frontend/`."""
+
+    remote = False
+
+    def __init__(self, request: Request, submit: Submit) -> None:
+        self.resp3, self.readonly = request.responder.resp3, request.responder.readonly
+        self.clients = [request.responder]
+        self._request = request
+        self._submit = submit
+        self._replies: list[Reply] = []
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        done = next((at for at in range(start, stop) if replies[at] is DEFERRED), stop) - start
+        self._replies += replies[start : start + done]
+        # The commands that are deferred again take room in the log each time. So send only twice as many as got
+        # through.
+        self._go_on(2 * done or stop - start, is_long=0 < done < stop - start)
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self.on_replies([Encoded(reply) if reply else DEFERRED for reply in replies], 0, len(replies))
+
+    def _go_on(self, count: int, *, is_long: bool) -> None:
+        request, start = self._request, len(self._replies)
+        commands = request.commands[start : start + count]
+        if commands:
+            databases = between(start, start + len(commands), request.databases)
+            size_bytes = max(request.size_bytes, (2 * LONG_BYTES + 1) * is_long)
+            self._submit(request.kind, commands, databases, size_bytes, self, request.system)
+        elif any(isinstance(reply, Encoded) for reply in self._replies):
+            request.responder.on_encoded([encode(reply, self.resp3) for reply in self._replies])
+        else:
+            request.responder.on_replies(self._replies, 0, start)
+
+    def on_redirect(self, leader_id: int) -> None:
+        self.on_not_done(LEADERSHIP_LOST)
+
+    def on_not_done(self, error: Error) -> None:
+        self._fail(error, self._request.responder.on_not_done)
+
+    def on_unknown(self, error: Error) -> None:
+        self._fail(error, self._request.responder.on_unknown)
+
+    def _fail(self, error: Error, fail_all: Callable[[Error], None]) -> None:
+        if self._replies:
+            self._replies += [error] * (len(self._request.commands) - len(self._replies))
+            self._go_on(0, is_long=False)
+        else:
+            fail_all(error)

@@ -1,0 +1,62 @@
+"""The leader's end of `group/forwarding/forwarder.py`: it takes in forwarded commands like those of a client."""
+
+from __future__ import annotations
+
+from raftkv.commands.command import KINDS, Kind
+from raftkv.errors import ProtocolError
+from raftkv.group.deferral import Submit
+from raftkv.group.forwarding.leader_sync import LeaderSyncSender
+from raftkv.group.forwarding.remote_replies import RemoteResponder
+from raftkv.group.part import Handlers, Part, ReplicaContext
+from raftkv.group.parts.users import UserChanges
+from raftkv.group.request import Request
+from raftkv.raft.state import Role
+from raftkv.wire.peer import Forward, ForwardRefused
+
+
+class ForwardReceiver(Part):
+    def __init__(
+        self, group: ReplicaContext, sync_sender: LeaderSyncSender, users: UserChanges, submit: Submit
+    ) -> None:
+        super().__init__(group)
+        sync_sender.forgetting.append(self._forget)
+        self._sync_sender = sync_sender
+        self._users = users
+        self._submit = submit
+
+    def messages(self) -> Handlers:
+        return {Forward: self._on_forward}
+
+    def _forget(self, member: int) -> None:
+        """Drop the writes that `member` sends again after the next leader sync. Version 0.2.0 sends none again."""
+
+        def is_sent_again(request: Request) -> bool:
+            responder = request.responder
+            return (
+                isinstance(responder, RemoteResponder)
+                and responder.member == member
+                and responder.forward.incarnation > 0
+            )
+
+        self.group.pending.writes.forget(is_sent_again)
+
+    def _on_forward(self, origin: int, message: Forward) -> None:
+        node, links = self.group.node, self.group.links
+        if message.kind not in (Kind.WRITE, Kind.READ, Kind.ADMIN):
+            raise ProtocolError(f"forwarded commands of kind {message.kind}")
+        if message.databases and not 0 <= min(message.databases) <= max(message.databases) < len(message.commands):
+            # Together with those of others, this would be the database of another client's command.
+            raise ProtocolError(f"{len(message.commands)} forwarded commands, and databases for others")
+        if message.incarnation and not self._sync_sender.has_synced(origin, message.term, message.leader_sync):
+            return  # its sender sends them again when it has followed the newest leader sync
+        if node.role is not Role.LEADER:
+            links.send(origin, ForwardRefused(message.request_id, node.leader_id))
+        elif message.commands and self._users.known.get(origin, 0) < self._users.index:
+            links.send(origin, ForwardRefused(message.request_id, node.id, self._users.index))
+        else:
+            node.on_asked(origin)
+            size_bytes = max(message.size_bytes, sum(map(len, map(b"".join, message.commands))))
+            responder = RemoteResponder(self.group, origin, message)
+            self._submit(
+                KINDS[message.kind], message.commands, message.databases, size_bytes, responder, message.system
+            )

@@ -1,0 +1,328 @@
+"""BLPOP and the other commands whose client waits until there is an element to take.
+
+This file only says what a client wants: see `Wait`. The waiting itself is done elsewhere:
+
+    frontend/parts/waiting/clients.py   the client's side: the time limit, CLIENT UNBLOCK, a closed connection
+    group/parts/waiting/queue.py     the leader knows who waits, and names clients in the entry that may serve them
+    redis/serving.py                 every member serves them while it executes that entry
+
+The handlers of these commands never wait. They run inside MULTI and scripts, and when an element is there already.
+Without an element they reply null.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Any, ClassVar, Final
+
+from raftkv.commands.command import fits
+from raftkv.commands.numbers import INT64_MAX
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import NULL_ARRAY, Error, Reply
+from raftkv.commands.specs import Specs
+from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.values import Collection
+from raftkv.redis.engine.versions import SECOND_RELEASE
+from raftkv.redis.handlers import lists, zsets
+from raftkv.redis.handlers.arguments import remembering
+from raftkv.redis.handlers.stream_delivery import XREADGROUP_ARITY, claim_due_ms, read_as_group
+from raftkv.redis.handlers.stream_reading import ReadOptions, read_options
+from raftkv.redis.math.long_double import parse_long_double
+from raftkv.redis.types.list import List
+from raftkv.redis.types.sorted_set import SortedSet
+from raftkv.redis.types.stream import Stream
+
+command: Final = Specs("list", acl="list", version=SECOND_RELEASE)
+
+_NOT_A_TIMEOUT: Final = Error("ERR timeout is not a float or out of range")
+_NEGATIVE_TIMEOUT: Final = Error("ERR timeout is negative")
+
+
+def read_timeout(text: bytes) -> int:
+    """Convert a time limit in seconds to milliseconds. 0 means for ever. Raises Refused."""
+    number = parse_long_double(text)
+    if number is None:
+        raise Refused(_NOT_A_TIMEOUT)
+    if isinstance(number, float):
+        raise Refused(_NEGATIVE_TIMEOUT)  # Redis says so of "inf", because C cannot convert it to an integer
+    mantissa, exponent = number[0] * 1000, number[1]
+    milliseconds = mantissa << exponent if exponent >= 0 else -(-mantissa >> -exponent)  # rounded up
+    if not 0 <= milliseconds <= INT64_MAX:
+        raise Refused(_NEGATIVE_TIMEOUT)
+    return milliseconds
+
+
+class Wait(ABC):
+    """What a blocking command waits for: an element of any of its keys. The first key that has one is used.
+
+    keys: the keys, in the client's order.
+    timeout_ms: how long the client wants to wait. 0 means for ever.
+    value_type: the type that a key must hold.
+    nothing: the reply of a command that must not wait.
+    needs_growth: whether a key that has elements may still have too few.
+    """
+
+    value_type: ClassVar[type[Collection]]
+    nothing: ClassVar[Reply] = NULL_ARRAY
+    needs_growth = False
+
+    def __init__(self, keys: list[bytes], timeout_ms: int) -> None:
+        self.keys = keys
+        self.timeout_ms = timeout_ms
+
+    @property
+    def kind(self) -> bytes:
+        """What the client competes for: see `Waiting.awaited_kind`."""
+        return self.value_type.type_name.encode()
+
+    def is_ready(self, db: Database, name: bytes) -> bool:
+        """Whether `take` can be called for this key."""
+        return type(db.peek(name)) is self.value_type
+
+    def may_be_answered(self, db: Database) -> bool:
+        """Whether an ordinary write would have a reply other than `nothing`: an element, or the error for a key of
+        another type."""
+        return any(db.peek_stored(name) is not None for name in self.keys)
+
+    def due_ms(self, db: Database) -> int | None:  # noqa: ARG002
+        """Return the time from which a key is ready, though nothing changes. None: time alone makes none ready."""
+        return None
+
+    @abstractmethod
+    def take(self, db: Database, name: bytes) -> Reply:
+        """Execute the command on the key `name`, which `is_ready`. Raises Refused."""
+
+    def give_back(self, reply: Any) -> list[bytes] | None:  # noqa: ARG002
+        """Return the command that puts back what `take` has taken. `reply`: the reply of `take`. None: nothing is lost
+        if nobody sees this reply."""
+        return None
+
+
+class _Elements(Wait):
+    """Elements from one end of a list. `count`: how many at most; None for one element without an array around it."""
+
+    value_type = List
+
+    def __init__(self, keys: list[bytes], timeout_ms: int, *, left: bool, count: int | None = None) -> None:
+        super().__init__(keys, timeout_ms)
+        self._left = left
+        self._count = count
+
+    def take(self, db: Database, name: bytes) -> Reply:
+        target = db.fetch_as(name, List)
+        assert target is not None
+        taken = lists.remove_from_end(db, name, target, self._count or 1, left=self._left)
+        return [name, *taken] if self._count is None else [name, taken]
+
+    def give_back(self, reply: Any) -> list[bytes] | None:
+        taken = reply[1:] if self._count is None else list(reply[1])
+        return [b"LPUSH" if self._left else b"RPUSH", reply[0], *reversed(taken)]
+
+
+class _Move(Wait):
+    """One element, which goes to another list."""
+
+    value_type = List
+    nothing = None
+
+    def __init__(self, source: bytes, target: bytes, timeout_ms: int, *, from_left: bool, to_left: bool) -> None:
+        super().__init__([source], timeout_ms)
+        self._target = target
+        self._from_left = from_left
+        self._to_left = to_left
+
+    def take(self, db: Database, name: bytes) -> Reply:
+        return lists.move(db, name, self._target, from_left=self._from_left, to_left=self._to_left)
+
+
+class _MoveBatch(Wait):
+    """Several elements, which go to another list together."""
+
+    value_type = List
+
+    def __init__(self, source: bytes, target: bytes, timeout_ms: int, batch: lists.MoveOptions) -> None:
+        super().__init__([source], timeout_ms)
+        self._target = target
+        self._batch = batch
+        self.needs_growth = batch.least > 1
+
+    @property
+    def kind(self) -> bytes:
+        """A client that waits for many elements does not hold up those that want fewer."""
+        return b"list of %d" % self._batch.least if self.needs_growth else super().kind
+
+    def is_ready(self, db: Database, name: bytes) -> bool:
+        value = db.peek(name)
+        return type(value) is List and len(value) >= self._batch.least
+
+    def take(self, db: Database, name: bytes) -> Reply:
+        return lists.move_batch(db, name, self._target, self._batch)
+
+
+class _Scored(Wait):
+    """Members of a sorted set with the lowest or the highest scores. `count`: as for `_Elements`."""
+
+    value_type = SortedSet
+
+    def __init__(self, keys: list[bytes], timeout_ms: int, *, lowest: bool, count: int | None = None) -> None:
+        super().__init__(keys, timeout_ms)
+        self._lowest = lowest
+        self._count = count
+
+    def take(self, db: Database, name: bytes) -> Reply:
+        target = db.fetch_as(name, SortedSet)
+        assert target is not None
+        taken = zsets.remove_from_end(db, name, target, self._count or 1, lowest=self._lowest)
+        if self._count is None:
+            [(score, member)] = taken
+            return [name, member, score]
+        return [name, [[member, score] for score, member in taken]]
+
+    def give_back(self, reply: Any) -> list[bytes] | None:
+        """A member that somebody has added again meanwhile keeps its new score."""
+        taken = [reply[1:]] if self._count is None else reply[1]
+        return [b"ZADD", reply[0], b"NX", *(arg for member, score in taken for arg in (b"%.17g" % score, member))]
+
+
+class _GroupEntries(Wait):
+    """Entries of streams that a consumer group has not seen yet, and with CLAIM those that have been pending long
+    enough. A stream is also ready if it or its group is gone: the client then gets an error."""
+
+    value_type = Stream
+
+    def __init__(self, options: ReadOptions) -> None:
+        # CLAIM reads entries to see whether a stream is ready, so it must not do that for each repeated name.
+        names = options.names if options.claim_ms is None else [*dict.fromkeys(options.names)]
+        super().__init__(names, options.timeout_ms or 0)
+        self._options = options
+
+    @property
+    def kind(self) -> bytes:
+        """Each group gets all entries, so only clients of the same group compete. What one of them may claim may be too
+        young for another one."""
+        claim_ms = self._options.claim_ms
+        return (b"stream " if claim_ms is None else b"claim %d " % claim_ms) + (self._options.group or b"")
+
+    def is_ready(self, db: Database, name: bytes) -> bool:
+        stream = db.peek(name)
+        group = stream.groups.get(self._options.group or b"") if isinstance(stream, Stream) else None
+        if not isinstance(stream, Stream) or group is None or stream.has_news_for(group):
+            return True
+        claim_ms = self._options.claim_ms
+        due_ms = None if claim_ms is None else claim_due_ms(stream, group, claim_ms)
+        return due_ms is not None and due_ms <= db.keyspace.log_time_ms
+
+    def due_ms(self, db: Database) -> int | None:
+        if self._options.claim_ms is None:
+            return None
+        times = [
+            claim_due_ms(stream, stream.groups[self._options.group], self._options.claim_ms)
+            for stream in map(db.peek, self.keys)
+            if isinstance(stream, Stream) and self._options.group in stream.groups
+        ]
+        return min([each for each in times if each is not None], default=None)
+
+    def may_be_answered(self, db: Database) -> bool:
+        reads_again = any(text != b">" for text in self._options.ids)
+        return reads_again or any(self.is_ready(db, name) for name in self.keys)
+
+    def take(self, db: Database, name: bytes) -> Reply:
+        stream = db.fetch(name)
+        if not isinstance(stream, Stream):
+            return _STREAM_GONE
+        if self._options.group not in stream.groups:
+            return _GROUP_GONE
+        return read_as_group(db, self._options._replace(names=[name], ids=[b">"]))
+
+
+_STREAM_GONE: Final = Error("UNBLOCKED the stream key no longer exists")
+_GROUP_GONE: Final = Error("NOGROUP the consumer group this client was blocked on no longer exists")
+
+
+# What each command wants. These functions get a command with the right number of arguments, and raise Refused.
+
+
+ReadWait = Callable[[list[bytes]], Wait]
+
+_WAITS: Final[dict[bytes, tuple[int, ReadWait]]] = {}
+"""Name of a blocking command -> its arity, and the function that reads its arguments."""
+
+
+def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadWait], ReadWait]:
+    """Like `command`, for the function that reads the arguments of a blocking command. The handler is made from it."""
+
+    def add(read: ReadWait) -> ReadWait:
+        @command(name, arity, flags, wait_ms=lambda argv: read(argv).timeout_ms, **more)
+        def take_now(db: Database, argv: list[bytes]) -> Reply:
+            wait = read(argv)
+            for each in wait.keys:
+                if db.fetch_as(each, wait.value_type) is not None:
+                    return wait.take(db, each)
+            return wait.nothing
+
+        _WAITS[name.encode()] = arity, read
+        return read
+
+    return add
+
+
+_POPPED_KEYS: Final = "RW access delete at 1 to -2"
+_SORTED: Final = {"group": "sorted-set", "acl": "sortedset"}
+
+
+@_blocking("brpop", -3, "write noscript blocking", keys=_POPPED_KEYS, event="rpop")
+@_blocking("blpop", -3, "write noscript blocking", keys=_POPPED_KEYS, event="lpop")
+def _bpop(argv: list[bytes]) -> Wait:
+    return _Elements(argv[1:-1], read_timeout(argv[-1]), left=argv[0].lower() == b"blpop")
+
+
+@_blocking("blmpop", -5, "write blocking", keys="RW access delete counted at 2")
+def _blmpop(argv: list[bytes]) -> Wait:
+    names, left, count = lists.read_lmpop(argv[2:])
+    return _Elements(names, read_timeout(argv[1]), left=left, count=count)
+
+
+@_blocking("blmove", 6, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2")
+def _blmove(argv: list[bytes]) -> Wait:
+    from_left, to_left = lists.read_side(argv[3]), lists.read_side(argv[4])
+    return _Move(argv[1], argv[2], read_timeout(argv[5]), from_left=from_left, to_left=to_left)
+
+
+@_blocking("blmovem", -6, "write denyoom blocking", **lists.MOVING_BATCH)
+def _blmovem(argv: list[bytes]) -> Wait:
+    from_left, to_left = lists.read_side(argv[3]), lists.read_side(argv[4])
+    return _MoveBatch(argv[1], argv[2], read_timeout(argv[5]), lists.read_batch(from_left, to_left, argv[6:]))
+
+
+@_blocking("brpoplpush", 4, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2")
+def _brpoplpush(argv: list[bytes]) -> Wait:
+    return _Move(argv[1], argv[2], read_timeout(argv[3]), from_left=False, to_left=True)
+
+
+@_blocking("bzpopmax", -3, "write noscript blocking fast", keys=_POPPED_KEYS, event="zpopmax", **_SORTED)
+@_blocking("bzpopmin", -3, "write noscript blocking fast", keys=_POPPED_KEYS, event="zpopmin", **_SORTED)
+def _bzpop(argv: list[bytes]) -> Wait:
+    return _Scored(argv[1:-1], read_timeout(argv[-1]), lowest=argv[0].lower() == b"bzpopmin")
+
+
+@_blocking("bzmpop", -5, "write blocking", keys="RW access delete counted at 2", **_SORTED)
+def _bzmpop(argv: list[bytes]) -> Wait:
+    names, lowest, count = zsets.read_zmpop(argv[2:])
+    return _Scored(names, read_timeout(argv[1]), lowest=lowest, count=count)
+
+
+_WAITS[b"xreadgroup"] = XREADGROUP_ARITY, lambda argv: _GroupEntries(read_options(argv))
+
+
+@remembering
+def wait_of(command: list[bytes]) -> Wait | None:
+    """Return what a waiting command wants. None: it is no correct blocking command. Each member asks this several times
+    for a client that waits."""
+    found = _WAITS.get(command[0].lower()) if command else None
+    if found is None or not fits(found[0], len(command)):
+        return None
+    try:
+        return found[1](command)
+    except Refused:
+        return None

@@ -1,0 +1,174 @@
+"""Commands on keys whatever their type, such as DEL, RENAME and COPY, and on whole databases, such as FLUSHDB.
+
+The commands that search for keys are in scan.py, and those for the time to live are in expiry.py.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NO_SUCH_KEY, SAME_OBJECT, SYNTAX, Refused
+from raftkv.commands.replies import OK, Error, Reply, Simple
+from raftkv.commands.specs import Specs
+from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.values import Value, type_name
+from raftkv.redis.handlers import costs
+from raftkv.redis.handlers.arguments import database_number, integer32
+
+command: Final = Specs("generic", acl="keyspace")
+
+_INVALID_FIRST_DATABASE: Final = Error("ERR invalid first DB index")
+_INVALID_SECOND_DATABASE: Final = Error("ERR invalid second DB index")
+
+
+# Keys: read
+
+
+@command("exists", -2, "readonly fast", keys="RO at 1 to -1")
+@command("touch", -2, "readonly fast", keys="RO at 1 to -1")
+def exists(db: Database, argv: list[bytes]) -> Reply:
+    """Counts a key as often as the client names it."""
+    return sum(db.peek_stored(name) is not None for name in argv[1:])
+
+
+@command("type", 2, "readonly fast", keys="RO")
+def type_(db: Database, argv: list[bytes]) -> Reply:
+    return Simple(type_name(db.peek_stored(argv[1])))
+
+
+# Keys: write
+
+
+@command("del", -2, "write", keys="RM delete at 1 to -1", replaces=True)
+@command("unlink", -2, "write fast", keys="RM delete at 1 to -1", event="del", replaces=True)
+def del_(db: Database, argv: list[bytes]) -> Reply:
+    removed = 0
+    for name in argv[1:]:
+        if db.fetch_stored(name) is not None:
+            db.remove(name)
+            removed += 1
+    return removed
+
+
+@command("rename", 3, "write", keys="RW access delete; OW update at 2")
+def rename(db: Database, argv: list[bytes]) -> Reply:
+    return OK if _rename(db, argv[1], argv[2], replace=True) else NO_SUCH_KEY
+
+
+@command("renamenx", 3, "write fast", keys="RW access delete; OW insert at 2")
+def renamenx(db: Database, argv: list[bytes]) -> Reply:
+    """Replies 0 if the new name exists. That is also the reply if both names are the same."""
+    if db.fetch_stored(argv[1]) is None:
+        return NO_SUCH_KEY
+    return int(argv[1] != argv[2] and _rename(db, argv[1], argv[2], replace=False))
+
+
+def _rename(db: Database, source: bytes, target: bytes, *, replace: bool) -> bool:
+    """Return False if the source does not exist, or if the target exists and `replace` is False."""
+    value = db.fetch(source)
+    if value is None:
+        return False
+    if source == target:
+        return True
+    deadline_ms = db.expires.get(source)
+    if not place(db, target, value, deadline_ms, replace=replace):
+        return False
+    db.remove(source)
+    return True
+
+
+@command("move", 3, "write fast", keys="RW access update")
+def move(db: Database, argv: list[bytes]) -> Reply:
+    """Replies 0, and moves nothing, if the other database has a key of this name."""
+    databases = db.keyspace.databases
+    target = databases[database_number(argv[2], len(databases))]
+    if target is db:
+        return SAME_OBJECT
+    name = argv[1]
+    value = db.fetch(name)
+    if value is None or not place(target, name, value, db.expires.get(name), replace=False):
+        return 0
+    db.remove(name)
+    return 1
+
+
+@command(
+    "copy", -3, "write denyoom", keys="RO access; OW update at 2", cost=costs.copy, script_steps=5, script_walk=2000
+)
+def copy(db: Database, argv: list[bytes]) -> Reply:
+    target, replace = _copy_options(db, argv)
+    source_name, target_name = argv[1], argv[2]
+    if target is db and source_name == target_name:
+        return SAME_OBJECT
+    value = db.fetch(source_name)
+    if value is None:
+        return 0
+    copied = value if isinstance(value, bytes) else value.copy()
+    return int(place(target, target_name, copied, db.expires.get(source_name), replace=replace))
+
+
+def _copy_options(db: Database, argv: list[bytes]) -> tuple[Database, bool]:
+    """Return (the database to copy to, whether to replace an existing key)."""
+    databases, target, replace = db.keyspace.databases, db, False
+    rest = iter(argv[3:])
+    for argument_ in rest:
+        arg = argument_.upper()
+        if arg == b"REPLACE":
+            replace = True
+        elif arg == b"DB" and (number := next(rest, None)) is not None:
+            target = databases[database_number(number, len(databases))]
+        else:
+            raise Refused(SYNTAX)
+    return target, replace
+
+
+def place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, replace: bool) -> bool:
+    """Store a value together with its deadline. Return False, and store nothing, if the key exists and `replace` is
+    False."""
+    if db.fetch_stored(name) is not None and not replace:
+        return False
+    db.replace(name, value)
+    db.note_deadlines(name)
+    if deadline_ms is not None:
+        db.expire_at(name, deadline_ms)
+    return True
+
+
+# Databases
+
+
+@command("dbsize", 1, "readonly fast", group="server")
+def dbsize(db: Database, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    """Counts also the keys whose deadline has passed but that are not removed yet, as Redis does."""
+    return len(db.values)
+
+
+@command("flushdb", -1, "write", group="server", acl="keyspace dangerous", cost=costs.watched_keys)
+def flushdb(db: Database, argv: list[bytes]) -> Reply:
+    _check_mode(argv)
+    db.clear()
+    return OK
+
+
+@command("flushall", -1, "write", group="server", acl="keyspace dangerous", cost=costs.all_databases)
+def flushall(db: Database, argv: list[bytes]) -> Reply:
+    _check_mode(argv)
+    for database in db.keyspace.databases:
+        database.clear()
+    return OK
+
+
+def _check_mode(argv: list[bytes]) -> None:
+    """Accept SYNC and ASYNC, which mean the same here: the memory is always freed later. Raises Refused."""
+    if len(argv) > 2 or (len(argv) == 2 and argv[1].upper() not in {b"SYNC", b"ASYNC"}):
+        raise Refused(SYNTAX)
+
+
+@command("swapdb", 3, "write fast", group="server", acl="keyspace dangerous", cost=costs.watched_keys)
+def swapdb(db: Database, argv: list[bytes]) -> Reply:
+    first, second = integer32(argv[1], _INVALID_FIRST_DATABASE), integer32(argv[2], _INVALID_SECOND_DATABASE)
+    databases = db.keyspace.databases
+    if not (0 <= first < len(databases) and 0 <= second < len(databases)):
+        return DATABASE_OUT_OF_RANGE
+    databases[first].swap_with(databases[second])
+    return OK

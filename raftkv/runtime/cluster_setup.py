@@ -1,0 +1,143 @@
+"""RAFT.CLUSTER INIT and JOIN, at a member with a cluster (`ClusterSetup`) and at one without (`UnassignedMember`).
+
+A task executes such a command, because it may have to ask other members. The client waits until `SetupRequest.reply`
+is there. A command that gives the member its cluster outlives the member's incarnation without one: the next
+incarnation completes it, so that OK means that the member serves.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+import trio
+
+from raftkv.commands.replies import OK, Error, Simple
+from raftkv.datadir import origin
+from raftkv.datadir.origin import ClusterOrigin
+from raftkv.errors import CommandError, RaftkvError
+from raftkv.raft.node import Node
+from raftkv.runtime import clock
+from raftkv.runtime.joining import ask_to_be_added, ask_to_join, cluster_id_at, peer_address
+from raftkv.settings import Settings
+from raftkv.storage.files import Files
+
+REQUESTS_MAX: Final = 8
+BUSY: Final = Error("TRYAGAIN Other RAFT.CLUSTER commands are under way; nothing was done for this one")
+DECIDED: Final = Error("TRYAGAIN Another RAFT.CLUSTER command has just told this member its cluster")
+LOOK_S: Final = 0.01
+
+
+class SetupRequest(msgspec.Struct, eq=False):
+    """`addresses`: members of the cluster to join. Empty: this member begins a cluster."""
+
+    addresses: list[str]
+    reply: Simple | Error | None = None
+    """None: the answer is not known yet."""
+
+
+class SetupRequests:
+    """Takes the requests of clients to the task `run` of a subclass."""
+
+    def __init__(self, settings: Settings, log: Any) -> None:
+        self._settings, self._log = settings, log
+        self._send, self._requests = trio.open_memory_channel[SetupRequest](REQUESTS_MAX)
+
+    def take(self, request: SetupRequest) -> SetupRequest:
+        try:
+            self._send.send_nowait(request)
+        except trio.WouldBlock:
+            request.reply = BUSY
+        return request
+
+    def on_join(self, addresses: list[str]) -> SetupRequest:
+        return self.take(SetupRequest(addresses))
+
+
+class ClusterSetup(SetupRequests):
+    """For a member that belongs to a cluster."""
+
+    def __init__(self, settings: Settings, cluster_id: str, machine: str, node: Node, log: Any) -> None:
+        super().__init__(settings, log)
+        self._machine = machine
+        self._cluster_id = cluster_id
+        self._node = node
+
+    def on_init(self) -> SetupRequest:
+        return SetupRequest([], Error(f"ERR this member already belongs to cluster {self._cluster_id}"))
+
+    async def run(self) -> None:
+        """Execute requests until cancelled."""
+        async with trio.open_nursery() as nursery:
+            async for request in self._requests:
+                nursery.start_soon(self._complete, request)
+
+    async def _complete(self, request: SetupRequest) -> None:
+        if not request.addresses:
+            while not self._node.leads_and_is_ready:  # noqa: ASYNC110 (a lone voter needs nobody for that)
+                await trio.sleep(LOOK_S)
+            request.reply = Simple(f"OK {self._cluster_id}")
+            return
+        try:
+            request.reply = await self._join(request.addresses)
+        except CommandError as error:
+            request.reply = Error(str(error))
+        except Exception as error:  # what a server at a client's addresses says must not end this one
+            request.reply = Error(f"ERR none of these members answers: {error}")
+
+    async def _join(self, addresses: list[str]) -> Simple | Error:
+        """Join, unless this member has joined already. Raises the exceptions of `status_of` and `ask_to_be_added`."""
+        other_id = await self._cluster_of(addresses)
+        if other_id != self._cluster_id:
+            return Error(f"ERR this member belongs to cluster {self._cluster_id}, those at the addresses to {other_id}")
+        membership, own_id = self._node.membership, self._node.id
+        if own_id not in membership.voters + membership.learners:
+            await ask_to_be_added(self._settings, addresses, self._cluster_id, self._machine, self._log)
+        return OK
+
+    async def _cluster_of(self, addresses: list[str]) -> str:
+        """Return the cluster of the first member that answers. Raises what the last one raises."""
+        for address in addresses[:-1]:
+            with suppress(Exception):
+                return await cluster_id_at(self._settings, address)
+        return await cluster_id_at(self._settings, addresses[-1])
+
+
+NOWHERE: Final = ClusterOrigin("", {})
+"""The origin of a member without a cluster."""
+
+JOIN_S_MAX: Final = 3.0
+"""How long RAFT.CLUSTER JOIN looks for a member that answers. An operator is waiting."""
+
+
+class UnassignedMember(SetupRequests):
+    """For a member without a cluster. `decided`: the request that has given it one, and this cluster."""
+
+    def __init__(self, settings: Settings, log: Any) -> None:
+        super().__init__(settings, log)
+        self.decided: tuple[SetupRequest, ClusterOrigin] | None = None
+
+    def on_init(self) -> SetupRequest:
+        return self.take(SetupRequest([]))
+
+    async def run(self) -> None:
+        """Return when this member has got its cluster."""
+        async for request in self._requests:
+            try:
+                began = await self._begin(request)
+                await trio.to_thread.run_sync(origin.store, Files(), self._settings.node.data_dir, began)
+            except (OSError, RaftkvError) as error:
+                request.reply = Error(f"ERR {error}")
+            else:
+                self._log.info("founded" if not request.addresses else "joining", cluster_id=began.cluster_id)
+                self.decided = request, began
+                for _ in range(self._requests.statistics().current_buffer_used):
+                    self._requests.receive_nowait().reply = DECIDED
+                return
+
+    async def _begin(self, request: SetupRequest) -> ClusterOrigin:
+        settings = self._settings
+        if request.addresses:
+            return await ask_to_join(settings, request.addresses, JOIN_S_MAX, self._log)
+        return ClusterOrigin(clock.new_cluster_id(), {settings.node.id: peer_address(settings)})

@@ -1,0 +1,168 @@
+"""The driver: gives a replica the time, and executes what its turns ask for: disk writes, messages, jobs, effects.
+
+The event loop calls `turn` after each pass. Time is told by *ticks*. While somebody waits for something, there is a
+tick every `TICK_INTERVAL_MS`. An idle member has one only when its next heartbeat or election is due, so it needs
+hardly any processor time.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+from raftkv.group.events import Event
+from raftkv.group.replica import Replica, Turn
+from raftkv.raft.state import Role
+from raftkv.runtime.clock import now_ms, now_ns, wall_ms
+from raftkv.runtime.disk_thread import DiskThread
+from raftkv.runtime.effect_runner import EffectRunner
+from raftkv.runtime.job_thread import JobThread
+from raftkv.runtime.peers.links import Links
+from raftkv.runtime.peers.liveness_thread import LivenessThread
+from raftkv.wire.peer import LivenessHeartbeat
+
+TICK_INTERVAL_MS: Final = 10
+"""The time between two ticks while somebody waits for something. At least half of it lies between any two ticks."""
+
+IDLE_TICK_INTERVAL_MS: Final = 250
+"""The longest time between two ticks."""
+
+LONG_TURN_MS: Final = 100
+"""After a turn that took longer, the replica hears the liveness heartbeats of the others before it hears their
+messages."""
+
+
+class DriverOwner(Protocol):
+    """Runs the member. The driver tells it what happens."""
+
+    @property
+    def pause_ms(self) -> int:
+        """How long the owner lets the next tick wait. Never less than `TICK_INTERVAL_MS`."""
+
+    def on_tick(self) -> None: ...
+
+    def on_event(self, event: Event) -> None: ...
+
+
+class Driver:
+    """Drives one replica. Its other parts, such as `links` and `disk`, must be set before the first turn."""
+
+    def __init__(self, replica: Replica, owner: DriverOwner) -> None:
+        self.replica = replica
+        self.links: Links
+        self.disk: DiskThread
+        self.jobs: JobThread
+        self.effects: EffectRunner
+        self.liveness: LivenessThread
+        self.turned_ms = 0
+        """When the event loop was last seen to run. The liveness thread reads this."""
+
+        self._has_postponed = False
+        """Whether the last turn has left committed entries for the next one, because the disk comes first."""
+
+        self._owner = owner
+        self._owner_ticked_ms = 0
+        self._ticked_ms = 0
+
+    @property
+    def somebody_waits(self) -> bool:
+        """Whether something will probably arrive soon: the answers to heartbeats that were just sent, or something that
+        a request waits for."""
+        replica = self.replica
+        return self._has_postponed or replica.node.awaits_heartbeat_replies or replica.next_tick_ms == 0
+
+    @property
+    def pause_ms(self) -> int:
+        """How long the next tick may wait. At least `TICK_INTERVAL_MS`."""
+        due_ms = self.replica.next_tick_ms
+        if not due_ms:  # somebody waits
+            return TICK_INTERVAL_MS
+        return min(max(due_ms - now_ms(), TICK_INTERVAL_MS), self._owner.pause_ms)
+
+    def _is_tick_due(self, now: int) -> bool:
+        return now >= self.replica.next_tick_ms or now - self._ticked_ms >= self._owner.pause_ms
+
+    def read_clock(self) -> int:
+        """Return the time now, and tell it to the replica. The event loop calls this before each pass. If this process
+        was stopped, the messages that have arrived since must not be judged by the time before: a leader that was heard
+        just now would count as silent since then."""
+        now = now_ns() // 1_000_000
+        if now != self.turned_ms:
+            if now - self.turned_ms > LONG_TURN_MS:
+                # A candidate may have asked for our vote while we were busy. It gets none if the leader is alive.
+                self._hear_liveness()
+            self.turned_ms = now
+            self.replica.on_clock(now)
+        return now
+
+    def _hear_liveness(self) -> None:
+        """Tell the core which members are alive. A liveness heartbeat counts only from a member to which there is a
+        link. A leader whose messages cannot reach this member must be replaced, even if its liveness heartbeats do."""
+        for liveness in self.liveness.heard:
+            link = self.links.get(liveness.peer_id)
+            if link is not None and link.instance == liveness.instance:
+                self.replica.node.on_liveness(liveness.peer_id, liveness.term, liveness.heard_ms, leads=liveness.leads)
+
+    def make_liveness(self) -> LivenessHeartbeat:
+        """The content of this member's liveness heartbeats. The liveness thread calls this at any moment of the event
+        loop."""
+        node = self.replica.node
+        return LivenessHeartbeat(node.term, node.role is Role.LEADER)
+
+    def turn(self, quiet: bool = False) -> bool:
+        """Run turns until the replica has nothing more to do at once. `quiet`: nothing has arrived for a moment.
+        Returns whether the replica has more to do after the next pass."""
+        replica, now = self.replica, self.turned_ms
+        if self.disk.done != self.disk.told:
+            self.disk.tell()
+        if quiet:
+            replica.on_quiet()
+        if now - self._ticked_ms >= TICK_INTERVAL_MS // 2 and self._is_tick_due(now):
+            self._tick()
+        has_more = False
+        may_postpone, self._has_postponed = not (quiet or self._has_postponed), False
+        while replica.needs_turn or replica.can_answer:
+            if replica.needs_turn:
+                turn = replica.turn()
+                self._execute(turn)
+                if turn.write is not None and may_postpone and not replica.answers_writes:
+                    # Applying needs the interpreter, and so does the disk thread before it can begin to write. The
+                    # leader waits for that write. So this follower applies when it is done, unless its clients wait.
+                    self._has_postponed = True
+                    break
+            has_more = replica.apply()
+            if has_more or not replica.needs_turn:
+                break
+            # Applying may have taken long. A lease must still hold after the answers were read.
+            self.read_clock()
+        if replica.group.events:
+            for event in replica.take_events():
+                self._owner.on_event(event)
+        if replica.effects.has_input:
+            self.effects.on_input()
+        return has_more
+
+    def _tick(self) -> None:
+        now = self._ticked_ms = self.read_clock()
+        self.liveness.beat(now)
+        for peer_id, instance in self.liveness.take_unreachable():
+            link = self.links.get(peer_id)
+            if link is not None and link.instance == instance:
+                link.close("its machine does not answer")
+        node = self.replica.node
+        if node.role is not Role.LEADER or node.awaits_heartbeat_replies:  # otherwise nobody is silent
+            self._hear_liveness()
+        self.replica.on_tick(now)
+        if now - self._owner_ticked_ms >= self._owner.pause_ms:
+            self._owner_ticked_ms = now
+            date = wall_ms()
+            self.replica.health.on_date(self.read_clock(), date)
+            self._owner.on_tick()
+
+    def _execute(self, turn: Turn) -> None:
+        if turn.sends:
+            # This comes before the write. A leader's own disk is done long before the answers of the others arrive.
+            self.links.send_all(turn.sends)
+        if turn.write is not None or turn.after_sync:
+            self.disk.submit(turn.sequence, turn.write, turn.after_sync)
+        if turn.jobs:
+            self.jobs.submit(turn.jobs)

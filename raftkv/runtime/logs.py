@@ -1,0 +1,181 @@
+"""The log of a member: one event on each line, with fields.
+
+    log.info("serving", clients="127.0.0.1:7001")
+
+A member of ``raftkv serve`` writes to the error output: as text for people, or as one JSON object on each line. A
+member inside another program writes to the logger "raftkv" of `logging`. That program decides what is shown, and where.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import json
+import logging
+import select
+import sys
+import threading
+from collections import deque
+from collections.abc import MutableMapping
+from typing import Any, Final
+
+from raftkv.runtime.clock import iso_date
+from raftkv.settings import LogSettings
+
+LIBRARY_LOGGER: Final = "raftkv"
+COLOURS: Final = {"debug": "\033[32m", "info": "\033[32m", "warning": "\033[33m", "error": "\033[31m"}
+LINES_WAITING_MAX: Final = 10_000
+FINISH_S: Final = 1.0
+BOLD, PLAIN = "\033[1m", "\033[0m"
+
+
+class Event:
+    """The message of a log record. As text it is ``event='serving' member=1 clients='127.0.0.1:7001'``."""
+
+    def __init__(self, name: str, fields: dict[str, Any]) -> None:
+        self.name, self.fields = name, fields
+
+    def __str__(self) -> str:
+        return " ".join(f"{name}={value!r}" for name, value in {"event": self.name, **self.fields}.items())
+
+
+class MemberLogger(logging.LoggerAdapter[logging.Logger]):
+    """Writes events to a logger of `logging`. Each event has the member's number.
+
+    `exc_info` is the exception to describe, or True for the one that is being handled.
+    """
+
+    def __init__(self, logger: logging.Logger, member_id: int) -> None:
+        super().__init__(logger)
+        self._member_id = member_id
+
+    def process(self, event: str, fields: MutableMapping[str, Any]) -> tuple[Event, dict[str, Any]]:
+        exc_info = fields.pop("exc_info", None)
+        return Event(event, {"member": self._member_id, **fields}), {"exc_info": exc_info}
+
+
+def library_log(member_id: int) -> MemberLogger:
+    """The log of a member inside another program. It changes nothing in the process."""
+    return MemberLogger(logging.getLogger(LIBRARY_LOGGER), member_id)
+
+
+class _JsonFormat(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        event, fields = _parts(record)
+        line = {**fields, "event": event, "level": record.levelname.lower(), "timestamp": iso_date(record.created)}
+        if record.exc_info:
+            line["exception"] = self.formatException(record.exc_info)
+        return json.dumps(line, default=str)
+
+
+class _PlainFormat(logging.Formatter):
+    def __init__(self, *, has_colours: bool) -> None:
+        super().__init__()
+        self._has_colours = has_colours
+
+    def format(self, record: logging.LogRecord) -> str:
+        event, fields = _parts(record)
+        level = record.levelname.lower()
+        words = " ".join(f"{name}={_spelled(value)}" for name, value in sorted(fields.items()))
+        columns = f"{level:<9}", f"{event:<30}"
+        if self._has_colours:
+            columns = COLOURS.get(level, BOLD) + columns[0] + PLAIN, BOLD + columns[1] + PLAIN
+        line = f"{iso_date(record.created)} [{columns[0]}] {columns[1]} {words}"
+        return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
+
+
+def _spelled(value: object) -> str:
+    """`value` in a plain line: in quotes if it has spaces, so that a reader sees where it ends."""
+    is_word = isinstance(value, str) and not set(value) & set(" \t\r\n=\"'")
+    return str(value) if is_word else repr(value)
+
+
+def _parts(record: logging.LogRecord) -> tuple[str, dict[str, Any]]:
+    message: Any = record.msg
+    return message.name, message.fields
+
+
+class _ErrorOutput(logging.Handler):
+    """Writes to the standard error output.
+
+    The output may be a file on a full disk, or a pipe that nobody reads. Neither may end the member, or stop it. So a
+    line that cannot be written is lost. If the output takes no more now, a thread writes the line, and all later ones
+    until it has caught up.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._waiting: deque[str] = deque()
+        """The lines for the thread, oldest first. The lock of the handler protects them."""
+
+        self._lost = 0
+        self._thread: threading.Thread | None = None
+
+    def emit(self, record: logging.LogRecord) -> None:
+        line = self.format(record) + "\n"
+        if not self._waiting and _takes_at_once(line):
+            _write(line)
+        elif len(self._waiting) >= LINES_WAITING_MAX:
+            self._lost += 1
+        else:
+            self._waiting.append(line)
+            if self._thread is None or not self._thread.is_alive():
+                self._thread = threading.Thread(target=self._write_waiting, name="log", daemon=True)
+                self._thread.start()
+
+    def _write_waiting(self) -> None:
+        while True:
+            with self.lock or contextlib.nullcontext():
+                if not self._waiting:
+                    self._thread = None
+                    return
+                line = self._waiting[0]
+                if self._lost and len(self._waiting) == 1:
+                    line += f"{self._lost} log lines were lost, because nobody took them from the error output\n"
+                    self._lost = 0
+            _write(line)
+            with self.lock or contextlib.nullcontext():
+                self._waiting.popleft()
+
+    def finish(self) -> None:
+        """Give the waiting lines a last chance before the process ends."""
+        thread = self._thread
+        if thread is not None:
+            thread.join(FINISH_S)
+
+
+def _takes_at_once(line: str) -> bool:
+    """Whether the error output takes this line without delay. A pipe that is ready takes at least PIPE_BUF bytes."""
+    try:
+        descriptor = sys.stderr.fileno()
+        return bool(select.select([], [descriptor], [], 0)[1]) and len(line.encode(errors="replace")) <= select.PIPE_BUF
+    except (OSError, ValueError):
+        return True  # no file, but an object in memory
+
+
+def _write(line: str) -> None:
+    with contextlib.suppress(OSError):
+        sys.stderr.write(line)
+        sys.stderr.flush()
+
+
+_output = _ErrorOutput()
+_process_logger = logging.Logger(LIBRARY_LOGGER, logging.DEBUG)
+"""The logger of ``raftkv serve``. A member inside another program uses the one of `logging.getLogger` instead."""
+
+_process_logger.addHandler(_output)
+atexit.register(_output.finish)
+
+
+def open_log(settings: LogSettings, member_id: int) -> MemberLogger:
+    """The log of this process, on the error output."""
+    set_level(settings.level)
+    is_terminal = sys.stderr.isatty()
+    is_plain = settings.format == "plain" or (settings.format == "auto" and is_terminal)
+    _output.setFormatter(_PlainFormat(has_colours=is_terminal) if is_plain else _JsonFormat())
+    return MemberLogger(_process_logger, member_id)
+
+
+def set_level(name: str) -> None:
+    """Write only events that are at least as important as `name` (a value of log.level)."""
+    _output.setLevel(name.upper())

@@ -1,0 +1,112 @@
+"""What all parts of a running member share: its settings, its replica of the Raft group, its links and its clock.
+
+A `Member` knows no clients. `frontend/frontend.py` adds them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from raftkv.group.replica import Replica
+from raftkv.net.event_loop import EventLoop
+from raftkv.runtime import clock
+from raftkv.runtime.audit import AuditTrail
+from raftkv.runtime.certificates import Certificates
+from raftkv.runtime.cluster_setup import ClusterSetup, UnassignedMember
+from raftkv.runtime.effect_runner import EffectStats
+from raftkv.runtime.memory import PROGRAM, MemoryGauge, resident_bytes
+from raftkv.runtime.peers.links import Links
+from raftkv.runtime.scrub import Scrub
+from raftkv.settings import Settings
+
+
+class Member:
+    """`cluster_id` is empty for a member that does not belong to a cluster yet."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        *,
+        event_loop: EventLoop,
+        replica: Replica,
+        links: Links,
+        cluster_id: str,
+        founders: Mapping[int, str],
+        certificates: Certificates,
+        log: Any,
+    ) -> None:
+        self.settings = settings
+        """The settings that are in force now. Only `SharedSettings` changes them."""
+
+        self.event_loop = event_loop
+        self.replica = replica
+        self.meter = replica.meter
+        self.links = links
+        self.cluster_id = cluster_id
+        self.founders = founders
+        """The members that the cluster began with: id -> peer address."""
+
+        self.certificates = certificates
+        self.log = log
+        self.audit = AuditTrail(settings.audit.file, settings.node.id, log) if settings.audit.file else None
+        self.started_ms, self.started_date_ms = clock.now_ms(), clock.wall_ms()
+        self.is_stopping = False
+        self.is_joining = False
+        """Whether this member is asking the cluster to add it (`joining.py`)."""
+
+        self.awake: set[object] = set()
+        """The parts that want a tick every few milliseconds."""
+
+        self.watching: set[object] = set()
+        """The parts that have to see every command."""
+
+        self.cluster_setup = (
+            ClusterSetup(settings, cluster_id, replica.machine.name, replica.node, log)
+            if cluster_id
+            else UnassignedMember(settings, log)
+        )
+        self.effects = EffectStats()
+        evictor = replica.machine.evictor
+        idle_blocks = (lambda: 0) if evictor is None else evictor.idle_blocks
+        data_bytes = resident_bytes if evictor is None else evictor.data_bytes
+        self.memory = MemoryGauge(idle_blocks, lambda: replica.node.log.memory_bytes, data_bytes)
+        self.scrub = Scrub(replica.snapshots.replace_all)
+
+    now_ms = staticmethod(clock.now_ms)
+
+    def date_us(self) -> int:
+        """The Unix time in microseconds, by this member's clock. When the other members show that this clock is wrong,
+        the wall-clock time is corrected."""
+        return clock.wall_us() + 1000 * self.replica.health.clocks.correction_ms
+
+    def client_address_of(self, member_id: int) -> str | None:
+        """host:port where clients reach a member. None until the first handshake with that member."""
+        if member_id == self.settings.node.id:
+            return self.settings.client.address
+        return self.links.client_addresses.get(member_id)
+
+    def reachable_leader(self) -> int | None:
+        """The leader, if clients can be sent there: its address is known, and this member is connected to it.
+
+        A member believes in a killed leader until the election timeout. A client that is sent there comes back at once,
+        again and again, and has used up its tries before there is a new leader.
+        """
+        leader_id = self.replica.leader_id
+        if leader_id is None or self.client_address_of(leader_id) is None:
+            return None
+        is_connected = leader_id == self.settings.node.id or self.links.get(leader_id) is not None
+        return leader_id if is_connected else None
+
+    def look_at_memory(self) -> None:
+        """While `redis.memory_bytes_max` is reached, have keys deleted, or refuse writes."""
+        admission, eviction = self.replica.admission, self.replica.eviction
+        limit_bytes = self.settings.redis.memory_bytes_max
+        with self.meter.contained("memory limit"):
+            if self.memory.look(limit_bytes, self.now_ms()):
+                if limit_bytes:
+                    eviction.on_measured(self.memory.excess_bytes, limit_bytes - PROGRAM.size_bytes)
+                else:
+                    eviction.forget()
+        admission.memory_is_full = self.memory.is_full and not eviction.makes_room
+        admission.look_at_memory = self.look_at_memory if limit_bytes else None

@@ -1,0 +1,1 @@
+"""The connections between members: dialling, the handshake, links and liveness heartbeats."""

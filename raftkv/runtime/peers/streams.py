@@ -1,0 +1,113 @@
+"""The byte streams on which two members make their handshake: trio's own, or one with TLS.
+
+After the handshake, the socket leaves trio, and belongs to the event loop or to the liveness thread. (trio's own TLS
+stream cannot give its socket away.) Bytes that the other member has sent after its handshake stay in the `TlsSocket`.
+"""
+
+from __future__ import annotations
+
+import select
+import socket
+import ssl
+from typing import Final, Protocol
+
+import trio
+
+from raftkv.errors import ProtocolError
+from raftkv.net.listeners import TCP_USER_TIMEOUT
+from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket, why_failed
+
+KEEPALIVE_S: Final = 6
+"""The time after which the kernel ends a connection if the other machine does not answer. It does the same if the other
+member reads nothing for so long. But a busy member reads nothing, too. So `wait_for_busy` gives links more time."""
+
+
+class ByteStream(Protocol):
+    async def send_all(self, data: bytes, /) -> None: ...
+    async def receive_some(self, max_bytes: int, /) -> bytes | bytearray: ...
+
+
+class TlsStream:
+    """Made by `encrypted`. Its methods raise ProtocolError if TLS fails, and trio.BrokenResourceError."""
+
+    def __init__(self, sock: TlsSocket) -> None:
+        self.sock = sock
+
+    async def send_all(self, data: bytes) -> None:
+        await trio.lowlevel.checkpoint()
+        try:
+            while data:
+                try:
+                    data = data[self.sock.send(data) :]
+                except BlockingIOError:
+                    await trio.lowlevel.wait_writable(self.sock.fileno())
+        except OSError as error:
+            raise _broken(error) from error
+
+    async def receive_some(self, max_bytes: int) -> bytes:
+        await trio.lowlevel.checkpoint()
+        while True:
+            try:
+                return self.sock.recv(max_bytes)
+            except BlockingIOError:
+                await trio.lowlevel.wait_readable(self.sock.fileno())
+            except OSError as error:
+                raise _broken(error) from error
+
+
+def _broken(error: OSError) -> Exception:
+    return ProtocolError(why_failed(error)) if isinstance(error, ssl.SSLError) else trio.BrokenResourceError(str(error))
+
+
+async def encrypted(
+    stream: trio.SocketStream,
+    context: ssl.SSLContext,
+    *,
+    server_side: bool,
+    limiter: trio.CapacityLimiter | None = None,
+) -> TlsStream:
+    """Do the TLS handshake, and return the stream to use instead of `stream`. Raises ProtocolError, and OSError if the
+    connection breaks.
+
+    A thread computes, because that takes milliseconds. `limiter`: how many may do so at the same time.
+    """
+    plain = take_socket(stream)
+    assert isinstance(plain, socket.socket)
+    try:
+        sock = TlsSocket(plain, context, server_side=server_side)
+        while event := await trio.to_thread.run_sync(sock.shake_hands, limiter=limiter):
+            wait = trio.lowlevel.wait_readable if event == select.EPOLLIN else trio.lowlevel.wait_writable
+            await wait(plain)
+    except BaseException as error:
+        plain.close()
+        if isinstance(error, ssl.SSLError):
+            raise ProtocolError(why_failed(error)) from error
+        raise
+    return TlsStream(sock)
+
+
+async def begins_with_tls(stream: trio.SocketStream) -> bool:
+    """Wait for the first byte, and leave it there."""
+    return await stream.socket.recv(1, socket.MSG_PEEK) == HANDSHAKE_BYTE
+
+
+def wait_for_busy(sock: socket.socket | TlsSocket, busy_ms_max: int) -> None:
+    """Keep this connection while the other member is busy for up to `busy_ms_max`, and reads nothing."""
+    sock.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, max(busy_ms_max, KEEPALIVE_S * 1000))
+
+
+def take_socket(stream: ByteStream) -> socket.socket | TlsSocket:
+    """Take the non-blocking socket out of trio's hands."""
+    if isinstance(stream, TlsStream):
+        return stream.sock
+    assert isinstance(stream, trio.SocketStream)
+    sock = socket.socket(fileno=stream.socket.detach())
+    sock.setblocking(False)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    # A member whose machine loses power does not close its connections.
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S - 3)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
+    sock.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, KEEPALIVE_S * 1000)
+    return sock

@@ -1,0 +1,501 @@
+"""One life of a member: its parts, made from the data on disk, and the tasks that run them.
+
+    clients' sockets, links, disk thread  ->  EventLoop  ->  Driver  ->  Replica (Raft core, state machine, log)
+
+An incarnation ends when it is cancelled or when one of its tasks fails. The exception then leaves `run`.
+`supervisor.py` decides whether another incarnation follows. An incarnation closes everything that it has opened, but
+the listening ports stay open.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import defaultdict
+from functools import partial
+from random import Random
+from typing import Any
+
+import msgspec
+import trio
+
+from raftkv import compiled
+from raftkv.datadir import data_directory, origin
+from raftkv.datadir.skip_entry import describe_entry_at
+from raftkv.datadir.skipped_entries import SkippedEntries, how_to_skip
+from raftkv.errors import NotVoter, Removed, StateDiffers
+from raftkv.frontend.calls import Calls
+from raftkv.frontend.client_port import ClientPort
+from raftkv.frontend.command_table import commands_of
+from raftkv.frontend.frontend import Frontend
+from raftkv.group.events import Event, MembersChanged, RoleChanged
+from raftkv.group.parts.consistency_check import ConsistencyVerdict, StateDifference
+from raftkv.group.parts.health import WrongClock
+from raftkv.group.replica import Replica
+from raftkv.group.settings import group_settings
+from raftkv.machine.interface import StateMachine
+from raftkv.machine.meter import DISK_SYNC, ELECTION, Meter
+from raftkv.net.event_loop import EventLoop
+from raftkv.net.listeners import Listeners, accept_clients
+from raftkv.net.rate_limit import RateLimit
+from raftkv.raft.state import Role
+from raftkv.runtime import clock as clock
+from raftkv.runtime.backups import BackupWriter
+from raftkv.runtime.bootstrap_log import BootstrapLog
+from raftkv.runtime.certificates import Certificates
+from raftkv.runtime.cluster_setup import SetupRequest, UnassignedMember
+from raftkv.runtime.disk_thread import DiskThread
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, TICK_INTERVAL_MS, Driver
+from raftkv.runtime.effect_runner import EffectRunner
+from raftkv.runtime.job_thread import JobThread
+from raftkv.runtime.joining import addresses_in, ask_to_be_added, blamed_on_settings, check_same_cluster
+from raftkv.runtime.peers.connector import MemberIdentity, Peers
+from raftkv.runtime.peers.links import Links
+from raftkv.runtime.peers.liveness_thread import LivenessThread
+from raftkv.settings import Settings
+from raftkv.storage import disk_space
+from raftkv.storage.applying import Applying, check_log_end, open_applying
+from raftkv.storage.files import HOW_TO_REBUILD, Files
+from raftkv.storage.interface import LogStore, SnapshotStore
+from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
+from raftkv.storage.snapshots import SnapshotFiles
+from raftkv.storage.wal import Wal
+from raftkv.web.console import Console
+from raftkv.web.http_port import HttpPort
+
+HAND_OVER_MS = 1000
+"""How long a leader that stops waits for another member to take over."""
+
+DEATHS_MIN = 3
+"""After this many incarnations in a row that ended at the same log entry, the entry is probably the cause."""
+
+STOP_GRACE_MS = 3000
+"""How long a stopping member waits for the replies to commands that are in flight."""
+
+
+class MemberPlan(msgspec.Struct, frozen=True):
+    """The plan that all incarnations of a member share."""
+
+    settings: Settings
+    identity: MemberIdentity
+    random: Random
+    certificates: Certificates
+    log: Any
+
+    @property
+    def waits(self) -> bool:
+        """Whether the member belongs to no cluster yet."""
+        return not self.identity.cluster_id
+
+    def begun(self, began: origin.ClusterOrigin) -> MemberPlan:
+        """Return the plan of the same member as part of this cluster."""
+        identity = msgspec.structs.replace(
+            self.identity,
+            cluster_id=began.cluster_id,
+            cluster_name=began.name,
+            members=began.members,
+            began_empty=began.began_empty == self.identity.member_id,
+        )
+        return msgspec.structs.replace(self, identity=identity)
+
+
+def open_stores(plan: MemberPlan, machine_name: str) -> tuple[LogStore, SnapshotStore]:
+    """Open the member's log and snapshots. Blocks until the whole log is read. Raises StorageCorrupt, StorageFailed and
+    StateDiffers."""
+    if plan.waits:
+        return MemoryLogStore(), MemorySnapshotStore()
+    settings, log, files = plan.settings, plan.log, Files()
+    data_directory.check_state_not_wrong(files, settings.node.data_dir)
+    data_directory.check_has_log(files, settings.node.data_dir)
+    segment_bytes = _segment_bytes(files, settings)
+    wal = Wal.open(
+        settings.node.data_dir,
+        cluster_id=plan.identity.cluster_id,
+        member_id=plan.identity.member_id,
+        machine=machine_name,
+        fsync=settings.storage.fsync == "always",
+        segment_bytes=segment_bytes,
+        on_event=lambda event, fields: (log.info if event == "wal_segment" else log.warning)(event, **fields),
+    )
+    try:
+        identity = plan.identity
+        began_empty = identity.member_id if identity.began_empty else None
+        began = origin.ClusterOrigin(identity.cluster_id, identity.members, identity.cluster_name, began_empty)
+        origin.store_if_new(files, settings.node.data_dir, began)
+        snapshots = SnapshotFiles(
+            settings.node.data_dir,
+            cluster_id=plan.identity.cluster_id,
+            machine=machine_name,
+            fsync=settings.storage.fsync == "always",
+            log_room_bytes=segment_bytes,
+        )
+    except BaseException:
+        wal.close()
+        raise
+    return wal, snapshots
+
+
+def _segment_bytes(files: Files, settings: Settings) -> int:
+    """Return the size of log segments: the setting, or less on a small disk."""
+    wanted = settings.storage.segment_bytes
+    try:
+        files.make_directory(settings.node.data_dir)
+        return disk_space.segment_bytes_for(disk_space.measure(files, settings.node.data_dir, settings.storage), wanted)
+    except OSError:
+        return wanted  # opening the log tells what is wrong
+
+
+class Incarnation:
+    """Builds and runs the parts of a member.
+
+    The caller makes the `event_loop`, because a member that shares its thread waits in another way
+    (`SharedEventLoop`).
+    """
+
+    def __init__(
+        self, plan: MemberPlan, machine: StateMachine, store: LogStore, snapshots: SnapshotStore, event_loop: EventLoop
+    ) -> None:
+        self._plan = plan
+        self._store = store
+        self._accepting = trio.CancelScope()
+        self.event_loop = event_loop
+        self._reported: defaultdict[str, RateLimit] = defaultdict(RateLimit)
+        """The command at which the machine raised -> how often this is logged."""
+
+        self._skipped = SkippedEntries(Files(), None if plan.waits else plan.settings.node.data_dir)
+        self._applying = self._open_applying(machine)
+        self.replica = Replica(
+            plan.identity.member_id,
+            plan.identity.founders,
+            machine=machine,
+            store=store,
+            snapshots=snapshots,
+            settings=group_settings(plan.settings),
+            random=plan.random,
+            now_ms=clock.now_ms(),
+            cluster_id=plan.identity.cluster_id,
+            report=self._report,
+            applying=self._applying,
+            skipped=self._skipped.terms,
+            meter=Meter(clock.now_ns),
+            read_clock=clock.now_ms,
+        )
+        if self._applying is not None and plan.settings.storage.fsync == "always":
+            check_log_end(self._applying, self.replica.node.log.last_index, plan.settings.node.data_dir)
+        date_ms = clock.wall_ms()
+        self.replica.health.on_date(clock.now_ms(), date_ms)
+        self.replica.consistency.check.tell = self._tell_verdict
+        self.replica.health.tell = self._tell_wrong_clock
+        self._driver = Driver(self.replica, self)
+        self._links = Links(
+            event_loop,
+            on_up=self.replica.on_link_up,
+            on_down=self.replica.on_link_down,
+            on_message=self.replica.on_message,
+            frame_bytes_max=plan.settings.peer.frame_bytes_max,
+            queue_bytes_max=plan.settings.peer.queue_bytes_max,
+            log=plan.log,
+        )
+        self._driver.links = self._links
+        self._driver.liveness = self._liveness = LivenessThread(
+            plan.settings.raft, self._driver.make_liveness, lambda: self._driver.turned_ms
+        )
+        self._driver.disk = DiskThread(
+            store,
+            event_loop,
+            self._links,
+            self.replica.on_synced,
+            partial(self.replica.meter.note_duration, DISK_SYNC),
+            is_awaited=lambda: self.replica.node.role is not Role.FOLLOWER,
+        )
+        self._driver.jobs = JobThread(event_loop, self.replica.snapshots.on_job_done)
+        self.frontend = Frontend(
+            plan.settings,
+            event_loop=event_loop,
+            replica=self.replica,
+            links=self._links,
+            cluster_id=plan.identity.cluster_id,
+            founders=plan.identity.members,
+            commands=commands_of(self.replica, has_cluster=bool(plan.identity.cluster_id)),
+            certificates=plan.certificates,
+            log=plan.log,
+        )
+        self.client_port = ClientPort(self.frontend)
+        if isinstance(store, Wal):
+            self.frontend.shared.use_directory(plan.settings.node.data_dir, self._driver.jobs.submit)
+        self.calls = Calls(self.frontend)
+        self._effects = EffectRunner(
+            self.replica, plan.settings.effects, self.frontend.effects, plan.random, self.calls.wake, plan.log
+        )
+        self._driver.effects = self._effects
+        self._backups: BackupWriter | None = None
+        if plan.settings.backup.directory and not plan.waits:
+            self._backups = BackupWriter(self.frontend, self.frontend.disk_watch, self._skipped.terms)
+        self._peers: Peers | None = None
+        self._leaderless_ns: int | None = clock.now_ns()
+        """Since when this member knows no leader. None: it knows one."""
+
+        self._bootstrap_log = BootstrapLog(self.replica.node, plan.settings, plan.identity.began_empty, plan.log)
+        self._must_end = trio.Event()
+        self.role_changed = trio.Event()
+        """Set, and replaced by a new event, when role, term or leader have changed."""
+
+    def _open_applying(self, machine: StateMachine) -> Applying | None:
+        """Return the file in which the replica notes the entry that it applies. If the last incarnations ended at the
+        same entry, log its index: when the system kills the process for its memory use, nobody else can tell which
+        entry was the cause."""
+        log, data_dir = self._plan.log, self._plan.settings.node.data_dir
+        if self._plan.waits:
+            return None
+        try:
+            applying, deaths = open_applying(Files(), data_dir)
+        except OSError as error:
+            log.warning("applying_not_noted", data_dir=data_dir, reason=str(error))
+            return None
+        if deaths.count >= DEATHS_MIN and self._skipped.terms.get(deaths.index) != deaths.term:
+            log.error(
+                "dies_at_entry",
+                index=deaths.index,
+                term=deaths.term,
+                lives=deaths.count,
+                commands=describe_entry_at(self._store, deaths.index, machine),
+                reason="the last lives of this member ended while it applied this entry, which is probably the cause",
+                to_do=how_to_skip(deaths.index),
+            )
+        return applying
+
+    async def run(self, ports: Listeners) -> None:
+        """Serve until cancelled. A member without a cluster serves until it knows which cluster it belongs to: see
+        `decided`."""
+        plan = self._plan
+        plan.log.info(
+            "waiting" if plan.waits else "serving",
+            clients=plan.settings.client.address,
+            peers=plan.settings.peer.address,
+            data_dir=plan.settings.node.data_dir,
+            cluster_id=plan.identity.cluster_id,
+            log_last_index=self.replica.node.log.last_index,
+            compiled=compiled.STATUS,
+        )
+        self.replica.apply()  # the first entries have the history, which this member must know before it meets others
+        machine = self.replica.machine
+        identity = msgspec.structs.replace(
+            plan.identity, machine_version=machine.version, machine=machine.same_everywhere()
+        )
+        self._peers = peers = Peers(
+            plan.settings,
+            identity,
+            self.replica.node,
+            self._links,
+            self._liveness,
+            self._skipped,
+            lambda: self.replica.system_machine.history,
+            plan.certificates,
+            plan.random,
+            plan.log,
+        )
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.event_loop.run, self._driver)
+            nursery.start_soon(peers.run, ports.peers())
+            nursery.start_soon(
+                accept_clients, ports.clients(), self.client_port.accept, self._accepting, clock.now_ms, plan.log
+            )
+            nursery.start_soon(self._effects.run)
+            if listeners := ports.http():
+                console = Console(self.frontend, self.client_port.accept_from_inside)
+                nursery.start_soon(HttpPort(self.frontend, console).run, listeners)
+            if isinstance(self._store, Wal):
+                nursery.start_soon(self.frontend.disk_watch.run, self._driver.disk)
+                nursery.start_soon(
+                    self.frontend.scrub.run, plan.settings.storage, plan.settings.node.data_dir, self._store, plan.log
+                )
+            if self._backups is not None:
+                nursery.start_soon(self._backups.run)
+            if self._wants_to_be_added():
+                self.frontend.is_joining = True
+                nursery.start_soon(self._ask_to_be_added)
+            elif plan.settings.cluster.join and self.replica.node.members == {plan.identity.member_id}:
+                nursery.start_soon(self._check_cluster)
+            nursery.start_soon(self._end_when_needed)
+            await self.frontend.cluster_setup.run()
+            nursery.cancel_scope.cancel()
+
+    @property
+    def decided(self) -> tuple[SetupRequest, origin.ClusterOrigin] | None:
+        """Which command has told a waiting member its cluster, and which cluster this is."""
+        cluster_setup = self.frontend.cluster_setup
+        return cluster_setup.decided if isinstance(cluster_setup, UnassignedMember) else None
+
+    def _wants_to_be_added(self) -> bool:
+        """Whether this member is new in the cluster, or was joining or rebuilt when it ended last time. Other learners
+        ask for nothing, because an operator may have taken their vote away."""
+        settings, own_id = self._plan.settings, self._plan.identity.member_id
+        is_new = bool(settings.cluster.join) and own_id not in self.replica.node.membership.members
+        return is_new or bool(data_directory.members_to_join(Files(), settings.node.data_dir))
+
+    async def _ask_to_be_added(self) -> None:
+        plan, settings = self._plan, self._plan.settings
+        addresses, machine = addresses_in(settings.cluster.join), self.replica.machine.name
+        with blamed_on_settings(settings):
+            await ask_to_be_added(settings, addresses, plan.identity.cluster_id, machine, plan.log)
+        self.frontend.is_joining = False
+        await trio.to_thread.run_sync(data_directory.end_joining, Files(), settings.node.data_dir)
+
+    async def _check_cluster(self) -> None:
+        """This member is alone, although its settings name other members."""
+        settings = self._plan.settings
+        with blamed_on_settings(settings):
+            await check_same_cluster(settings, addresses_in(settings.cluster.join), self._plan.identity.cluster_id)
+
+    async def drain(self) -> None:
+        """Accept no new clients, hand over the leadership, and wait up to STOP_GRACE_MS for the replies that are in
+        flight."""
+        self.frontend.is_stopping = True
+        self._accepting.cancel()
+        await self._hand_over()
+        with trio.move_on_after(STOP_GRACE_MS / 1000):
+            while self._is_busy:  # noqa: ASYNC110 (bounded)
+                await trio.sleep(TICK_INTERVAL_MS / 1000)
+        if self._backups is not None:
+            await self._backups.finish()
+
+    async def _hand_over(self) -> None:
+        """Let another voter take over, so that nobody has to wait for an election timeout. Gives up after a while."""
+        node = self.replica.node
+        if not node.leads_and_is_ready:
+            return
+        with contextlib.suppress(NotVoter):
+            node.transfer_leadership()
+            self.calls.wake()
+            with trio.move_on_after(HAND_OVER_MS / 1000):
+                while node.role is Role.LEADER:  # noqa: ASYNC110 (bounded)
+                    await trio.sleep(TICK_INTERVAL_MS / 1000)
+
+    @property
+    def _is_busy(self) -> bool:
+        return self.calls.waiting > 0 or any(client.busy for client in self.frontend.clients.values())
+
+    def _differs(self, difference: StateDifference) -> str:
+        return (
+            f"the state of member {self._plan.identity.member_id} at entry {difference.index} differs from that of a"
+            f" majority ({difference.own.hex()[:16]} here, {difference.majority.hex()[:16]} there), so its data must"
+            f" not be used. What to do: {HOW_TO_REBUILD}. If it happens again, test the memory of this computer, and"
+            " look in the logs for machine_raised. Check your own state machine with"
+            " python -m raftkv.testing.conformance"
+        )
+
+    def _is_old_copy(self, leader_id: int) -> str:
+        return (
+            f"by the log in {self._plan.settings.node.data_dir}, nobody can lead without the vote of this member. But"
+            f" member {leader_id} leads. So the directory is an old copy. What to do: {HOW_TO_REBUILD}. But if you have"
+            " just recovered this member (raftkv recover), stop all others, and delete the file QUARANTINE"
+        )
+
+    def _quarantine(self, reason: str) -> StateDiffers:
+        """Prevent this member from starting again with its data. Returns the exception that ends it."""
+        data_dir = self._plan.settings.node.data_dir
+        try:
+            data_directory.mark_state_wrong(Files(), data_dir, reason)
+        except OSError as error:
+            self._plan.log.warning("not_quarantined", data_dir=data_dir, reason=str(error))
+        return StateDiffers(reason)
+
+    def _report(self, what: str, error: Exception) -> None:
+        """Log an exception of the machine that does not stop the member. A client can cause the same exception again
+        and again, so the log gets one line in ten seconds. The next line says how many were left out."""
+        if count := self._reported[what].count(clock.now_ms()):
+            machine = type(self.replica.machine).__name__
+            self._plan.log.error("machine_raised", asked=what, machine=machine, left_out=count - 1, exc_info=error)
+
+    def _tell_verdict(self, verdict: ConsistencyVerdict) -> None:
+        log = self._plan.log
+        digests = {member: (digest or b"").hex()[:16] for member, digest in verdict.digests.items()}
+        if verdict.differing:
+            log.error("state_differs", index=verdict.index, members=verdict.differing, digests=digests)
+        else:
+            log.info("state_verified", index=verdict.index, digests=digests)
+
+    def _tell_wrong_clock(self, wrong: WrongClock) -> None:
+        if wrong.successor is not None:
+            hint = "this member hands over leadership, because its clock is wrong"
+        elif wrong.offset_ms is None:
+            hint = "the clocks of the two members differ; see which one is wrong, and set it right"
+        else:
+            hint = "the clock of this member is wrong: set it right (with NTP)"
+        self._plan.log.warning("clock_wrong", hint=hint, **msgspec.structs.asdict(wrong))
+
+    def close(self, reason: str) -> None:
+        """Finish the work with the disk, and close what this incarnation has opened. The machine gets the `reason`."""
+        try:
+            self.replica.machine.terminate(reason)
+        except Exception as error:
+            self._report("terminate", error)
+        self._driver.jobs.stop()
+        self._driver.disk.stop()
+        self.replica.effects.release_all()
+        self.replica.snapshots.sender.close()
+        self.event_loop.send_all()
+        for client in list(self.frontend.clients.values()):
+            client.close("stopping")
+        self.client_port.close()
+        if self.frontend.audit is not None:
+            self.frontend.audit.close()
+        self._links.close()
+        self._liveness.stop()
+        self.calls.close()
+        self.event_loop.close()
+        if self._applying is not None:
+            self._applying.close()
+        self._store.close()
+
+    # ---- calls of the driver
+
+    @property
+    def pause_ms(self) -> int:
+        """How long the next tick may wait: a moment while a part is awake, or until a waiting client's time limit."""
+        frontend = self.frontend
+        if frontend.awake:
+            return TICK_INTERVAL_MS
+        if not frontend.waiting.deadlines:
+            return IDLE_TICK_INTERVAL_MS
+        return max(TICK_INTERVAL_MS, min(IDLE_TICK_INTERVAL_MS, frontend.waiting.deadlines[0][0] - frontend.now_ms()))
+
+    def on_tick(self) -> None:
+        self.frontend.on_tick()
+        if self._peers is not None:
+            self._peers.on_tick()
+        self._bootstrap_log.on_tick()
+        node = self.replica.node
+        if (
+            node.is_removed
+            or node.unelected_leader is not None
+            or self.replica.consistency.majority.difference is not None
+        ):
+            self._must_end.set()
+
+    def on_event(self, event: Event) -> None:
+        if isinstance(event, RoleChanged):
+            # After an incident, people look for these lines first.
+            self._plan.log.info(
+                "role", role=event.role, term=event.term, leader=event.leader_id, commit=self.replica.node.log.commit
+            )
+            self._bootstrap_log.on_role()
+            if event.leader_id is not None and self._leaderless_ns is not None:
+                self.replica.meter.note(ELECTION, self._leaderless_ns)
+                self._leaderless_ns = None
+            elif event.leader_id is None and self._leaderless_ns is None:
+                self._leaderless_ns = clock.now_ns()
+            self.role_changed.set()
+            self.role_changed = trio.Event()
+        elif isinstance(event, MembersChanged) and self._peers is not None:
+            self._peers.on_members_changed()
+        self.frontend.on_event(event)
+
+    async def _end_when_needed(self) -> None:
+        """End this incarnation when the member was removed, or when its data must not be used."""
+        await self._must_end.wait()
+        if self.replica.consistency.majority.difference is not None:
+            raise self._quarantine(self._differs(self.replica.consistency.majority.difference))
+        if self.replica.node.unelected_leader is not None:
+            raise self._quarantine(self._is_old_copy(self.replica.node.unelected_leader))
+        await self.drain()  # a client that asked this very member for its removal should hear that it is done
+        raise Removed(self._plan.identity.member_id, self._plan.identity.cluster_id)

@@ -1,0 +1,325 @@
+"""Clients that wait for a key: time limits, CLIENT UNBLOCK, closed connections, and pipelined commands after the
+waiting one.
+
+tests/redis_machine/test_waiting.py compares with a redis-server which client is served, and what it gets.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable
+
+import pytest
+
+from raftkv.commands.replies import OK, Error, NullArray, Simple
+from raftkv.frontend.parts.waiting import clients as waiting_clients
+from raftkv.group.events import ClientServed, WaitLost
+from raftkv.group.request import OUTCOME_UNKNOWN
+from tests.support.cluster import Client, Cluster
+
+NULL = NullArray()
+Make = Callable[..., Cluster]
+
+
+@pytest.fixture(params=[1, 2], ids=["leader", "follower"])
+def cluster(make_cluster: Make, request: pytest.FixtureRequest) -> Cluster:
+    """Three members. Clients talk to the leader, or to a follower."""
+    return make_cluster(voters=3, at=request.param, newest=True)
+
+
+def begin(client: Client, line: str) -> None:
+    """Send a command that has to wait."""
+    client.send(line.encode().split())
+    assert client.is_silent
+
+
+def test_an_element_that_is_there_is_taken_at_once(cluster: Cluster) -> None:
+    client = cluster.connect()
+    client.ask("RPUSH q a b c d")
+    assert client.ask("BLPOP none q 0") == [b"q", b"a"]
+    assert client.ask("BLMOVE q other RIGHT LEFT 0") == b"d"
+    assert client.ask("BLMPOP 0 1 q LEFT COUNT 5") == [b"q", [b"b", b"c"]]
+
+
+def test_a_push_serves_the_client_that_has_waited_longest(cluster: Cluster) -> None:
+    first, second, other = cluster.connect(), cluster.connect(), cluster.connect()
+    begin(first, "BLPOP q 0")
+    begin(second, "BRPOP q 0")
+    assert other.ask("RPUSH q a") == 1
+    assert first.receive() == [b"q", b"a"]
+    assert second.is_silent
+    assert other.ask("RPUSH q b c") == 2
+    assert second.receive() == [b"q", b"c"]
+    assert other.ask("LRANGE q 0 -1") == [b"b"]
+
+
+def test_without_an_element_the_reply_is_null_after_the_time_limit(cluster: Cluster) -> None:
+    client, resp3 = cluster.connect(), cluster.connect(resp3=True)
+    begin(client, "BLPOP q 0.5")
+    begin(resp3, "BLMOVE q other LEFT LEFT 0.5")
+    cluster.advance(450)
+    assert client.is_silent
+    cluster.advance(100)
+    assert client.receive() == NULL
+    assert resp3.receive() is None
+    assert client.ask("RPUSH q a") == 1, "nobody waits any longer"
+
+
+def test_the_leader_has_time_to_look_at_the_key(cluster: Cluster) -> None:
+    """Even a client with the shortest time limit gets an element that is there."""
+    client = cluster.connect()
+    begin(client, "BLPOP q 0.001")
+    cluster.advance(10)
+    assert client.is_silent
+    cluster.advance(30)
+    assert client.receive() == NULL
+
+
+def test_a_client_may_wait_without_a_time_limit(cluster: Cluster) -> None:
+    client = cluster.connect()
+    begin(client, "BLPOP q 0")
+    cluster.advance(60_000, step_ms=500)
+    assert client.is_silent
+    cluster.connect().ask("RPUSH q a")
+    assert client.receive() == [b"q", b"a"]
+
+
+def test_later_commands_of_the_pipeline_wait_too(cluster: Cluster) -> None:
+    client, other = cluster.connect(), cluster.connect()
+    client.send([b"SET", b"a", b"1"], [b"BLPOP", b"q", b"0"], [b"INCR", b"a"], [b"BLPOP", b"q", b"0"], [b"PING"])
+    assert client.receive() == OK
+    assert client.is_silent
+    assert other.ask("GET a") == b"1"
+    other.ask("RPUSH q x")
+    assert [client.receive(), client.receive()] == [[b"q", b"x"], 2]
+    assert client.is_silent
+    other.ask("RPUSH q y")
+    assert [client.receive(), client.receive()] == [[b"q", b"y"], Simple("PONG")]
+
+
+def test_a_key_of_the_wrong_type_is_an_error_only_before_the_client_waits(make_cluster: Make) -> None:
+    cluster = make_cluster(newest=True)
+    client, other = cluster.connect(), cluster.connect()
+    other.ask("SET q text")
+    assert client.ask("BLPOP none q 0") == Error("WRONGTYPE Operation against a key holding the wrong kind of value")
+    other.ask("DEL q")
+    begin(client, "BLPOP none q 0")
+    other.ask("SET q text")
+    assert client.is_silent
+    other.pipeline("DEL q", "RPUSH q a")
+    assert client.receive() == [b"q", b"a"]
+
+
+def test_inside_a_transaction_nothing_waits(cluster: Cluster) -> None:
+    client = cluster.connect()
+    assert client.pipeline("MULTI", "BLPOP q 0", "BLMOVE q r LEFT LEFT 0", "RPUSH q a", "BLPOP q 0", "EXEC")[-1] == [
+        NULL,
+        None,
+        1,
+        [b"q", b"a"],
+    ]
+
+
+# CLIENT UNBLOCK, CLIENT LIST, INFO
+
+
+def test_another_client_can_end_the_waiting(cluster: Cluster) -> None:
+    client, other = cluster.connect(), cluster.connect()
+    number = client.ask("CLIENT ID")
+    assert other.ask(f"CLIENT UNBLOCK {number}") == 0
+    begin(client, "BLPOP q 0")
+    assert other.ask(f"CLIENT UNBLOCK {number}") == 1
+    assert client.receive() == NULL
+    begin(client, "BLPOP q 0")
+    assert other.ask(f"CLIENT UNBLOCK {number} error") == 1
+    assert client.receive() == Error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
+    begin(client, "BLPOP q 0")
+    assert other.pipeline("MULTI", f"CLIENT UNBLOCK {number}", "EXEC")[-1] == [1]
+    assert client.receive() == NULL
+
+
+def test_a_client_that_only_reads_can_be_unblocked(make_cluster: Make) -> None:
+    cluster = make_cluster(newest=True)
+    client, other = cluster.connect(), cluster.connect()
+    begin(client, "XREAD BLOCK 0 STREAMS s $")
+    assert other.pipeline(f"CLIENT UNBLOCK {client.connection.id}", "PING") == [1, Simple("PONG")]
+    assert client.receive() == NULL
+
+
+def test_wait_can_be_ended_too(make_cluster: Make) -> None:
+    cluster = make_cluster(newest=True)
+    client, other = cluster.connect(), cluster.connect()
+    number = client.ask("CLIENT ID")
+    begin(client, "WAIT 5 0")
+    assert other.ask(f"CLIENT UNBLOCK {number}") == 1
+    assert client.receive() == 0
+
+
+def test_blocked_clients_are_shown(cluster: Cluster) -> None:
+    client, other = cluster.connect(), cluster.connect()
+    begin(client, "BLPOP q 0")
+    assert b"blocked_clients:1\r\n" in other.ask("INFO clients")
+    assert b" flags=b " in other.ask(f"CLIENT LIST ID {client.connection.id}")
+    other.ask("RPUSH q a")
+    client.receive()
+    assert b"blocked_clients:0\r\n" in other.ask("INFO clients")
+
+
+# Clients that are gone
+
+
+def test_a_closed_client_gets_no_element(cluster: Cluster) -> None:
+    client, other = cluster.connect(), cluster.connect()
+    begin(client, "BLPOP q 0")
+    client.close()
+    cluster.run()
+    assert client.connection.closed
+    assert other.ask("RPUSH q a") == 1
+    assert other.ask("LRANGE q 0 -1") == [b"a"]
+
+
+@pytest.mark.parametrize("before", [[], [[b"SET", b"a", b"1"]]], ids=["alone", "behind a write"])
+def test_a_waiting_client_that_stops_sending_is_closed(cluster: Cluster, before: list[list[bytes]]) -> None:
+    client = cluster.connect()
+    client.post(*before, [b"BLPOP", b"q", b"0"])
+    client._socket.shutdown(socket.SHUT_WR)
+    cluster.run()
+    assert [client.receive() for _ in before] == [OK] * len(before)
+    assert client.is_closed
+
+
+@pytest.mark.parametrize(
+    ("blocking", "push", "look", "left"),
+    [
+        ("BLPOP q 0", "RPUSH q a b c", "LRANGE q 0 -1", [b"a", b"b", b"c"]),
+        ("BRPOP q 0", "RPUSH q a b c", "LRANGE q 0 -1", [b"a", b"b", b"c"]),
+        ("BLMPOP 0 1 q LEFT COUNT 2", "RPUSH q a b c", "LRANGE q 0 -1", [b"a", b"b", b"c"]),
+        ("BLMPOP 0 1 q RIGHT COUNT 2", "RPUSH q a b c", "LRANGE q 0 -1", [b"a", b"b", b"c"]),
+        ("BZPOPMIN q 0", "ZADD q 1.5 a 2 b", "ZRANGE q 0 -1 WITHSCORES", [b"a", b"1.5", b"b", b"2"]),
+        ("BZMPOP 0 1 q MAX COUNT 2", "ZADD q 1.5 a inf b", "ZRANGE q 0 -1 WITHSCORES", [b"a", b"1.5", b"b", b"inf"]),
+        ("BLMOVE q r LEFT LEFT 0", "RPUSH q a", "LRANGE r 0 -1", [b"a"]),
+    ],
+)
+def test_elements_for_a_client_that_has_gone_are_put_back(
+    cluster: Cluster, blocking: str, push: str, look: str, left: list[bytes]
+) -> None:
+    client, other = cluster.connect(), cluster.connect()
+    begin(client, blocking)
+    other.post(push.encode().split())
+    cluster.step()  # the entry that serves this client is not committed yet
+    client.connection.close("test")
+    cluster.run()
+    other.receive()
+    assert other.ask(look) == left
+
+
+# Members
+
+
+def test_clients_go_on_waiting_when_the_leader_changes(make_cluster: Make) -> None:
+    cluster = make_cluster(voters=3, at=2, newest=True)
+    client, other = cluster.connect(), cluster.connect()
+    begin(client, "BLPOP q 0")
+    cluster.replicas[1].node.transfer_leadership(3)
+    cluster.run()
+    cluster.advance(1000)
+    assert cluster.replicas[3].leads
+    other.ask("RPUSH q a")
+    assert client.receive() == [b"q", b"a"]
+
+
+def test_a_member_that_stops_closes_waiting_clients(cluster: Cluster) -> None:
+    client = cluster.connect()
+    begin(client, "BLPOP q 0")
+    cluster.frontend.is_stopping = True
+    cluster.advance(100)
+    assert client.is_closed
+
+
+def test_old_members_know_no_blocking_commands(make_cluster: Make) -> None:
+    cluster = make_cluster(voters=3)
+    reply = cluster.connect().ask("BLPOP q 0")
+    assert isinstance(reply, Error)
+    assert "version" in reply.text
+
+
+def test_a_follower_that_redirects_clients_does_not_let_them_wait(make_cluster: Make) -> None:
+    cluster = make_cluster(voters=3, at=2, newest=True, client_routing="redirect")
+    assert cluster.connect().ask("BLPOP q 0").text.startswith("MOVED ")
+
+
+def test_a_full_memory_refuses_only_commands_that_store(make_cluster: Make) -> None:
+    cluster = make_cluster(newest=True)
+    client = cluster.connect()
+    cluster.replicas[1].admission.memory_is_full = True
+    assert client.ask("BLMOVE q r LEFT LEFT 0").text.startswith("OOM ")
+    begin(client, "BLPOP q 0")
+
+
+def test_a_numbered_command_gets_the_same_element_again(cluster: Cluster) -> None:
+    client, other = cluster.connect(), cluster.connect()
+    session = client.ask("RAFT.SESSION OPEN")
+    begin(client, f"RAFT.ONCE {session} 1 BLPOP q 0")
+    assert other.ask("RPUSH q a b") == 2
+    assert client.receive() == [b"q", b"a"]
+    assert other.ask(f"RAFT.ONCE {session} 1 BLPOP q 0") == [b"q", b"a"], "the first client may have lost the reply"
+    assert other.ask(f"RAFT.ONCE {session} 2 BLPOP q 0") == [b"q", b"b"]
+
+
+def test_a_numbered_command_whose_client_is_gone_keeps_its_element(cluster: Cluster) -> None:
+    client, other = cluster.connect(), cluster.connect()
+    session = other.ask("RAFT.SESSION OPEN")
+    begin(client, f"RAFT.ONCE {session} 1 BLPOP q 0")
+    other.post([b"RPUSH", b"q", b"a"])
+    client.connection.close("test")
+    cluster.run()
+    assert other.receive() == 1
+    assert other.ask(f"RAFT.ONCE {session} 1 BLPOP q 0") == [b"q", b"a"]
+
+
+def test_a_numbered_command_uses_up_its_number_only_when_it_gets_something(cluster: Cluster) -> None:
+    client = cluster.connect()
+    session = client.ask("RAFT.SESSION OPEN")
+    begin(client, f"RAFT.ONCE {session} 1 BLPOP q 0.5")
+    cluster.advance(600)
+    assert client.receive() == NULL
+    client.ask("RPUSH q a")
+    assert client.ask(f"RAFT.ONCE {session} 1 BLPOP q 0.5") == [b"q", b"a"]
+    assert client.ask(f"RAFT.ONCE {session} 2 BLPOP q x") == Error("ERR timeout is not a float or out of range")
+
+
+def test_when_the_leader_is_lost_waiting_clients_can_be_disconnected(make_cluster: Make) -> None:
+    """`client.failover_reply` chooses between an error reply and a closed connection."""
+    cluster = make_cluster(newest=True)
+    told, cut_off = cluster.connect(), cluster.connect()
+    begin(told, "BLPOP q 0")
+    lose(cluster, told)
+    assert told.receive() == OUTCOME_UNKNOWN
+    assert told.ask("CONFIG SET client-failover-reply disconnect") == OK
+    begin(cut_off, "BLPOP q 0")
+    lose(cluster, cut_off)
+    assert cut_off.is_closed
+
+
+def test_a_member_keeps_few_long_commands_of_lost_clients(make_cluster: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It keeps them to put back an element, if it turns out that such a client was served."""
+    monkeypatch.setattr(waiting_clients, "LOST_BYTES_MAX", 25_000)
+    cluster = make_cluster(newest=True)
+    tickets = []
+    for _ in range(5):
+        client = cluster.connect()
+        begin(client, f"BLPOP {'q' * 10_000} 0")
+        assert client.connection.waiting is not None
+        tickets.append(client.connection.waiting.ticket)
+        lose(cluster, client)
+    kept = cluster.frontend.waiting._lost
+    assert list(kept) == tickets[-2:]
+    cluster.frontend.on_event(ClientServed(tickets[-1], [b"q", b"a"]))
+    assert list(kept) == tickets[-2:-1]
+
+
+def lose(cluster: Cluster, client: Client) -> None:
+    """Tell the member that nobody knows whether the client was served."""
+    assert client.connection.waiting is not None
+    cluster.frontend.on_event(WaitLost(client.connection.waiting.ticket, OUTCOME_UNKNOWN))
+    cluster.run()

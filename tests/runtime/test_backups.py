@@ -1,0 +1,135 @@
+"""A member whose archive is on a disk that hangs or is full."""
+
+import errno
+import threading
+
+import pytest
+
+import raftkv
+from raftkv.cli.archive import machine_maker, state_at
+from raftkv.datadir.skipped_entries import SkippedEntries, SkippedEntry
+from raftkv.errors import StorageCorrupt
+from raftkv.group.parts import backups as part
+from raftkv.runtime import backups
+from raftkv.storage.files import Files
+from tests.support.waiting import let_run_until
+
+
+class Disk(Files):
+    def __init__(self):
+        self.is_full, self.created = False, []
+        self.answers = threading.Event()
+        self.answers.set()
+
+    def create(self, path):
+        self.created.append(path)
+        return super().create(path)
+
+    def pwritev(self, fd, buffers, offset):
+        self.answers.wait()
+        if self.is_full:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        super().pwritev(fd, buffers, offset)
+
+
+@pytest.fixture
+def disk(monkeypatch):
+    made = Disk()
+    monkeypatch.setattr(backups, "Files", lambda: made)
+    for name, value in (("SLOW_S", 0.5), ("RETRY_S", 0.05), ("LOOK_S", 0.02)):
+        monkeypatch.setattr(backups, name, value)
+    monkeypatch.setattr(part, "INTERVAL_MS", 0)
+    yield made
+    made.answers.set()
+
+
+def member(tmp_path, **more):
+    settings = {
+        "backup.directory": str(tmp_path / "archive"),
+        "backup.log_every": "10ms",
+        "storage.fsync": "off",
+        "storage.segment_bytes": 65536,
+        "storage.log_cache_bytes_max": 0,
+        "snapshot.log_bytes_max": 1024,
+    }
+    return raftkv.open_server("redis", data=str(tmp_path / "data"), settings=settings | more)
+
+
+async def until(server, what, is_reached):
+    await let_run_until(what, lambda: is_reached(server._supervisor.member.replica.status()))
+
+
+async def archived(server):
+    await until(server, "the archive has all", lambda status: status.backups.index >= status.commit > 1)
+
+
+def value_at(tmp_path, moment=""):
+    return (
+        state_at(tmp_path / "archive", moment, "", machine_maker("", None)).machine.keyspace.databases[0].values[b"n"]
+    )
+
+
+async def test_a_disk_that_hangs_stops_neither_clients_nor_the_end_of_the_member(tmp_path, disk):
+    async with member(tmp_path) as server:
+        await archived(server)
+        disk.answers.clear()
+        await server.write("INCR", "n")
+        await until(server, "the member says so", lambda status: "is slow, or hangs" in status.backups.problem)
+        assert await server.write("INCR", "n") == 2
+
+
+async def test_a_busy_member_replaces_a_backup_that_somebody_has_removed(tmp_path, disk):
+    async with member(tmp_path) as server:
+        await archived(server)
+        disk.answers.clear()
+        await server.write("INCR", "n")
+        await let_run_until("a file is being written", lambda: any(tmp_path.glob("archive/*/*.tmp")))
+        next(tmp_path.glob("archive/*/*.backup")).unlink()
+        disk.created.clear()
+        await server.write("INCR", "n")  # so there is more to write
+        disk.answers.set()
+        await archived(server)
+    assert disk.created[0].endswith(".backup.tmp")
+    assert value_at(tmp_path) == b"2"
+
+
+async def test_an_entry_that_is_skipped_after_it_was_archived_is_not_restored(tmp_path, disk):
+    async with member(tmp_path, **{"snapshot.log_bytes_max": 1 << 20}) as server:
+        await archived(server)
+        await server.write("INCR", "n")
+        await server.write("INCRBY", "n", 100)
+        status = server._supervisor.member.replica.status()
+        await archived(server)
+    SkippedEntries(Files(), str(tmp_path / "data")).add(SkippedEntry(status.commit, status.term))
+    async with member(tmp_path) as server:
+        assert await server.write("INCR", "n") == 2
+        await let_run_until("there is a second backup", lambda: len([*tmp_path.glob("archive/*/*.backup")]) == 2)
+        await archived(server)
+    assert value_at(tmp_path) == b"2"
+
+
+@pytest.mark.parametrize("is_too_long", [False, True])
+async def test_a_full_disk_leaves_a_gap_only_if_it_lasts_too_long(tmp_path, disk, monkeypatch, is_too_long):
+    if is_too_long:
+        monkeypatch.setattr(part, "KEPT_BYTES_MIN", 0)
+        monkeypatch.setattr(part, "MARK_BYTES", 1)
+    async with member(tmp_path) as server:
+        await server.write("INCR", "n")
+        await archived(server)
+        disk.is_full = True
+        await server.write("INCR", "n")
+        second = server._supervisor.member.replica.applied
+        await until(server, "the member says so", lambda status: "No space left" in status.backups.problem)
+        for _ in range(48):
+            await server.write("INCR", "n")
+        await until(server, "there is a snapshot", lambda status: status.snapshot > second + 20)
+        await until(server, "entries go, or stay", lambda status: (status.first > second) == is_too_long)
+        disk.is_full = False
+        await archived(server)
+    assert not list(tmp_path.glob("archive/*/*.tmp"))
+    assert value_at(tmp_path) == b"50"
+    if is_too_long:
+        with pytest.raises(StorageCorrupt, match=f"lacks the entries {second} to .* goes on at"):
+            value_at(tmp_path, str(second))
+    else:
+        assert value_at(tmp_path, str(second)) == b"2"

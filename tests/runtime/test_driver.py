@@ -1,0 +1,96 @@
+"""The driver: in which order it executes what a replica asks for."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from raftkv.group.replica import Turn
+from raftkv.raft.state import Role
+from raftkv.runtime.driver import Driver
+from raftkv.storage.interface import Write
+
+
+class WritingReplica:
+    """Stands for a replica that always has something to write and committed entries to apply."""
+
+    needs_turn = can_answer = True
+    next_tick_ms = 1 << 62
+    group = SimpleNamespace(events=())
+    node = SimpleNamespace(awaits_heartbeat_replies=False)
+    effects = SimpleNamespace(has_input=False)
+
+    def __init__(self, done: list[str], *, answers_writes: bool) -> None:
+        self.done = done
+        self.answers_writes = answers_writes
+
+    def turn(self) -> Turn:
+        self.needs_turn = False
+        return Turn(1, Write(None, [], None), [], [], [])
+
+    def apply(self) -> bool:
+        self.done.append("apply")
+        self.can_answer = False
+        return False
+
+    def on_quiet(self) -> None: ...
+
+
+def driver_of(replica: Any, done: list[str]) -> Driver:
+    owner: Any = SimpleNamespace(pause_ms=1 << 62)
+    driver = Driver(replica, owner)
+    disk: Any = SimpleNamespace(submit=lambda *_: done.append("write"), done=0, told=0)
+    driver.disk = disk
+    return driver
+
+
+def test_a_leader_applies_while_its_disk_writes() -> None:
+    done: list[str] = []
+    driver_of(WritingReplica(done, answers_writes=True), done).turn()
+    assert done == ["write", "apply"]
+
+
+@pytest.mark.parametrize("quiet", [False, True])
+def test_a_follower_applies_one_turn_later(quiet: bool) -> None:
+    """The next turn comes when the disk is done, or when nothing has arrived for a moment: the disk may be full."""
+    done: list[str] = []
+    replica = WritingReplica(done, answers_writes=False)
+    driver = driver_of(replica, done)
+    driver.turn()
+    assert done == ["write"]
+    assert driver.somebody_waits
+    driver.turn(quiet)
+    assert done == ["write", "apply"]
+    assert not driver.somebody_waits
+
+
+def test_a_follower_that_always_gets_new_entries_still_applies() -> None:
+    done: list[str] = []
+    replica = WritingReplica(done, answers_writes=False)
+    driver = driver_of(replica, done)
+    for _ in range(4):
+        replica.needs_turn = replica.can_answer = True
+        driver.turn()
+    assert done == ["write", "write", "apply", "write", "write", "apply"]
+
+
+def test_the_link_to_an_unreachable_machine_is_closed() -> None:
+    """Its process may have started again meanwhile, on another machine. That one has a new link."""
+    replica: Any = WritingReplica([], answers_writes=True)
+    replica.on_clock = replica.on_tick = lambda now: None
+    replica.node.role = Role.LEADER
+    driver = driver_of(replica, [])
+    closed: list[int] = []
+    links: Any = {
+        peer: SimpleNamespace(instance=10 * peer, close=lambda reason, peer=peer: closed.append(peer))
+        for peer in (2, 3)
+    }
+    liveness: Any = SimpleNamespace(
+        heard=(), beat=lambda now: None, take_unreachable=lambda: [(2, 20), (3, 29), (4, 40)]
+    )
+    driver.links, driver.liveness = links, liveness
+    driver._owner_ticked_ms = 1 << 62
+    driver._tick()
+    assert closed == [2]

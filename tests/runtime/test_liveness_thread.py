@@ -1,0 +1,47 @@
+"""What the connections for liveness heartbeats tell about another machine."""
+
+from __future__ import annotations
+
+import ctypes
+import socket
+import struct
+from itertools import count
+
+from raftkv.net.listeners import TCP_USER_TIMEOUT
+from raftkv.runtime.peers.liveness_thread import LivenessThread
+from raftkv.settings import RaftSection
+from raftkv.wire.peer import LivenessHeartbeat
+from tests.support.waiting import wait_until
+
+SO_ATTACH_FILTER = 26
+
+
+def make_deaf(sock: socket.socket) -> None:
+    """Let the kernel drop all that arrives for this socket, without an answer, as if its machine had no power."""
+    drop_all = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
+    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HxxxxxxP", 1, ctypes.addressof(drop_all)))
+
+
+def test_only_a_machine_that_does_not_answer_is_unreachable() -> None:
+    """Member 2 loses its machine, and the process of member 3 ends."""
+    liveness = LivenessThread(RaftSection(), lambda: LivenessHeartbeat(7, True), lambda: 0)
+    far = {}
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        for member in (2, 3):
+            near = socket.create_connection(listening.getsockname())
+            near.setblocking(False)
+            near.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, 100)
+            far[member], _ = listening.accept()
+            liveness.add(member, 10 * member, near)
+    make_deaf(far[2])
+    far[3].close()
+    times_ms = count(0, 1000)
+
+    def unreachable() -> list[tuple[int, int]]:
+        liveness.beat(next(times_ms))
+        return liveness.take_unreachable()
+
+    assert wait_until("a machine is unreachable", unreachable) == [(2, 20)]
+    assert not liveness.has(3)
+    liveness.stop()
+    far[2].close()

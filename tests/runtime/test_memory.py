@@ -1,0 +1,126 @@
+"""maxmemory: what may grow is refused before it is logged, and allowed again once there is room."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from raftkv.commands.replies import OK, Error
+from raftkv.runtime.memory import MemoryGauge, available_bytes
+from tests.support.cluster import Client, Cluster
+
+OOM = Error("OOM command not allowed when used memory > 'maxmemory'.")
+
+
+def test_writes_that_may_grow_are_refused_and_not_logged(cluster: Cluster, client: Client) -> None:
+    assert client.pipeline("SET a 1", "CONFIG SET maxmemory 1mb") == [OK, OK]
+    last = cluster.replicas[1].node.log.last_index
+    assert client.pipeline("SET a 2", "APPEND a 2") == [OOM, OOM]
+    assert cluster.replicas[1].node.log.last_index == last
+    assert client.pipeline("SET a 2", "GET a") == [OOM, b"1"]
+    assert client.pipeline("EXPIRE a 100", "DEL a", "SET b 1") == [1, 1, OOM]
+    assert client.pipeline("CONFIG SET maxmemory 0", "SET a 2", "GET a") == [OK, OK, b"2"]
+
+
+def test_a_limit_that_is_not_reached(client: Client) -> None:
+    assert client.pipeline("CONFIG SET maxmemory 900gb", "SET a 1") == [OK, OK]
+    assert b"maxmemory:966367641600\r\n" in client.ask("INFO memory")
+
+
+def test_the_leader_decides_whether_memory_is_full(make_cluster: Callable[..., Cluster]) -> None:
+    three = make_cluster(voters=3, at=2)
+    three.replicas[1].admission.memory_is_full = True
+    assert three.connect().pipeline("SET a 1", "DEL a") == [OOM, 0]
+
+
+IN_A_NEW_PROCESS = """
+import os
+from raftkv.runtime.memory import MemoryGauge
+gauge = MemoryGauge()
+before = gauge.used_bytes()
+held = [os.urandom(400) for _ in range(100_000)]
+full = gauge.used_bytes() - before
+del held[::2]  # every second one: hardly a page is empty
+half = gauge.used_bytes() - before
+held.clear()
+print(full, half / full, (gauge.used_bytes() - before) / full)
+"""
+
+
+def test_freed_memory_does_not_count_even_if_the_process_keeps_it() -> None:
+    """In a process of its own: this one has free memory of other tests, which is used before more is asked for."""
+    printed = subprocess.run([sys.executable, "-c", IN_A_NEW_PROCESS], capture_output=True, text=True, check=True)
+    full, half, none = map(float, printed.stdout.split())
+    assert full > 35_000_000
+    assert 0.4 < half < 0.6
+    assert none < 0.1
+
+
+def test_freed_memory_does_not_count_with_another_allocator() -> None:
+    """Python then counts no blocks. The estimate of all data tells how much was freed."""
+    code = IN_A_NEW_PROCESS.replace("MemoryGauge()", "MemoryGauge(data_bytes=lambda: sum(map(len, held)))")
+    code = code.replace("gauge =", "held = []\ngauge =")
+    changed = {**os.environ, "PYTHONMALLOC": "malloc"}
+    printed = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, env=changed)
+    full, half, none = map(float, printed.stdout.split())
+    assert full > 35_000_000
+    assert 0.4 < half < 0.6
+    assert none < 0.1
+
+
+@pytest.mark.parametrize(
+    ("groups", "files", "limit_bytes"),
+    [
+        ("0::/", {"memory.max": "max"}, None),
+        ("0::/", {"memory.max": "1000000"}, 1_000_000),
+        ("0::/system/raftkv", {"system/memory.max": "1000000", "system/raftkv/memory.max": "max"}, 1_000_000),
+        ("0::/system/raftkv", {"system/memory.max": "1000000", "system/raftkv/memory.max": "5000"}, 5000),
+        ("4:memory:/docker/1\n0::/", {"memory/memory.limit_in_bytes": "1000000"}, 1_000_000),
+        ("4:memory:/a:b", {"memory/a:b/memory.limit_in_bytes": "1000000"}, 1_000_000),
+        ("4:memory:/", {"memory/memory.limit_in_bytes": "9223372036854771712"}, None),
+        ("", {}, None),
+    ],
+)
+def test_the_limit_of_a_container_counts(
+    groups: str, files: dict[str, str], limit_bytes: int | None, tmp_path: Path
+) -> None:
+    for name, text in {"proc/self/cgroup": groups, **{f"sys/fs/cgroup/{name}": files[name] for name in files}}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text + "\n")
+    whole_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    assert available_bytes(str(tmp_path)) == (limit_bytes or whole_bytes)
+
+
+WITH_A_LOG = """
+import os
+from raftkv.runtime.memory import MemoryGauge
+log = []
+gauge = MemoryGauge(log_bytes=lambda: sum(map(len, log)))
+held = [os.urandom(400) for _ in range(50_000)]
+log += [os.urandom(100_000) for _ in range(200)]
+full = gauge.used_bytes()
+log.clear()
+print((full - gauge.used_bytes()) / 20_000_000)
+"""
+
+
+def test_the_log_does_not_count_when_its_entries_are_gone() -> None:
+    """They are few large blocks. Once, a member seemed to use as much memory as before, and deleted keys of a cache."""
+    printed = subprocess.run([sys.executable, "-c", WITH_A_LOG], capture_output=True, text=True, check=True)
+    assert float(printed.stdout) == pytest.approx(1, abs=0.01)
+
+
+def test_a_new_limit_is_looked_at_at_once_the_same_one_seldom() -> None:
+    gauge = MemoryGauge()
+    assert gauge.look(1, now_ms=0)
+    assert gauge.is_full
+    assert not gauge.look(1, now_ms=50)
+    assert gauge.look(1, now_ms=100)
+    assert gauge.full_for_ms(100) == 100
+    assert gauge.look(0, now_ms=101)
+    assert (gauge.full_for_ms(101), gauge.exceeded_ms) == (0, 101)
