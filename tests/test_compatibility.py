@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.redis.differences import LEFT_OUT
+from raftkv.commands.unsupported import LEFT_OUT
 from tests.support.compatibility import DOCUMENT, LIST, document, entries
 from tests.support.redis_server import RespConnection, start_redis_server
 

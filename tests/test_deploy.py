@@ -86,6 +86,6 @@ def test_a_service_of_systemd_may_write_the_files_of_the_manual() -> None:
     docs = DEPLOY.parent / "docs"
     text = (docs / "install.md").read_text() + (docs / "security.md").read_text()
     files = set(re.findall(r'\b(?:data_dir|users_file|file) = "(/.+?)"', text))
-    assert files == {"/var/lib/raftkv", "/etc/raftkv/acl.acl", "/var/log/raftkv/audit.log"}
+    assert files == {"/var/lib/raftkv", "/etc/raftkv/users.acl", "/var/log/raftkv/audit.log"}
     writable = (f"/var/lib/{UNIT['StateDirectory']}", f"/var/log/{UNIT['LogsDirectory']}", UNIT["ReadWritePaths"])
     assert all(file.startswith(writable) for file in files)

@@ -13,10 +13,10 @@ from raftkv.commands.command import DIRTY, LOCAL, WRITE, Command
 from raftkv.commands.glob import has_wildcard
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import Error, printable, unknown_command, wrong_arity
+from raftkv.commands.unsupported import LEFT_OUT
 from raftkv.frontend.cluster_view import host_and_port
 from raftkv.frontend.descriptions import line
 from raftkv.frontend.frontend import DIRTY_READS_DISABLED, ClientState, Frontend
-from raftkv.redis.differences import LEFT_OUT
 from raftkv.settings import Settings, is_on_this_machine, split_address
 from raftkv.wire.resp_parse import TooLarge
 

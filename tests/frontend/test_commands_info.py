@@ -10,10 +10,10 @@ import pytest
 
 from raftkv.cli.status import show_tables
 from raftkv.commands.replies import OK, Error, Simple, Verbatim
+from raftkv.commands.unsupported import LEFT_OUT
 from raftkv.frontend.handlers.info import human
 from raftkv.group.parts import members as members_part
 from raftkv.raft.messages import Append
-from raftkv.redis.differences import LEFT_OUT
 from raftkv.redis.machine import RedisMachine
 from raftkv.runtime import clock
 from raftkv.runtime.memory import resident_bytes

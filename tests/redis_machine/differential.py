@@ -20,7 +20,6 @@ from hypothesis import strategies as st
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, SetReply
-from raftkv.redis.differences import ENCODINGS_HERE, REENCODED, REENCODING, STORED_DISTANCES, UNORDERED
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.rdb.payload import value_of
@@ -28,6 +27,7 @@ from raftkv.redis.rdb.type_numbers import HASH, LIST_QUICKLIST_2, SET, SET_INTSE
 from raftkv.redis.registry import SPECS
 from raftkv.redis.types.stream import Stream
 from raftkv.redis.types.stream_producers import Producers
+from tests.redis_machine.differences import ENCODINGS_HERE, REENCODED, REENCODING, STORED_DISTANCES, UNORDERED
 from tests.redis_machine.lines import (
     bitmaps,
     blocking,

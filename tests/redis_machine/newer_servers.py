@@ -1,6 +1,6 @@
 """Recognises the differences between raftkv and servers that are newer than Redis 7.0.
 
-`NEWER_DIFFERENCES` in raftkv/redis/differences.py names each difference and its reason. A rule here takes one of them
+`NEWER_DIFFERENCES` in tests/redis_machine/differences.py names each difference and its reason. A rule here takes one of them
 out of the server's reply. The rest is compared as usual, so any other fault in the same reply still shows. Where a
 difference would leave the servers with different data, `prepared` or servers.py avoids it.
 """
@@ -13,7 +13,6 @@ from itertools import chain, pairwise
 from typing import Any, Final
 
 from raftkv.commands.replies import Error
-from raftkv.redis.differences import NEWER_ERRORS, NEWER_FIELDS, VALKEY_ERRORS, VALKEY_FIELD_ERRORS
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.handlers import hash_expiry
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS
@@ -23,6 +22,7 @@ from raftkv.redis.registry import COMMANDS
 from raftkv.redis.types.expiring_hash import DATE_MS_MAX
 from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.stream import Stream
+from tests.redis_machine.differences import NEWER_ERRORS, NEWER_FIELDS, VALKEY_ERRORS, VALKEY_FIELD_ERRORS
 from tests.redis_machine.servers import PAST, Server
 from tests.redis_machine.words import Argv
 

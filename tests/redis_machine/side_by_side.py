@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple, Self
 from hypothesis import strategies as st
 
 from raftkv.commands.replies import OK, Simple
-from raftkv.redis.differences import OVERDUE_COUNTED
 from raftkv.redis.machine import RedisMachine
+from tests.redis_machine.differences import OVERDUE_COUNTED
 from tests.redis_machine.differential import same_reply
 from tests.redis_machine.newer_servers import as_in_redis_7, is_watched_alike, prepared
 from tests.redis_machine.servers import REDIS_7, Server

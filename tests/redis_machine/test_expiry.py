@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.replies import OK
-from raftkv.redis.differences import OVERDUE_COUNTED
 from raftkv.redis.engine import database
 from raftkv.redis.engine.database import SWEEP_KEYS_MAX
 from raftkv.redis.machine import RedisMachine
@@ -25,6 +24,7 @@ from tests.redis_machine.casework import (
     error,
     run_on_machine,
 )
+from tests.redis_machine.differences import OVERDUE_COUNTED
 from tests.redis_machine.differential import LINES, same_reply, sequences
 from tests.redis_machine.words import KEYS, Argv
 

@@ -9,8 +9,8 @@ import pytest
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Simple
-from raftkv.redis.differences import OWN_WORDS
 from raftkv.redis.registry import COMMANDS, ONLY_HERE, SPECS
+from tests.redis_machine.differences import OWN_WORDS
 from tests.support.redis_server import RespConnection, start_redis_server
 
 NEWER = "7.2"

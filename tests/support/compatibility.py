@@ -9,9 +9,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
+from raftkv.commands.unsupported import LEFT_OUT
 from raftkv.frontend.command_table import LOCAL_COMMANDS
-from raftkv.redis.differences import DIFFERENCES, LEFT_OUT, NEWER_DIFFERENCES, NEWER_LEFT_OUT
 from raftkv.redis.registry import SPECS
+from tests.redis_machine.differences import DIFFERENCES, NEWER_DIFFERENCES, NEWER_LEFT_OUT
 
 LIST = Path(__file__).with_name("redis_commands.txt")
 DOCUMENT = Path(__file__).parents[2] / "docs" / "redis-compatibility.md"
@@ -45,8 +46,8 @@ def entries() -> list[Entry]:
 
 
 def _our_names() -> set[str]:
-    rows = [*SPECS, *LOCAL_COMMANDS.values()]
-    return {row.name for row in rows} | {each.name for row in rows for each in row.subcommands}
+    specs = [*SPECS, *LOCAL_COMMANDS.values()]
+    return {spec.name for spec in specs} | {each.name for spec in specs for each in spec.subcommands}
 
 
 def _meant(about: str, ours: set[str]) -> set[str]:
@@ -70,6 +71,7 @@ def _shown(name: str) -> str:
 def _newer_commands(old: set[str]) -> list[str]:
     """Return the section about the commands that are not among the `old` ones."""
     newer = {name for name in _our_names() - old if not name.startswith(("raft.", "sentinel", "dirtyget"))}
+    newer -= {what.lower().replace(" ", "|") for each in NEWER_LEFT_OUT for what in each.split(", ")}
     names = ", ".join(_shown(name) for name in sorted(newer) if "|" not in name or name.partition("|")[0] in old)
     return [
         *("", "## Newer commands", ""),

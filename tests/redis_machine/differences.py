@@ -18,51 +18,11 @@ class KeyDifference(NamedTuple):
     reason: str
 
 
-_OPERATED: Final = "members and their log are operated by RAFT.NODE, RAFT.TRANSFER_LEADER and `raftkv member`"
-_BY_RAFT: Final = "the members replicate their data by themselves; `raftkv import` follows a Redis"
-LEFT_OUT: Final = {
-    "bgrewriteaof": "members shorten their log by themselves",
-    "failover": "use RAFT.TRANSFER_LEADER",
-    "migrate": "no command can call another server, because every member carries it out; use DUMP and RESTORE",
-    "memory|malloc-stats": "it is about Redis's allocator; MEMORY STATS has what is known here",
-    **dict.fromkeys(
-        ["module|load", "module|loadex", "module|unload"], "the command set is extended by state machines in Python"
-    ),
-    "psync": _BY_RAFT,
-    "replicaof": _BY_RAFT,
-    "restore-asking": "slots do not move",
-    "shutdown": "stop a member with SIGTERM. If it leads, it hands the leadership over first",
-    "slaveof": _BY_RAFT,
-    **dict.fromkeys(
-        [
-            "cluster|addslots",
-            "cluster|addslotsrange",
-            "cluster|bumpepoch",
-            "cluster|delslots",
-            "cluster|delslotsrange",
-            "cluster|failover",
-            "cluster|flushslots",
-            "cluster|forget",
-            "cluster|meet",
-            "cluster|replicate",
-            "cluster|reset",
-            "cluster|saveconfig",
-            "cluster|set-config-epoch",
-            "cluster|setslot",
-        ],
-        f"one member leads all slots; {_OPERATED}",
-    ),
-    "config|rewrite": "a file is one of several sources of settings",
-    "debug": "only ERROR and SLEEP, and only where redis.enable_debug_command is set",
-    "pfdebug": "looks into Redis's memory",
-    "pfselftest": "tests Redis's own code",
-}
-"""Commands of Redis that raftkv refuses -> why, or what to do in their place. Clients get this text, too."""
-
 NEWER_LEFT_OUT: Final = {
     "vector sets, arrays, search, JSON, time series, Bloom filters, HIMPORT": "each is a project of its own",
     "BACKUP": "use `raftkv backup`",
     "CLIENT IMPORT-SOURCE": "`raftkv import` does not need it",
+    "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT": "the cluster is one group, and each member has all slots",
     "CLUSTER SYNCSLOTS, TRIMSLOTS, XIDMPRECORD": "servers use them among themselves",
     "EXEC with conditions": "Valkey 9.1 does not have it yet; use WATCH or a script",
 }
@@ -176,14 +136,14 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "evicted_keys in INFO",
-        "every member counts the deletions that it has carried out; in Redis replicas show 0",
+        "every member counts the deletions that it has executed; in Redis replicas show 0",
         "every member can become the leader",
     ),
     KeyDifference(
         "commandstats, latencystats, keyspace_hits in INFO; SLOWLOG",
-        "commands count on the member that has carried them out for a client: writes on the leader, reads mostly on "
-        "the member that was asked. Short commands share the time of their log entry. Commands inside scripts are not "
-        "counted. A command that the cluster could not carry out counts as an error only",
+        "commands count on the member that the client is connected to. Short commands share the time of their log "
+        "entry. Commands inside scripts are not counted. A command that the cluster could not execute counts as an "
+        "error only",
         "two looks at the clock take as long as a GET",
     ),
     KeyDifference(
@@ -247,7 +207,7 @@ DIFFERENCES: Final = (
         "commands about the server or the connection, such as `client list` and `config get`",
         "at most 1024 words, and at most 16 such commands in a transaction; `watch` and `command getkeys` may have "
         "more words",
-        "a member serves nobody else while it carries out such a command",
+        "a member serves nobody else while it executes such a command",
     ),
     KeyDifference(
         "ACL LIST, ACL GETUSER, ACL SAVE",
@@ -285,7 +245,7 @@ DIFFERENCES: Final = (
     KeyDifference(
         "EXEC, when the rules of the user have changed meanwhile",
         "refused as a whole if one of its commands is no longer allowed; in Redis only this command",
-        "a transaction should be carried out completely or not at all",
+        "a transaction should be executed completely or not at all",
     ),
     KeyDifference(
         "CLIENT TRACKING with BCAST",
@@ -357,7 +317,7 @@ DIFFERENCES: Final = (
         "SRANDMEMBER, HRANDFIELD, ZRANDMEMBER with a negative count, SORT with many GETs, ZUNION, ZINTER and their "
         "STORE forms with the same key many times",
         "refused if the arguments alone repeat more than 2 million steps of work; a step is about a microsecond",
-        "every member carries out every write, so an endless command would stop all members",
+        "every member executes every write, so an endless command would stop all members",
     ),
     KeyDifference(
         "EXEC",
@@ -415,7 +375,7 @@ DIFFERENCES: Final = (
         "the steps of a script",
         "a call is a step, also a tail call. In a coroutine, a call takes 5 steps or more, and a `resume` with its "
         "`yield` 4. Translating takes about 400 steps for each line: the text of `loadstring` or `load`, and the whole "
-        "script when it first resumes a coroutine. More than 150 calls must not be under way at that moment. "
+        "script when it first resumes a coroutine. More than 150 calls must not be in flight at that moment. "
         "After its first 100 keys, most commands of a script count up to 32 microseconds for each small collection",
         "all members must end a script at the same place",
     ),
@@ -490,7 +450,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "CLIENT PAUSE",
-        "holds the clients of the asked member; CLIENT UNPAUSE is always carried out. WRITE also holds an EVAL with "
+        "holds the clients of the asked member; CLIENT UNPAUSE is always executed. WRITE also holds an EVAL with "
         "the flag no-writes",
         "a long pause can be ended, and every EVAL goes through the log",
     ),
@@ -538,7 +498,7 @@ DIFFERENCES: Final = (
         "XREADGROUP, XAUTOCLAIM",
         "deliver at most 100,000 entries of a stream at a time, also with a larger COUNT or without one. The next call "
         "goes on from there",
-        "each member carries out the command, and to deliver a million entries takes seconds",
+        "each member executes the command, and to deliver a million entries takes seconds",
     ),
     KeyDifference(
         "XREADGROUP, XCLAIM, XAUTOCLAIM that deliver nothing, XINFO CONSUMERS",
@@ -588,7 +548,7 @@ DIFFERENCES: Final = (
     KeyDifference(
         "CLIENT UNBLOCK",
         "replies when it is certain whether the client was served meanwhile",
-        "an entry that serves the client may be under way",
+        "an entry that serves the client may be in flight",
     ),
     KeyDifference(
         "WATCH",
@@ -832,8 +792,8 @@ NEWER_DIFFERENCES: Final = (
         "members note the use of keys for all clients together",
     ),
     KeyDifference(
-        "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT",
-        "are refused, and the lists of migrations are always empty",
+        "CLUSTER GETSLOTMIGRATIONS, CLUSTER MIGRATION",
+        "the lists of migrations are always empty",
         "the cluster is one group, and each member has all slots",
     ),
     KeyDifference(
