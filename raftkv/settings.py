@@ -648,7 +648,7 @@ def milliseconds(duration: str) -> int:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class LogSettings:
-    """Messages about events, on the error output. (The log of commands is in [storage].)"""
+    """Messages about events, on standard error. (The log of commands is in [storage].)"""
 
     level: Literal["debug", "info", "warning", "error"] = _setting(
         "info", "Write only messages of this level and above.", set_for="member"

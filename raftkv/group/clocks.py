@@ -39,8 +39,8 @@ class Clocks:
         """Member -> its wall-clock time minus the monotonic clock of this member."""
 
     def on_date(self, member: int, ahead_ms: int) -> None:
-        """The date of `member` was `ahead_ms` ahead of this member's monotonic clock when it arrived. `member` may be
-        this one."""
+        """The wall-clock time of `member` was `ahead_ms` ahead of this member's monotonic clock when it arrived.
+        `member` may be this one."""
         self._aheads_ms[member] = self._samples.setdefault(member, ClockSamples()).add(ahead_ms)
 
     def forget(self, member: int) -> None:
@@ -55,13 +55,13 @@ class Clocks:
 
     @property
     def own_ahead_ms(self) -> int:
-        """This member's date minus its monotonic clock."""
+        """This member's wall-clock time minus its monotonic clock."""
         return self._aheads_ms[self._own_id]
 
     @property
     def cautious_ahead_ms(self) -> int:
         """The difference for a wall-clock time that is probably not too late: the median of all wall-clock times, or
-        this member's own wall-clock time if that is near the median. Of two dates, the median is the earlier one."""
+        this member's own wall-clock time if that is near the median. Of two, the median is the earlier one."""
         own_ms, median_ms = self.own_ahead_ms, self._median_ahead_ms
         return own_ms if abs(own_ms - median_ms) <= NEAR_MS else median_ms
 
@@ -73,7 +73,7 @@ class Clocks:
 
     @property
     def correction_ms(self) -> int:
-        """The number to add to this member's date to get the best one."""
+        """The number to add to this member's wall-clock time to get the best one."""
         return self.best_ahead_ms - self.own_ahead_ms
 
     @property

@@ -19,13 +19,13 @@ Members tell each other their bounds, also when they learn of a new leader (`par
 leader delays deadlines by the travel time of the quickest messages. That is seconds only if no member that the new
 leader hears has had a timely message of the old one.
 
-**After a restart**, a member has only old entries as samples. If no other member tells a new leader more, dates tell
-how long the members were down. Only then can a wrong wall-clock time break the rule.
+**After a restart**, a member has only old entries as samples. If no other member tells a new leader more, wall clocks
+tell how long the members were down. Only then can a wrong wall clock break the rule.
 
 The *wall-clock time* (`date_ms` in code) is Unix time, as right as the members' clocks are together (`clocks.py`). It
-serves EXPIREAT, EXPIRETIME, and everything that people read. The date of an entry is its running time plus a fixed
-difference, which the leader changes only if the wall-clock time would be wrong by more than DATE_ERROR_MS_MAX. So a
-client that sets a deadline as a wall-clock time reads exactly the same date back.
+serves EXPIREAT, EXPIRETIME, and everything that people read. In an entry, it is the running time plus a fixed
+difference, which the leader changes only if it is wrong by more than DATE_ERROR_MS_MAX. So a client that gives a
+deadline as Unix time reads exactly the same one back.
 
 Keys expire by the time of entries alone. If the running time has passed the machine's next deadline, the leader first
 commits an empty batch with the new time, and then answers reads. Otherwise a client could see a key gone on one leader,
@@ -102,7 +102,7 @@ class LogTime:
         """The running time of the last applied entry. It is the same on every member."""
 
         self.applied_date_ahead_ms = 0
-        """The date of the last applied entry minus its running time."""
+        """The wall-clock time of the last applied entry minus its running time."""
 
         self.date_ahead_ms = 0
         """The difference that this member, while it leads, adds to the running time of an entry to get its wall-clock
@@ -135,12 +135,12 @@ class LogTime:
 
     @property
     def applied_date_ms(self) -> int:
-        """The date of the last applied entry."""
+        """The wall-clock time of the last applied entry."""
         return self.applied_ms + self.applied_date_ahead_ms
 
     @property
     def date_ms(self) -> int:
-        """The date now, on the leader."""
+        """The wall-clock time now, on the leader."""
         return self.now_ms + self.date_ahead_ms
 
     @property
@@ -184,21 +184,21 @@ class LogTime:
         return max(0, bound.term), time_ms if bound.term == self._own_term else bound.sampled_ms, time_ms
 
     def lead(self, term: int, wall_ahead_ms: int, wall_ahead_ms_min: int) -> None:
-        """This member leads `term` from now on, and has applied all entries of earlier terms. The date is probably
-        `wall_ahead_ms` ahead of its monotonic clock, and not less than `wall_ahead_ms_min`."""
+        """This member leads `term` from now on, and has applied all entries of earlier terms. The wall clock is
+        probably `wall_ahead_ms` ahead of its monotonic clock, and not less than `wall_ahead_ms_min`."""
         clock_ms = self.read_clock()
         ahead_ms = max(self._bound.ahead_ms, self.applied_ms - clock_ms)
         if not self._is_known:
-            # A date before the wall-clock time of the last entry proves nothing. The running time then goes on from
-            # that entry. This also repairs old logs, whose only time was a wall-clock time: it could be years ahead.
+            # A wall clock that is behind the last entry proves nothing. The running time then goes on from that entry.
+            # This also repairs logs of version 0.1.0, whose only time was that of a wall clock, perhaps years ahead.
             #
-            # The running time never moves ahead of the wall-clock time here. Otherwise clocks that differ by seconds
-            # would add these seconds again and again, if different members led after several restarts.
-            dated_ms: float = wall_ahead_ms_min - max(0, self.applied_date_ahead_ms + self.applied_date_lag_ms)
-            # The time of an earlier term is no lower bound, but it limits a wrong wall-clock time.
+            # The running time never moves ahead of the wall clock here. Otherwise clocks that differ by seconds would
+            # add these seconds again and again, if different members led after several restarts.
+            by_wall_ms: float = wall_ahead_ms_min - max(0, self.applied_date_ahead_ms + self.applied_date_lag_ms)
+            # The time of an earlier term is no lower bound, but it limits a wrong wall clock.
             if self._told.term >= 0:
-                dated_ms = min(dated_ms, self._told.ahead_ms)
-            ahead_ms = max(ahead_ms, dated_ms)
+                by_wall_ms = min(by_wall_ms, self._told.ahead_ms)
+            ahead_ms = max(ahead_ms, by_wall_ms)
         self._own_term = term
         self._bound, self._told = LowerBound(term, 0, ahead_ms), LowerBound(term, 0, ahead_ms)
         self.on_clock(clock_ms)

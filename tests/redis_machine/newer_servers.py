@@ -1,6 +1,6 @@
 """Recognises the differences between raftkv and servers that are newer than Redis 7.0.
 
-`NEWER_DIFFERENCES` in tests/redis_machine/differences.py names each difference and its reason. A rule here takes one of them
+`NEWER_DIFFERENCES` in differences.py names each difference and its reason. A rule here takes one of them
 out of the server's reply. The rest is compared as usual, so any other fault in the same reply still shows. Where a
 difference would leave the servers with different data, `prepared` or servers.py avoids it.
 """

@@ -1,7 +1,7 @@
 """Random steps for clients that wait for entries of streams. See waiting.py.
 
 All new entries have IDs with the same time, because two servers never have the same clock. Two things never happen
-here, because raftkv treats them differently (`tests/redis_machine/differences.py`): a transaction that adds an entry and
+here, because raftkv treats them differently (`differences.py`): a transaction that adds an entry and
 deletes it, and an XGROUP SETID that goes back.
 """
 

@@ -3,7 +3,7 @@
 A script is one command in the log, and every member runs it. So a script must have the same result everywhere. The
 folder `raftkv/lua` has the language. This folder connects it with Redis's commands::
 
-    commands/scripting.py ──> host.py ──> raftkv/lua ──redis.call──> calls.py ──> the handlers of all other commands
+    handlers/scripting.py ──> host.py ──> raftkv/lua ──redis.call──> calls.py ──> the handlers of all other commands
     EVAL, SCRIPT, FUNCTION    runs one    the program
 
     host.py            the scripts of a machine, translated

@@ -335,7 +335,7 @@ class Trimming(NamedTuple):
 
     by_nodes: delete whole nodes only, so that a few more entries than wanted may stay (``~``).
     limit: delete at most this many entries; 0: no limit.
-    references: DELREF or ACKED, if the pending entries of groups matter (`commands/stream_deleting.py`).
+    references: DELREF or ACKED, if the pending entries of groups matter (`handlers/stream_deleting.py`).
     """
 
     length: int = 0
