@@ -231,7 +231,7 @@ def a_machine(which: int) -> Callable[..., Any]:
     machine, run = RedisMachine(), compiled.NATIVE_VERSIONS["_run"][which]
     ours = {native_versions[1]: native_versions[which] for native_versions in compiled.NATIVE_VERSIONS.values()}
     caller = machine.keyspace.host.runner.caller
-    caller.execute = MethodType(compiled.NATIVE_VERSIONS["carry_out"][which], caller)
+    caller.execute = MethodType(compiled.NATIVE_VERSIONS["execute"][which], caller)
     tables = [
         {name: (ours.get(handler, handler), arity) for name, (handler, arity) in table.items()}
         | {b"BOOM": (boom, 1), b"EVALSHA": (compiled.NATIVE_VERSIONS["evalsha"][which], -3)}

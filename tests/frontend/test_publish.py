@@ -81,7 +81,7 @@ def test_pubsub_counts_the_subscribers_of_all_members(three: Cluster) -> None:
         client.connection.close("gone")
     three.run()
     assert three.connect(at=2).ask("PUBSUB CHANNELS") == []
-    assert not any(port._server.publishing.audiences.of[kind] for port in three.ports.values() for kind in range(3))
+    assert not any(port._frontend.publishing.audiences.of[kind] for port in three.ports.values() for kind in range(3))
 
 
 def test_a_new_link_reports_all_subscriptions(three: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

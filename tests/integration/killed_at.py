@@ -35,7 +35,7 @@ class Step(NamedTuple):
 
 
 def _job(what: str) -> Step:
-    return Step(Job, "carry_out", lambda job: job.what == what)
+    return Step(Job, "execute", lambda job: job.what == what)
 
 
 def _any(*_args: Any) -> bool:

@@ -73,7 +73,7 @@ def lines_run(function: Callable[..., Any], lines_max: int) -> tuple[Any, int]:
 def low_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     # The translation of longer patterns would take a tenth of a second.
     monkeypatch.setattr(glob, "PATTERN_BYTES_MAX", 500)
-    for name in ("REPEATED_STEPS_MAX", "TRANSACTION_STEPS_MAX", "BATCH_STEPS_MAX"):
+    for name in ("REPEATED_COST_MAX", "TRANSACTION_COST_MAX", "BATCH_COST_MAX"):
         monkeypatch.setattr(limits, name, STEPS_MAX)
 
 
@@ -403,7 +403,7 @@ def test_members_with_bytes_and_with_a_rope_count_the_same() -> None:
 def test_entries_of_version_1_have_no_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Such an entry was written before all members had limits. Its results must stay the same for ever."""
     monkeypatch.setattr(limits, "REPEATED_COST_MAX", 10)
-    monkeypatch.setattr(limits, "BATCH_STEPS_MAX", 10)
+    monkeypatch.setattr(limits, "BATCH_COST_MAX", 10)
     machine = prepared().machine
     entry = context(1)
     entry.version = 1
@@ -517,7 +517,7 @@ def test_the_steps_of_an_absurd_count_fit_into_a_message() -> None:
     machine = RedisMachine()
     machine.handle_write(context(1), [[b"SADD", b"s", b"a"]])
     for line in (b"SRANDMEMBER s -9223372036854775807", b"SSCAN s 0 COUNT -9223372036854775808"):
-        assert 0 <= machine.steps_of(line.split(), 0) <= limits.BATCH_STEPS_MAX
+        assert 0 <= machine.steps_of(line.split(), 0) <= limits.BATCH_COST_MAX
 
 
 def test_sort_with_many_long_patterns_is_refused() -> None:

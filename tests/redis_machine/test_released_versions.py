@@ -202,7 +202,7 @@ def test_a_new_machine_begins_with_the_same_thresholds() -> None:
 def test_members_refuse_the_same_work() -> None:
     """All members count the same steps, and refuse a command at the same limit."""
     pinned = (2_000_000, 2_000_000, 16_000_000)
-    names = ("REPEATED_STEPS_MAX", "TRANSACTION_STEPS_MAX", "BATCH_STEPS_MAX")
+    names = ("REPEATED_COST_MAX", "TRANSACTION_COST_MAX", "BATCH_COST_MAX")
     assert tuple(getattr(limits, name) for name in names) == pinned, (
         "Older members refuse other commands than upgraded ones would: let the new limits count only for entries whose"
         " `Context.version` is a new RedisMachine.version, as PUT_OFF_SINCE does."

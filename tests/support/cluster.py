@@ -108,7 +108,7 @@ class Cluster:
         self._links: dict[int, FakeLinks] = {}
         self._cluster_id = cluster_id
         self.client_port = self.open(at)
-        self.frontend = self.client_port._server
+        self.frontend = self.client_port._frontend
         if cluster_id:
             self.replicas[1].node.campaign()
         self.run()
@@ -241,7 +241,7 @@ class Cluster:
         replica.apply()
         for event in replica.take_events():
             if number in self.ports:
-                self.ports[number]._server.on_event(event)
+                self.ports[number]._frontend.on_event(event)
         for job in jobs:
             replica.snapshots.on_job_done(job, *job.execute())
         return True
@@ -263,11 +263,11 @@ class Cluster:
             for replica in self.replicas.values():
                 replica.on_tick(self.now_ms)
             for port in self.ports.values():
-                port._server.on_tick()
+                port._frontend.on_tick()
             self.run()
 
     def _close_port(self, port: ClientPort) -> None:
-        for connection in list(port._server.clients.values()):
+        for connection in list(port._frontend.clients.values()):
             connection.close("test is over")
         port.close()
 
@@ -288,7 +288,7 @@ class Client:
         ours.settimeout(10)
         self._socket, self._file = ours, ours.makefile("rb")
         self._cluster = cluster
-        clients = port._server.clients
+        clients = port._frontend.clients
         port.accept(theirs, f"10.0.0.1:{50000 + len(clients)}", "127.0.0.1:7001")
         connection = list(clients.values())[-1]
         assert isinstance(connection, ClientConnection)

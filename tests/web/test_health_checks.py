@@ -78,7 +78,7 @@ def three() -> Iterator[Cluster]:
 
 
 def problem(cluster: Cluster, member: int) -> str:
-    return problem_of(cluster.open(member)._server)
+    return problem_of(cluster.open(member)._frontend)
 
 
 def test_an_emptied_member_is_ready_when_it_has_the_snapshot(three: Cluster) -> None:
