@@ -132,7 +132,10 @@ def _ask(client: socket.socket, request: bytes, times: int) -> None:
         missing = replies
         while missing:
             if reader.gets() is False:
-                reader.feed(client.recv(4096))
+                received = client.recv(4096)
+                if not received:
+                    raise ConnectionError("the member has closed the connection")
+                reader.feed(received)
             else:
                 missing -= 1
 

@@ -65,7 +65,7 @@ class Member:
                     reply = self.refusal(command) or "QUEUED"
                     queue.append(command)
                 else:
-                    reply = self.execute(command)
+                    reply = self.carry_out(command)
                 await stream.send_all(encode(reply))
 
     def refusal(self, command: list[bytes]) -> Exception | None:
@@ -79,7 +79,7 @@ class Member:
         if len(queue) > 8:
             return Exception("EXECABORT Transaction discarded because of: the transaction is too much work")
         self.executed += 1
-        return [self.execute(command) for command in queue]
+        return [self.carry_out(command) for command in queue]
 
     def carry_out(self, command: list[bytes]) -> Any:
         match command:
