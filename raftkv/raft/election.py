@@ -19,9 +19,9 @@ an empty candidate that does not say so. After `bootstrap_timeout_ms`, a member 
 that has learned that the cluster has data never helps to begin an empty one (`RaftState.has_forgotten`).
 
 **Liveness heartbeats** are signs of life from a member whose event loop is busy
-(docs/decisions/0016-liveness-heartbeats.md). A member that computes for two seconds neither sends heartbeats nor
-answers them. A second thread of that member still sends liveness heartbeats. A liveness heartbeat says that its sender
-is alive, and whether the sender leads. Liveness heartbeats keep a cluster calm:
+(docs/decisions/0016-liveness-heartbeats.md). A member that computes for two seconds neither sends Raft's heartbeats
+nor answers them. But a second thread still says that the member is alive, and whether it leads. This keeps a cluster
+calm:
 
 - A follower defers its election, and grants no vote, as after a heartbeat of its leader.
 - A leader counts the sender when it checks whether a quorum is still there.
@@ -67,11 +67,13 @@ def become_follower(state: RaftState, term: int, leader_id: int | None) -> None:
     The vote is forgotten only when the term rises. A leader that steps down within its term has voted for itself in
     that term, and must not vote again. The old leader is forgotten even for None, so that no client is sent to it.
     """
+    assert term >= state.term
+    assert leader_id != state.id
     if term > state.term:
         state.set_term_and_vote(term, 0)
     if state.role is not Role.FOLLOWER or leader_id is not None:
-        # A follower that only learns of a higher term keeps its timer. Otherwise a candidate that cannot win would put
-        # off the candidates that can.
+        # A follower that only learns of a higher term keeps its timer. Otherwise a candidate that cannot win would
+        # delay the candidates that can.
         state.reset_election_timer()
     _forget_leading(state)
     _enter(state, Role.FOLLOWER)
@@ -100,6 +102,7 @@ def take_over_term(state: RaftState, sender: int, term: int) -> None:
 
 def become_pre_candidate(state: RaftState) -> None:
     """Ask the voters whether an election could be won. This changes nothing that is kept on disk."""
+    assert state.role is not Role.LEADER
     _enter(state, Role.PRE_CANDIDATE)
     state.leader_id = None
     _collect_votes(state, state.term + 1, pre=True)
@@ -138,6 +141,7 @@ def _not_granting(state: RaftState) -> tuple[int, ...]:
 
 def advance_if_elected(state: RaftState) -> None:
     """Take the next step once a quorum has said yes. Give up this election once a quorum cannot say yes any more."""
+    assert state.role in (Role.PRE_CANDIDATE, Role.CANDIDATE)
     if state.has_forgotten:  # it has learned this since it asked
         become_follower(state, state.term, None)
     elif are_enough(state.voter_sets, [voter for voter, granted in state.votes_received.items() if granted]):
@@ -172,6 +176,9 @@ def become_leader(state: RaftState) -> None:
     This entry is a no-op, and it commits everything older. Entries of earlier terms are never committed by counting
     (paper, figure 8). Until the no-op is committed and applied, the leader cannot know what is committed (section 8).
     """
+    assert state.role is Role.CANDIDATE
+    assert state.vote == state.id
+    assert not state.progress  # what a member acknowledged in an earlier term may have been cut since
     _enter(state, Role.LEADER)
     state.is_blank = False
     state.leader_id = state.id
@@ -282,7 +289,7 @@ def on_stalled(state: RaftState) -> None:
 
 
 def on_liveness(state: RaftState, sender: int, term: int, heard_ms: int, *, leads: bool) -> None:
-    """Note a liveness heartbeat that arrived at `heard_ms`. The same liveness heartbeat may be reported again."""
+    """Note a liveness heartbeat that arrived at `heard_ms`. The same one may be reported again."""
     # After a long turn this member's clock is behind. Without the next line, the election would be deferred to a time
     # that has passed already.
     state.on_clock(heard_ms)

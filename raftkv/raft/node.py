@@ -4,8 +4,8 @@
 
     node.on_tick(now_ms)                 time has passed
     node.on_message(sender, message)     a message has arrived, at the time of the last tick
-    node.on_pulse(sender, ...)           another member is alive, though perhaps too busy for messages
-    node.on_deaf(now_ms)                 this member was stopped, or too busy to hear anybody
+    node.on_liveness(sender, ...)        another member is alive, though perhaps too busy for messages
+    node.on_stalled(now_ms)              this member was stopped, or too busy to hear anybody
     node.propose(data)                   leader: append an entry
     node.propose_membership(target)      leader: change the members
     node.transfer_leadership(target)     leader: hand over
@@ -221,8 +221,10 @@ class Node(RaftState):
 
     def on_synced(self, sequence: int) -> None:
         """All disk writes up to number `sequence` are durable."""
+        assert sequence <= self._sequence
         while self._unsynced and self._unsynced[0].sequence <= sequence:
             done = self._unsynced.popleft()
+            assert self._durable_term <= done.term <= self.term
             self.log.synced = max(self.log.synced, done.index)
             self._durable_term = done.term
         self.log.check()
@@ -267,7 +269,9 @@ class Node(RaftState):
         """Everything that has to be done because of the inputs since the last call.
 
         Raises StorageCorrupt if old entries that another member needs are damaged. Set `unreadable`, and call again."""
+        assert (self.role is Role.LEADER) == (self.leader_id == self.id)
         if self.role is Role.LEADER:
+            assert self.vote == self.id
             replication.send_appends(self)
             if self.transferring is not None:
                 transfer.hand_over_when_equal(self)

@@ -13,8 +13,8 @@ grants no vote for `election_timeout_ms_min`, not even to itself (`RaftState.has
 for that long after the round was *sent*, minus what the clocks may drift apart. Each of these rules is needed:
 
 - A voter that has just started grants no vote for that long: it may have answered a round just before it stopped.
-- A voter keeps its word when it learns of a higher term, although it then knows no leader. The old leader may not know
-  of that term.
+- A voter keeps its promise when it learns of a higher term, although it then knows no leader. The old leader may not
+  know of that term.
 - Only the leader itself can cause an election that does not wait: by handing over, or by giving up. Its lease ends with
   the first message of a hand-over, for the whole term, because that message may arrive at any time.
 - Another member refuses RAFT.TRIGGER_ELECTION while it has granted a lease. Later it waits for votes like any
@@ -52,6 +52,7 @@ _round_of = attrgetter("round")
 def begin_round(state: RaftState) -> int:
     """Ask whether this member still leads. Returns the number of the round. The round is confirmed when
     `state.confirmed_round` has reached this number."""
+    assert state.role is Role.LEADER
     _next_round(state)
     state.asked = _quickest(state)
     if state.asked:
@@ -62,6 +63,7 @@ def begin_round(state: RaftState) -> int:
 
 
 def _next_round(state: RaftState) -> None:
+    assert state.confirmed_round <= state.round  # otherwise the new round would count as confirmed, unasked
     state.round += 1
     state.round_begun_ms = state.now_ms
     if state.settings.lease_drift_percent_max:
@@ -80,6 +82,7 @@ def holds_lease(state: RaftState) -> bool:
     settings = state.settings
     if state.role is not Role.LEADER or state.lease_from_ms is None or state.lease_is_over:
         return False
+    assert state.lease_from_ms <= state.now_ms
     length_ms = settings.election_timeout_ms_min * (100 - settings.lease_drift_percent_max) // 100 - LEASE_SLACK_MS
     return state.now_ms - state.lease_from_ms < length_ms
 
@@ -136,6 +139,7 @@ def _count(state: RaftState) -> None:
     if state.confirmed_round == state.round:
         return
     confirmed = agreed(state.counted, _round_of, state.round)
+    assert confirmed <= state.round
     if confirmed > state.confirmed_round:
         state.confirmed_round = confirmed
         while state.rounds_sent and state.rounds_sent[0][0] <= confirmed:

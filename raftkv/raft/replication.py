@@ -47,6 +47,7 @@ def advance_commit(state: RaftState, index: int) -> None:
 
 def append_membership(state: RaftState, membership: Membership) -> int:
     """Leader: put `membership` into the log, where it is in force at once. Returns the index of its entry."""
+    assert state.membership_is_committed  # one change at a time, or two majorities need not overlap
     return state.append_own(EntryKind.MEMBERSHIP, membership.encode())
 
 
@@ -92,6 +93,7 @@ def on_append(state: RaftState, sender: int, message: Append) -> None:
             break
     # Everything up to the snapshot is committed, and so equal at the leader, even if this Append ends before it.
     match = max(prev + len(message.entries), log.snapshot_index)
+    assert match <= log.last_index  # otherwise this member would acknowledge entries that it does not have
     # Only entries that this Append has proven equal may be committed. Our entries after them may differ from the
     # leader's.
     advance_commit(state, min(message.commit, match))
@@ -184,11 +186,14 @@ def commit_what_a_quorum_has(state: RaftState) -> None:
     overwrite it (paper, figure 8). It is committed together with the first entry of the present term.
     """
     log = state.log
+    assert state.role is Role.LEADER
     state.has_commit_to_tell = True
     if log.commit == log.last_index:
         return  # nearly always: enough others have acknowledged before
     index = agreed(state.counted, _match_of, log.synced)  # our own disk counts like any other
     if index > log.commit and index >= state.term_start:
+        assert index <= log.last_index
+        assert log.last_term == state.term
         advance_commit(state, index)
 
 
@@ -199,6 +204,7 @@ def send_appends(state: RaftState) -> None:
     wanting_snapshot: list[int] = []
     settings, log = state.settings, state.log
     for peer, progress in state.progress.items():
+        assert progress.match < progress.next <= log.last_index + 1
         if peer in state.resting:
             continue
         if progress.next <= log.snapshot_index or progress.next <= state.unreadable:
@@ -270,6 +276,7 @@ def send_heartbeats(state: RaftState, peers: Iterable[int]) -> None:
     shared: dict[int, Heartbeat] = {}
     for peer in peers:
         progress = state.progress[peer]
+        assert progress.commit_told <= state.log.commit
         commit = min(state.log.commit, progress.match)
         progress.commit_told = max(progress.commit_told, commit)
         message = shared.get(commit)

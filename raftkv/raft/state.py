@@ -4,6 +4,10 @@ The functions in `election.py`, `replication.py`, `reads.py` and so on work on a
 and adds the calls from outside. So there is one object, and no part of the core needs to know `Node`.
 
 While a member leads, it has a `Progress` for each other member.
+
+**Invariants** stand beside their fields. They are asserted where a value is made, and again where it is used. An
+assertion is only for what no message can cause: a wrong message raises ProtocolError or is ignored, because a faulty
+member must not stop the others. Assertions that run for every command are plain comparisons, without any call.
 """
 
 from __future__ import annotations
@@ -42,18 +46,7 @@ class Mode(enum.Enum):
 
 
 class Progress:
-    """What a leader knows about one other member. All times are in milliseconds of the leader's clock.
-
-    match: the last entry that is on the member's disk and equal to ours. It never goes back within a term.
-    next: the next entry to send. Always above `match`.
-    awaits_reply: in mode PROBE, whether an Append is on its way. No other leaves before it is answered, or before the
-        next heartbeat interval.
-    heard_ms: when the member last answered anything in this term.
-    liveness_ms: when its last liveness heartbeat arrived. Liveness heartbeats only count for `reads.check_quorum`.
-    round: the newest read round that the member has confirmed.
-    commit_told: the highest commit index that the leader has sent to the member.
-    idle_match: `match` at the last heartbeat. If it does not move, an Append may be lost.
-    """
+    """What a leader knows about one other member. All times are in milliseconds of the leader's clock."""
 
     __slots__ = (
         "awaits_reply",
@@ -71,18 +64,41 @@ class Progress:
 
     def __init__(self, next_index: int, now_ms: int) -> None:
         self.match = 0
+        """The last entry that is on the member's disk and equal to ours. Invariant: `match < next`. It goes back only
+        if the member has lost its data."""
+
         self.next = next_index
+        """The next entry to send. Invariant: `match < next <= log.last_index + 1`."""
+
         self.mode = Mode.PROBE
+        """Invariant: no entries are sent in mode SNAPSHOT."""
+
         self.awaits_reply = False
+        """Whether a probe is in flight. No other leaves before it is answered, or before the next heartbeat interval.
+        Invariant: true only in mode PROBE."""
+
         self.heard_ms = now_ms
+        """When the member last answered anything in this term. Invariant: `heard_ms <= now_ms`."""
+
         self.liveness_ms = now_ms
+        """When its last liveness heartbeat arrived. Only `reads.check_quorum` counts these. Invariant:
+        `liveness_ms <= now_ms`."""
+
         self.round = 0
+        """The newest read round that the member has answered. Invariant: `round <= RaftState.round`."""
+
         self.commit_told = 0
+        """The highest commit index that the leader has sent to the member. Invariant: `commit_told <= log.commit`."""
+
         self.idle_match = -1
+        """`match` at the last heartbeat, or -1 before the first. If it does not move, an Append may be lost."""
+
         self.inflight: deque[tuple[int, int]] = deque()
-        """(last index, bytes) of each Append on its way."""
+        """(last index, bytes) of each Append in flight, oldest first. Invariant: empty except in mode REPLICATE, and
+        each index is below `next`."""
 
         self.inflight_bytes = 0
+        """Invariant: the sum of the bytes in `inflight`."""
 
     def become_probe(self, next_index: int) -> None:
         self._begin(Mode.PROBE)
@@ -99,7 +115,11 @@ class Progress:
 
     def on_sent(self, last_index: int, size_bytes: int) -> None:
         """An Append has left. `last_index`: its last entry."""
+        assert self.mode is not Mode.SNAPSHOT
+        assert not self.awaits_reply  # one probe at a time
+        assert self.match < self.next <= last_index + 1  # otherwise `next` would go back without a rejection
         if self.mode is Mode.PROBE:
+            assert not self.inflight
             self.awaits_reply = True
             return
         self.next = last_index + 1
@@ -116,6 +136,8 @@ class Progress:
         self.next = max(self.next, self.match + 1)
         self.mode = Mode.REPLICATE
         self.awaits_reply = False
+        assert not self.inflight or self.inflight[-1][0] < self.next
+        assert self.inflight or not self.inflight_bytes  # otherwise the window would shrink for ever
         return news
 
 
@@ -211,12 +233,19 @@ class RaftState:
         self.settings = settings
         self.log = log
         self.now_ms = now_ms
+        """Invariant: it never goes back."""
+
         self._random = random
 
         # A received snapshot may be on disk, and the term of the leader that sent it may not. This member has then
         # forgotten that term. The term of the last entry in the snapshot is the best that is left.
         self.term = max(hard_state.term, log.last_term)
+        """Invariant: it never goes back, and `log.last_term <= term`."""
+
         self.vote = hard_state.vote if self.term == hard_state.term else 0
+        """Who got this member's vote in `term`. 0: nobody. Invariant: no second member gets it in the same term, and a
+        candidate or leader has voted for itself."""
+
         self.terms_counted_ms = now_ms - TERM_RISE_INTERVAL_MS
         self.terms_counted_from = self.term
         """The term at `terms_counted_ms`. See `election.take_over_term`."""
@@ -225,10 +254,15 @@ class RaftState:
         """Member -> the last term that it has named and that was too high to be taken over at once."""
 
         self.role = Role.FOLLOWER
+        """Invariant: only a leader makes entries, and a leader never drops any except by compaction (paper, figure 3:
+        Leader Append-Only)."""
+
         self.entered: list[Role] = []
         """The roles that this member has taken, in order. Whoever reads this list empties it."""
 
         self.leader_id: int | None = None
+        """The leader of `term`, if it is known. Invariant: it is `id` if and only if this member leads."""
+
         self.leader_heard_ms = self.leader_spoke_ms = now_ms
         """When the leader last gave a sign of life, and when it last sent a message. A busy leader gives only signs of
         life."""
@@ -254,7 +288,8 @@ class RaftState:
         # ---- only while leading
 
         self.progress: dict[int, Progress] = {}
-        """The progress of each other member, as far as this leader knows."""
+        """The progress of each other member, as far as this leader knows. Invariant: a leader has one for each of
+        `peers`, and other roles have none."""
 
         self.snapshot_inputs: list[tuple[int, SnapshotChunk | SnapshotReply]] = []
         """Messages about snapshots for the layer above. Whoever reads this list empties it. Followers have it, too."""
@@ -276,7 +311,7 @@ class RaftState:
         """Members that get no entries for now, because their disks are full."""
 
         self.transferring: int | None = None
-        """The member that is to take over. Nothing is proposed meanwhile."""
+        """The member that is to take over. Nothing is proposed meanwhile. Invariant: another voter, or None."""
 
         self.transfer_told = False
         self.transfer_due_ms = 0
@@ -288,16 +323,21 @@ class RaftState:
         """Each voter set with the progress of its other voters. Every commit and every read round needs this."""
 
         self.term_start = 0
-        """The first entry of this leader's term."""
+        """The first entry of this leader's term. Invariant: `term_start <= log.last_index`, and the entries from here
+        on are of `term`."""
 
         self.round = 0
+        """The newest read round of this leader."""
+
         self.confirmed_round = 0
+        """The newest one that a quorum has answered. Invariant: `confirmed_round <= round`."""
+
         self.round_begun_ms = 0
         self.rounds_sent: deque[tuple[int, int]] = deque()
         """(round, when it was sent) of the rounds that are not confirmed yet. Only used with leases."""
 
         self.lease_from_ms: int | None = None
-        """When the newest confirmed round was sent."""
+        """When the newest confirmed round was sent. Invariant: `lease_from_ms <= now_ms`."""
 
         self.lease_is_over = False
         """Whether another member was told to stand for election. This leader then has no lease for the rest of its
@@ -321,8 +361,13 @@ class RaftState:
         self._hard_state_changed = False
         self._written_commit = hard_state.commit
         self._sequence = 0
+        """The number of the newest disk write."""
+
         self._unsynced: deque[Unsynced] = deque()
+        """Oldest first. Invariant: none has an index above `log.last_index`, or a term above `term`."""
+
         self._durable_term = self.term
+        """Invariant: `_durable_term <= term`, and a leader's term is durable."""
 
         self.memberships = Memberships(log.snapshot_index, membership, later_memberships)
         self._adopt()
@@ -451,6 +496,8 @@ class RaftState:
 
     def append_own(self, kind: EntryKind, data: bytes) -> int:
         """Leader: append an entry of the present term. Returns its index."""
+        assert self.role is Role.LEADER
+        assert self._durable_term == self.term  # otherwise it could crash, and lead this term again with other entries
         entry = Entry(self.log.last_index + 1, self.term, int(kind), data)
         self.log.append(entry)
         self._unwritten.append(entry)
@@ -460,7 +507,9 @@ class RaftState:
 
     def accept(self, entries: Sequence[Entry]) -> None:
         """Follower: append the leader's entries. A membership among them is in force from here on."""
+        assert self.role is Role.FOLLOWER
         for entry in entries:
+            assert entry.term <= self.term
             self.log.append(entry)
             if entry.kind == MEMBERSHIP:
                 self._take_over(entry)
@@ -471,6 +520,7 @@ class RaftState:
 
         A disk write in flight may contain them. It must not make later entries with the same indexes count as durable:
         only the first copies were written (the ABA problem)."""
+        assert self.role is Role.FOLLOWER
         self.log.cut_from(index)
         self._unwritten = [entry for entry in self._unwritten if entry.index < index]
         self._take_back_acknowledgements(index)
@@ -498,6 +548,7 @@ class RaftState:
     def reset_to_snapshot(self, index: int, term: int, membership: Membership) -> None:
         """Forget the whole log, and go on after a snapshot. As in `cut_from`, no disk write in flight may make entries
         durable that are yet to come. Up to `index`, the snapshot is durable itself."""
+        assert self.role is not Role.LEADER
         self.log.reset_to_snapshot(index, term)
         self._take_back_acknowledgements(0)
         for write in self._unsynced:

@@ -47,6 +47,7 @@ def hand_over_when_equal(state: RaftState) -> None:
     """Tell the target to stand once it has all entries. Called with each output while `transferring`."""
     target = state.transferring
     assert target is not None
+    assert target in state.voter_peers
     if not state.transfer_told and state.progress[target].match == state.log.last_index:
         state.lease_is_over = True
         state.send(target, TimeoutNow(state.term))

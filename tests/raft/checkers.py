@@ -8,6 +8,7 @@ with the name of the rule.
 
 from __future__ import annotations
 
+import traceback
 from typing import NamedTuple
 
 from raftkv.raft.membership import MEMBERSHIP
@@ -21,6 +22,12 @@ class Violation(AssertionError):
     def __init__(self, what: str, details: str) -> None:
         super().__init__(f"{what}: {details}")
         self.what = what
+
+
+def is_from_the_core(error: AssertionError) -> bool:
+    """Whether an assertion in `raftkv/raft/` has failed, and not one of a test."""
+    *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+    return frame.f_globals["__name__"].startswith("raftkv.raft.")
 
 
 class _Read(NamedTuple):

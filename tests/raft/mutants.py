@@ -31,7 +31,7 @@ from raftkv.raft.messages import (
 )
 from raftkv.raft.node import Node, Output
 from raftkv.raft.replication import advance_commit
-from raftkv.raft.state import Progress, Role, agreed
+from raftkv.raft.state import Mode, Progress, Role, agreed
 
 Mutant = Callable[[pytest.MonkeyPatch], None]
 
@@ -304,7 +304,13 @@ def only_voters_of_the_newest_membership_stand(patch: pytest.MonkeyPatch) -> Non
 def lone_voter_leads_before_its_term_is_durable(patch: pytest.MonkeyPatch) -> None:
     """A lone voter leads at once, because it needs no other vote. But its term is not on disk yet, and there may be
     learners."""
-    patch.setattr(Node, "term_is_durable", property(lambda self: True))
+    set_term_and_vote = Node.set_term_and_vote
+
+    def hasty(self: Node, term: int, vote: int) -> None:
+        set_term_and_vote(self, term, vote)
+        self._durable_term = term
+
+    patch.setattr(Node, "set_term_and_vote", hasty)
 
 
 def keeps_a_conflicting_log_behind_a_snapshot(patch: pytest.MonkeyPatch) -> None:
@@ -356,6 +362,48 @@ def snapshot_needs_no_term(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Node, "__init__", forgetful)
 
 
+# ---- bugs that the core's assertions stop
+
+
+def keeps_progress_of_an_earlier_term(patch: pytest.MonkeyPatch) -> None:
+    """A leader that is elected again still believes what the others acknowledged in its earlier term."""
+    forget_leading = election._forget_leading
+
+    def remembering(node: Node) -> None:
+        progress = node.progress
+        forget_leading(node)
+        node.progress = progress
+
+    patch.setattr(election, "_forget_leading", remembering)
+
+
+def probes_below_the_match(patch: pytest.MonkeyPatch) -> None:
+    """After a rejection or on a new link, the leader goes back to entries that are acknowledged."""
+
+    def become_probe(self: Progress, next_index: int) -> None:
+        self._begin(Mode.PROBE)
+        self.next = max(next_index - 1, 1)
+
+    patch.setattr(Progress, "become_probe", become_probe)
+
+
+def leaks_its_window(patch: pytest.MonkeyPatch) -> None:
+    """The bytes of Appends that may be lost still count as in flight."""
+    begin = Progress._begin
+
+    def leaking(self: Progress, mode: Mode) -> None:
+        inflight_bytes = self.inflight_bytes
+        begin(self, mode)
+        self.inflight_bytes = inflight_bytes
+
+    patch.setattr(Progress, "_begin", leaking)
+
+
+def names_itself_after_stepping_down(patch: pytest.MonkeyPatch) -> None:
+    """A leader that has lost its quorum still sends clients to itself."""
+    patch.setattr(reads, "become_follower", lambda node, term, _: election.become_follower(node, term, node.leader_id))
+
+
 SAFETY = frozenset(
     {
         "election safety",
@@ -404,3 +452,12 @@ CHANGING_MUTANTS: list[tuple[Mutant, frozenset[str]]] = [
     (forgets_to_leave_the_joint_membership, frozenset({"liveness"})),
     (keeps_a_conflicting_log_behind_a_snapshot, SAFETY),
 ]
+
+ASSERTED_MUTANTS: list[tuple[Mutant, str]] = [
+    (keeps_progress_of_an_earlier_term, "assert not state.progress"),
+    (probes_below_the_match, "assert progress.match < progress.next"),
+    (leaks_its_window, "assert self.inflight or not self.inflight_bytes"),
+    (names_itself_after_stepping_down, "assert leader_id != state.id"),
+    (forgets_its_vote_when_an_election_is_triggered, "assert state.vote == state.id"),
+]
+"""Each with the assertion that must stop it."""

@@ -12,12 +12,13 @@ time. This finds members that get stuck.
 from __future__ import annotations
 
 import contextlib
+import traceback
 from collections.abc import Callable
 from random import Random
 
 from raftkv.errors import BrokenInvariant, LastServer, NotDone, NotVoter, ProtocolError
 from raftkv.raft.membership import Membership
-from tests.raft.checkers import Checkers, Violation
+from tests.raft.checkers import Checkers, Violation, is_from_the_core
 from tests.raft.harness import Cluster
 
 TIMING = {"election_timeout_ms_min": 20, "election_timeout_ms_max": 40, "heartbeat_interval_ms": 5}
@@ -57,13 +58,18 @@ class Schedule:
         return [action for action, weight in mixture for _ in range(weight)]
 
     def run(self, steps: int) -> None:
-        """Raises `Violation` if a rule is broken, or if the product itself has noticed a broken invariant."""
+        """Raises `Violation` if a rule is broken, or if the product itself has noticed a broken invariant. A failed
+        assertion has a rule of its own, so that it does not count as proof of a checker."""
         try:
             for _ in range(steps):
                 self.random.choice(self.actions)()
             self.recover()
         except (BrokenInvariant, ProtocolError) as error:
             raise Violation("the core's own invariant", str(error)) from error
+        except AssertionError as error:
+            if not is_from_the_core(error):
+                raise
+            raise Violation("assertion", traceback.extract_tb(error.__traceback__)[-1].line or "") from error
 
     # ---- the steps
 

@@ -1,4 +1,4 @@
-"""Random lives of small clusters, and the proof that the checkers find bugs.
+"""Random runs of small clusters, and the proof that the checkers find bugs.
 
 `(seed, count)` decides everything. ``Schedule(seed, count).run(STEPS)`` repeats one.
 """
@@ -13,7 +13,7 @@ from tests.raft import mutants
 from tests.raft import test_membership_changes as outside
 from tests.raft import test_paper_sections as lone
 from tests.raft import test_snapshots as snapshots
-from tests.raft.checkers import Violation
+from tests.raft.checkers import Violation, is_from_the_core
 from tests.raft.harness import Cluster
 from tests.raft.schedule import TIMING, Schedule
 
@@ -95,6 +95,21 @@ def test_the_checkers_find_each_bug_of_changes(
     pytest.fail(f"no schedule noticed: {mutant.__doc__}")
 
 
+ASSERTED_MUTANTS = mutants.ASSERTED_MUTANTS
+
+
+@pytest.mark.parametrize(("mutant", "assertion"), ASSERTED_MUTANTS, ids=[m.__name__ for m, _ in ASSERTED_MUTANTS])
+def test_an_assertion_stops_each_bug(mutant: mutants.Mutant, assertion: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    mutant(monkeypatch)
+    for seed in SEEDS_FOR_MUTANTS:
+        try:
+            Schedule(seed, 3 + seed % 3).run(STEPS)
+        except Violation as violation:
+            if str(violation).startswith(f"assertion: {assertion}"):
+                return
+    pytest.fail(f"no assertion noticed: {mutant.__doc__}")
+
+
 RARE = [
     (
         mutants.only_voters_of_the_newest_membership_stand,
@@ -122,8 +137,9 @@ def test_each_rare_bug_makes_its_test_fail(
     mutant: mutants.Mutant, story: Callable[[], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mutant(monkeypatch)
-    with pytest.raises(AssertionError):
+    with pytest.raises(AssertionError) as failure:
         story()
+    assert not is_from_the_core(failure.value), "the test itself must notice the bug"
 
 
 def test_counting_an_old_term_loses_a_committed_entry_in_figure_8(monkeypatch: pytest.MonkeyPatch) -> None:
