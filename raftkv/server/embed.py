@@ -50,7 +50,7 @@ from raftkv.runtime.joining import (
     peer_address,
 )
 from raftkv.runtime.logs import library_log
-from raftkv.runtime.peers.connector import MemberIdentity
+from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.server.file_modes import exposed_files
 from raftkv.server.handle import EmbeddedServer
 from raftkv.server.incarnation import MemberPlan

@@ -48,7 +48,8 @@ from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, TICK_INTERVAL_MS, Drive
 from raftkv.runtime.effect_runner import EffectRunner
 from raftkv.runtime.job_thread import JobThread
 from raftkv.runtime.joining import addresses_in, ask_to_be_added, blamed_on_settings, check_same_cluster
-from raftkv.runtime.peers.connector import MemberIdentity, Peers
+from raftkv.runtime.peers.connector import Peers
+from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
 from raftkv.settings import Settings

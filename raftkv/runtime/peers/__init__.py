@@ -1,1 +1,11 @@
-"""The connections between members: dialling, the handshake, links and liveness heartbeats."""
+"""The connections between members.
+
+connector.py            dials and accepts
+streams.py              a connection while it is set up, with or without TLS
+handshake.py            both ends prove that they are members
+identity.py             who this member is
+connection_policy.py    who may connect, and why a member is refused
+links.py                the connections that carry messages
+liveness_thread.py      the connections that carry liveness heartbeats
+complaints.py           few log lines about many faults
+"""
