@@ -156,7 +156,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if found is None or not fits(found[0].arity, len(argv)):
             return 0
         db = self.keyspace.databases[database]
-        steps = found[1](db, argv).steps
+        steps = found[1](db, argv).units
         name = found[0].name
         if name == "keys" and db.lists_keys_at_once:
             steps += len(db.values) // _LISTED_PER_UNIT
@@ -448,7 +448,7 @@ def _spend_ahead(all_databases: Sequence[Database], commands: list[list[bytes]],
         if found[0].takes(len(argv)) and 0 <= number < len(all_databases):
             budget = budget or all_databases[0].keyspace.budget.of_transaction()
             needed = found[1](all_databases[number], argv)
-            budget.spend(needed.steps, needed.repeated)
+            budget.spend(needed.units, needed.repeated)
 
 
 _LISTED_PER_UNIT: Final = 10
