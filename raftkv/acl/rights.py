@@ -352,8 +352,8 @@ def _option_for_other_keys(argv: list[bytes]) -> bytes:
 
 def _options(name: str, argv: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
     """Yield each option of a command in `_OPTIONS`, with the argument after it."""
-    position, args = _OPTIONS[name]
+    position, counts = _OPTIONS[name]
     while position < len(argv) - 1:
         option = argv[position].lower()
         yield option, argv[position + 1]
-        position += 1 + args.get(option, 0)
+        position += 1 + counts.get(option, 0)

@@ -80,7 +80,7 @@ TOO_LONG: Final = f"The rules of a user may have {TEXT_BYTES_MAX} bytes together
 
 
 class BadRule(Exception):
-    """A rule is wrong, and nothing was changed. `reason` has the words of Redis."""
+    """A rule is wrong, and nothing was changed. `reason` has the text of Redis."""
 
     def __init__(self, rule: bytes, reason: str) -> None:
         super().__init__(reason)
@@ -89,7 +89,7 @@ class BadRule(Exception):
 
 
 class Unclosed(Exception):
-    """A parenthesis is never closed. `start`: the word with the opening one."""
+    """A parenthesis is never closed. `start`: the argument with the opening one."""
 
     def __init__(self, start: bytes) -> None:
         super().__init__(start)
@@ -148,10 +148,10 @@ class Selector(msgspec.Struct, frozen=True):
                     selector = selector._with_commands(same, find)
                 case _:
                     for rule in same:
-                        selector = selector._after_arg(rule)
+                        selector = selector._after_keyword(rule)
         return selector
 
-    def _after_arg(self, rule: bytes) -> Selector:
+    def _after_keyword(self, rule: bytes) -> Selector:
         replace = msgspec.structs.replace
         match rule.lower():
             case b"allcommands":
@@ -170,7 +170,7 @@ class Selector(msgspec.Struct, frozen=True):
                 return replace(self, databases=None)
             case b"resetdbs":
                 return replace(self, databases=())
-            case arg if arg.startswith(b"db="):
+            case keyword if keyword.startswith(b"db="):
                 return replace(self, databases=_checked_databases(rule))
         raise BadRule(rule, SYNTAX)
 
@@ -249,7 +249,8 @@ def _parents_of(target: bytes) -> list[bytes]:
 
 
 def _kind_of(rule: bytes) -> bytes:
-    """Return which rules are like this one: those for keys, for channels, for commands, or words such as `allkeys`."""
+    """Return which rules are like this one: those for keys, for channels, for commands, or keywords such as
+    `allkeys`."""
     return _KINDS.get(rule[:1], b"")
 
 
@@ -266,10 +267,10 @@ def _checked_pattern(rule: bytes, pattern: bytes) -> bytes:
 
 def _checked_databases(rule: bytes) -> tuple[int, ...]:
     """Return the numbers in ``db=0,1``."""
-    args = rule[3:].split(b",")
-    if not all(map(_is_number, args)):
+    texts = rule[3:].split(b",")
+    if not all(map(_is_number, texts)):
         raise BadRule(rule, SYNTAX)
-    numbers = sorted(set(map(int, args)))
+    numbers = sorted(set(map(int, texts)))
     if numbers[0] < 0 or numbers[-1] >= 2**31:
         raise BadRule(rule, NO_DATABASE)
     return tuple(numbers)
@@ -410,7 +411,7 @@ class User(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, passwords=tuple(each for each in self.passwords if each != hash_))
 
     def flags(self) -> list[bytes]:
-        """Return the words of ACL GETUSER."""
+        """Return the flags of ACL GETUSER."""
         flags = [b"on" if self.is_on else b"off", b"nopass" if self.needs_no_password else b"", self.payloads]
         return [flag for flag in flags if flag]
 
@@ -465,7 +466,7 @@ def with_all_channels(rules: Iterable[bytes], *, is_new: bool) -> Iterator[bytes
 
 
 def merged(rules: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the rules. A selector may be spread over several of them: its words from the one that begins with "(" to
+    """Yield the rules. A selector may be spread over several of them: those from the one that begins with "(" to
     the one that ends with ")" become one rule. Raises Unclosed."""
     selector: list[bytes] = []
     for rule in rules:

@@ -29,45 +29,49 @@ KINDS = {Kind.WRITE: "write", Kind.READ: "read", Kind.DIRTY: "dirty read", Kind.
 def show_commands(args: list[str], machine: str) -> None:
     """Print the usage of a command such as GET or CLIENT LIST. For CLIENT, or without arguments, print a list. Raises
     YourFault for an unknown command."""
-    rows = _rows(machine)
+    specs = _specs(machine)
     console = Console(highlight=False, soft_wrap=not sys.stdout.isatty())
     name = " ".join(args).lower()
-    if name in rows:
-        _show(console, rows[name])
+    if name in specs:
+        _show(console, specs[name])
         return
-    found = [row for each, row in rows.items() if not name or each.startswith(f"{name} ")]
+    found = [spec for each, spec in specs.items() if not name or each.startswith(f"{name} ")]
     if not found:
         raise YourFault(f"there is no command {name!r}. `raftkv help` lists all commands")
     _list(console, found)
 
 
-def _rows(machine: str) -> dict[str, Command]:
+def _specs(machine: str) -> dict[str, Command]:
     """Return all commands by name. Subcommands have names such as "client list", and stand in the place of CLIENT."""
     kind: Any = load_class(machine)
     tables = [getattr(kind, "commands", None) or kind().commands]
     if machine == "redis":  # the commands of one's own machine would be lost among the others
         tables += [LOCAL_COMMANDS, SYSTEM_COMMANDS]
-    rows = [row for table in tables for whole in table.values() for row in whole.subcommands or (whole,)]
-    return {row.name.replace("|", " "): row for row in sorted(rows, key=lambda row: row.name.split("|"))}
+    specs = [spec for table in tables for whole in table.values() for spec in whole.subcommands or (whole,)]
+    return {spec.name.replace("|", " "): spec for spec in sorted(specs, key=lambda spec: spec.name.split("|"))}
 
 
-def _list(console: Console, rows: Iterable[Command]) -> None:
+def _list(console: Console, specs: Iterable[Command]) -> None:
     if not console.is_terminal:
-        for row in rows:
-            typer.echo(f"{usage(row)}\t{KINDS[row.kind]}\t{row.summary}")  # rich would replace the tabs by spaces
+        for spec in specs:
+            typer.echo(f"{usage(spec)}\t{KINDS[spec.kind]}\t{spec.summary}")  # rich would replace the tabs by spaces
         return
     table = Table("command", "", "what it does", box=None, header_style="bold", pad_edge=False)
-    for row in rows:
-        table.add_row(Text(usage(row), "cyan"), Text(KINDS[row.kind], "dim"), Text(row.summary))
+    for spec in specs:
+        table.add_row(Text(usage(spec), "cyan"), Text(KINDS[spec.kind], "dim"), Text(spec.summary))
     console.print(table)
 
 
-def _show(console: Console, row: Command) -> None:
-    console.print(Text(usage(row), "bold cyan"))
-    console.print(f"  {row.summary}", markup=False)
-    text = inspect.cleandoc(row.handler.__doc__ or "")
+def _show(console: Console, spec: Command) -> None:
+    console.print(Text(usage(spec), "bold cyan"))
+    console.print(f"  {spec.summary}", markup=False)
+    text = inspect.cleandoc(spec.handler.__doc__ or "")
     details = text.partition("\n")[2].strip()
-    if details and row.summary and text.startswith(row.summary):
+    if details and spec.summary and text.startswith(spec.summary):
         console.print("\n" + "\n".join(f"  {line}" for line in details.splitlines()), markup=False)
-    facts = [KINDS[row.kind], f"since {row.since}", f"version {row.version} of the machine" if row.version > 1 else ""]
+    facts = [
+        KINDS[spec.kind],
+        f"since {spec.since}",
+        f"version {spec.version} of the machine" if spec.version > 1 else "",
+    ]
     console.print(Text("  " + ", ".join(filter(None, facts)), "dim"))

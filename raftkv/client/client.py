@@ -63,7 +63,7 @@ class Client:
 
     `CommandError`
         The command is wrong, or does not fit the data (WRONGTYPE). The same command will fail again. `code` is the
-        first argument of the error. Nothing was done, unless the text says so, or a script has written before it
+        first word of the error. Nothing was done, unless the text says so, or a script has written before it
     failed. `NotDone`
         Certainly not done, now or later: there is no leader (`NoLeaderFound`), the cluster is overloaded
         (`Overloaded`), or the command never left this process. The client has already tried for `retry_for_ms`. You

@@ -79,11 +79,11 @@ class Connection:
                 raise reply
         return replies
 
-    async def log_in(self, nursery: trio.Nursery, greeting: Command) -> None:
+    async def log_in(self, nursery: trio.Nursery, hello: Command) -> None:
         """Begin to `run` in `nursery`, and send the first command. Raises as `call_all`."""
         nursery.start_soon(self.run)
         try:
-            await self.call_all([greeting])
+            await self.call_all([hello])
         except BaseException:  # also a cancellation: the connection would go on as the user default
             self.close("it could not log in")
             raise
@@ -172,7 +172,7 @@ async def open_connection(
     except (OSError, ValueError) as error:
         raise NotSent(address, str(error)) from error
     if tls is not None:
-        # Replies tell their own length, so it does not matter if a member ends the connection without a last word.
+        # Replies tell their own length, so it does not matter if a member ends the connection without warning.
         stream = trio.SSLStream(plain, tls, server_hostname=host, https_compatible=True)
         try:
             await stream.do_handshake()

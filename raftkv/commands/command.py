@@ -1,4 +1,4 @@
-"""The description of a command: one entry of a command table. This module executes nothing."""
+"""The description of a command: its spec in a command table. This module executes nothing."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ long as to parse a command."""
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
-    """One entry of a command table. COMMAND, COMMAND DOCS, the check of arity and the help texts are all made from it.
+    """The spec of a command. COMMAND, COMMAND DOCS, the check of arity and the help texts are all made from it.
 
     arity: number of arguments as Redis counts them, including the name. A negative number means at least that many.
     keys: positions of the keys in argv: (first, last, step). A negative `last` counts from the end. (0, 0, 0) means no
@@ -86,8 +86,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     too."""
 
     is_system: bool = False
-    """Whether raftkv's own replicated state executes this command, and not the machine
-    (`group/system/machine.py`)."""
+    """Whether raftkv's own replicated state executes this command, and not the machine (`group/system/machine.py`)."""
 
     wait_ms: Callable[[list[bytes]], int | None] | None = None
     """For a command whose client may have to wait for a key. Reads from the arguments how many milliseconds the client
@@ -103,12 +102,12 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     command line tells it."""
 
     cost_use: Literal["spent first", "spent by handler", "upper limit"] = "spent first"
-    """Who takes the steps of `cost` from the budget (`redis/engine/limits.py`). "spent first": the machine, before it
-    calls the handler. "spent by handler": the handler takes the same number of steps itself, because it has found the
-    value anyway. "upper limit": the handler usually needs far fewer steps, and takes only those."""
+    """Who takes the units of `cost` from the budget (`redis/engine/limits.py`). "spent first": the machine, before it
+    calls the handler. "spent by handler": the handler takes the same number of units itself, because it has found the
+    value anyway. "upper limit": the handler usually needs far fewer units, and takes only those."""
 
     by_word: Mapping[bytes, Command] = {}
-    """The subcommands by their own argument, in lower and in upper case. Made from `subcommands`."""
+    """The subcommands by their own name, in lower and in upper case. Made from `subcommands`."""
 
     is_divided: bool = False
     """Whether the subcommands are executed in different places: those of MEMORY belong to the connection, but USAGE
@@ -116,8 +115,8 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
 
     def __post_init__(self) -> None:
         if self.subcommands:
-            args = ((spec.name.partition("|")[2], spec) for spec in self.subcommands)
-            by_word = {spelling.encode(): spec for arg, spec in args for spelling in (arg, arg.upper())}
+            named = ((spec.name.partition("|")[2], spec) for spec in self.subcommands)
+            by_word = {spelling.encode(): spec for name, spec in named for spelling in (name, name.upper())}
             msgspec.structs.force_setattr(self, "by_word", by_word)
             is_divided = self.kind is LOCAL and any(spec.kind is not LOCAL for spec in self.subcommands)
             msgspec.structs.force_setattr(self, "is_divided", is_divided)
@@ -145,11 +144,11 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
         return found if found.takes(len(argv)) else wrong_arity(found.name)
 
     def unknown_subcommand(self, arg: bytes) -> Error:
-        return Error(f"ERR unknown subcommand '{printable(arg)}'. Try {self.name.upper()} {self._args_to_try()}.")
+        return Error(f"ERR unknown subcommand '{printable(arg)}'. Try {self.name.upper()} {self._names_to_try()}.")
 
-    def _args_to_try(self) -> str:
-        args = [spec.name.partition("|")[2].upper() for spec in self.subcommands]
-        return "HELP" if "HELP" in args else f"{', '.join(args[:-1])} or {args[-1]}"
+    def _names_to_try(self) -> str:
+        names = [spec.name.partition("|")[2].upper() for spec in self.subcommands]
+        return "HELP" if "HELP" in names else f"{', '.join(names[:-1])} or {names[-1]}"
 
     def takes(self, length: int) -> bool:
         """Whether this command may have `length` arguments, including its name."""

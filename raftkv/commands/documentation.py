@@ -17,10 +17,10 @@ A line that is indented by six spaces continues the line above. The syntax says 
 =========================  ===================================================================================
 ``member``, ``key``        a string, and a key
 ``count:integer``          another type: double, pattern, unix-time, key, or key1 for a key of the second key spec
-``NX``, ``COUNT count``    a fixed word, and a value behind a fixed word
-``[NX]``, ``member...``    optional, and repeated. ``[GET pattern]...`` repeats the fixed word, too
+``NX``, ``COUNT count``    a keyword, and a value behind a keyword
+``[NX]``, ``member...``    optional, and repeated. ``[GET pattern]...`` repeats the keyword, too
 ``(a b)``, ``(NX|XX)``     all of these, and one of these
-``condition=(NX|XX)``      a name. Without it, the name is made from the args: ``a_b``, ``nx``
+``condition=(NX|XX)``      a name. Without it, the name is made from the parts: ``a_b``, ``nx``
 ``GT@6.2.0``               the version that added the argument. ``@-6.2.0``: the version that deprecated it
 =========================  ===================================================================================
 """

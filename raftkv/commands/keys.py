@@ -1,8 +1,8 @@
 """Find the keys among the arguments of a command, and the hash slot of a key.
 
-The key specs in a command's spec say where its keys are. A spec has a start (an index, or the argument after a keyword)
-and a rule how to continue (a range with a step, or a number of keys that is itself an argument). Specs cannot describe
-SORT, SET, BITFIELD and XREAD completely. Redis has extra code for these commands, and so has this file.
+A command's key specs say where its keys are. A key spec has a start (an index, or the argument after a keyword)
+and a rule how to continue (a range with a step, or a number of keys that is itself an argument). Key specs cannot
+describe SORT, SET, BITFIELD and XREAD completely. Redis has extra code for these commands, and so has this file.
 
 Clients of Redis Cluster use hash slots to find the member for a key. In raftkv all slots belong to the leader.
 """
@@ -73,10 +73,10 @@ def streams_to_read(argv: list[bytes], options: Mapping[bytes, int] = _READ_OPTI
     position = 1
     while position < len(argv) and (option := argv[position].lower()) in options:
         position += 1 + options[option]
-    args = len(argv) - position - 1
-    if position >= len(argv) or argv[position].lower() != b"streams" or args < 2 or args % 2:
+    count = len(argv) - position - 1
+    if position >= len(argv) or argv[position].lower() != b"streams" or count < 2 or count % 2:
         return None
-    return range(position + 1, position + 1 + args // 2)
+    return range(position + 1, position + 1 + count // 2)
 
 
 def _positions(key_spec: Mapping[str, Any], argv: list[bytes]) -> range | None:
@@ -141,10 +141,10 @@ def _only_gets(argv: list[bytes]) -> bool:
     """Whether this BITFIELD only reads. The answer is False if its arguments make no sense."""
     position = 2
     while position < len(argv):
-        args = {b"get": 3, b"overflow": 2}.get(argv[position].lower())
-        if args is None or position + args > len(argv):
+        length = {b"get": 3, b"overflow": 2}.get(argv[position].lower())
+        if length is None or position + length > len(argv):
             return False
-        position += args
+        position += length
     return True
 
 

@@ -60,6 +60,6 @@ def invalid_expire_time(name: str) -> Error:
 
 
 def wrong_words(container: str, subcommand: bytes) -> Error:
-    """The error for a subcommand with words that it does not take, such as an unknown option."""
+    """The error for a subcommand with arguments that it does not take, such as an unknown option."""
     name = printable(subcommand)
     return Error(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.")

@@ -3,7 +3,7 @@
 Each file with handlers has one `Specs`, named `command`. It holds what the commands of the file share, and is the
 decorator of their handlers::
 
-    command = Rows("set", acl="set")
+    command = Specs("set", acl="set")
 
     @command("sadd", -3, "write denyoom fast", keys="RW insert")
     def sadd(db, argv): ...
@@ -138,13 +138,14 @@ class Specs:
     def _spec(
         self, name: str, arity: int, handler: Callable[..., Any], flags: str, acl: str = "", keys: str = "", **more: Any
     ) -> Spec:
-        args = flags.split()
+        flag_list = flags.split()
         key_specs = tuple(key_spec(each) for each in keys.split("; ") if each)
         fixed = [each for each in key_specs if (each["begin_search"]["type"], each["find_keys"]["type"]) == _FIXED]
         if len(fixed) < len(key_specs):
-            args.append("movablekeys")
-        more = {"kind": self._kind(args), "keys": _positions(fixed), "categories": _categories(args, acl), **more}
-        return Spec(name=name, arity=arity, handler=handler, flags=tuple(args), key_specs=key_specs, **more)
+            flag_list.append("movablekeys")
+        categories = _categories(flag_list, acl)
+        more = {"kind": self._kind(flag_list), "keys": _positions(fixed), "categories": categories, **more}
+        return Spec(name=name, arity=arity, handler=handler, flags=tuple(flag_list), key_specs=key_specs, **more)
 
 
 def specs_in(package: ModuleType) -> tuple[Spec, ...]:
@@ -200,8 +201,8 @@ def key_spec(text: str) -> Mapping[str, Any]:
     "RW insert": at position 1.
     "RW insert at 2", "RO at 2 to -1", "OW at 1 to -1 by 2": at these positions. Negative ones count from the end.
     "RO counted at 2": this position has the number of keys, and the keys follow it. With "by 2", each has a value.
-    "OW after STORE from 6": after this optional argument, which is searched from position 6 on.
-    "RO half after STREAMS from 1": in the first half of all arguments after this argument.
+    "OW after STORE from 6": after this optional keyword, which is searched from position 6 on.
+    "RO half after STREAMS from 1": in the first half of all arguments after this keyword.
     "RO unknown": the keys cannot be found in the arguments, for example because the command has a pattern.
     """
 
@@ -217,17 +218,17 @@ def key_spec(text: str) -> Mapping[str, Any]:
             begin, find = part("index", index=int(index)), part("keynum", keynumidx=0, firstkey=1, keystep=1)
         case [*flags, "counted", "at", index, "by", step]:
             begin, find = part("index", index=int(index)), part("keynum", keynumidx=0, firstkey=1, keystep=int(step))
-        case [*flags, "half", "after", arg, "from", start]:
-            begin = part("keyword", keyword=arg, startfrom=int(start))
+        case [*flags, "half", "after", keyword, "from", start]:
+            begin = part("keyword", keyword=keyword, startfrom=int(start))
             find = part("range", lastkey=-1, keystep=1, limit=2)
-        case [*flags, "after", arg, "from", start]:
-            begin = part("keyword", keyword=arg, startfrom=int(start))
-        case args if "at" in args:
-            flags, place = args[: args.index("at")], args[args.index("at") :]
+        case [*flags, "after", keyword, "from", start]:
+            begin = part("keyword", keyword=keyword, startfrom=int(start))
+        case tokens if "at" in tokens:
+            flags, place = tokens[: tokens.index("at")], tokens[tokens.index("at") :]
             numbers = dict(zip(place[::2], map(int, place[1::2]), strict=True))
             first, last = numbers["at"], numbers.get("to", numbers["at"])
             begin = part("index", index=first)
             find = part("range", lastkey=last if last < 0 else last - first, keystep=numbers.get("by", 1), limit=0)
-        case args:
-            flags = args
+        case tokens:
+            flags = tokens
     return ({"notes": notes} if notes else {}) | {"flags": flags, "begin_search": begin, "find_keys": find}

@@ -13,7 +13,7 @@ from raftkv.lua.scopes import Scopes
 from raftkv.lua.values import Function, LuaError, Runtime
 
 TRANSLATION_DEPTH_MAX: Final = 150
-"""How many calls may be in flight when a script has a text translated. Translating needs many calls of Python."""
+"""How many calls may be on the stack when a script has a text translated. Translating needs many calls of Python."""
 
 _STEPS_FOR_BYTE: Final = 3
 _STEPS_FOR_SIZE: Final = 30

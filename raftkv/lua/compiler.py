@@ -30,7 +30,7 @@ tables. And `redis.call` gets a list of its arguments, because this is the form 
 
 **Globals** cannot change, so `redis.call` is looked up once, when the script is compiled.
 
-**Tail calls** are ordinary calls while few calls are in flight. Beyond that, `tail_calls.py` makes them.
+**Tail calls** are ordinary calls while few calls are on the stack. Beyond that, `tail_calls.py` makes them.
 
 **Coroutines** need a second, resumable form of a program, which is written when the first one needs it. In this form
 each function is a generator. It makes no calls itself, but asks `coroutines.py` for them:

@@ -25,7 +25,7 @@ from raftkv.lua.values import (
 )
 
 _FRAMES_MAX: Final = 2500
-"""How many Python functions may be in flight inside each other. The limits of the engine strike long before. Python's
+"""How many Python functions may be on the stack. The limits of the engine strike long before. Python's
 own limit counts from the first function of the process, and its default of 1000 would end a script earlier on a member
 that is called from deeper inside."""
 

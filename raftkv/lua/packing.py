@@ -1,6 +1,6 @@
 """The library `struct` of redis-server: numbers and texts as bytes (https://www.inf.puc-rio.br/~roberto/struct/).
 
-A format is a row of options, each a letter and sometimes a number:
+A format is a sequence of options, each a letter and sometimes a number:
 
     b B h H l L     integers with 1, 2 and 8 bytes; small letters have a sign
     i4 I4           integers with this number of bytes, 4 if it is missing

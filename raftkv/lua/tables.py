@@ -29,7 +29,7 @@ from raftkv.lua.values import (
 )
 
 _CALLS_OF_SORT: Final = 3
-"""How many more Python functions are in flight while a comparison function runs. It may sort, too."""
+"""How many more Python functions are on the stack while a comparison function runs. It may sort, too."""
 
 _KEYS: Final = [*map(float, range(10_000))]
 """The keys of arrays. To make them anew takes nearly as long as to move the elements."""

@@ -1,7 +1,7 @@
 """Long chains of tail calls, such as `return f(n - 1)` (manual section 2.5.8).
 
-Python has no tail calls. So the first calls of a chain are ordinary ones, which is fastest. When many calls are in
-flight, a tail call begins a loop. A function that this loop has called does not make its own tail call. It returns the
+Python has no tail calls. So the first calls of a chain are ordinary ones, which is fastest. When many calls are on the
+stack, a tail call begins a loop. A function that this loop has called does not make its own tail call. It returns the
 call, and the loop makes it.
 """
 

@@ -37,7 +37,7 @@ BYTES_PER_STEP: Final = 64
 """How many bytes of a text are examined in one step, for instance by a pattern."""
 
 CALL_DEPTH_MAX: Final = 400
-"""How many calls of Lua functions may be in flight inside each other. The same on all members, and far below the depth
+"""How many calls of Lua functions may be on the stack. The same on all members, and far below the depth
 at which Python itself gives up: each of them needs up to three calls of Python."""
 
 _FIRST_CALL_DEPTH_MAX: Final = 150
@@ -221,7 +221,7 @@ class Coroutine:
 
     function: what it begins with.
     status: what `coroutine.status` returns.
-    calls: its calls that are in flight, from the outermost one. Each has the levels that it adds to `Runtime.depth`.
+    calls: its calls that are on the stack, from the outermost one. Each has the levels that it adds to `Runtime.depth`.
     """
 
     __slots__ = ("calls", "function", "status")
@@ -291,7 +291,7 @@ class Runtime:
 
     steps: every loop iteration and call takes one. Compiled code uses the iterator directly:
         ``for _ in steps: ... else: raise OutOfSteps``.
-    depth: how many Lua functions are in flight inside each other.
+    depth: how many Lua functions are on the stack.
     random: the state of `math.random`. It begins with the same number on every member.
     text_meta: the metatable of all strings, `{__index = string}`. The engine sets it.
     kept: what library functions keep until the script ends, such as the settings of `cjson`.

@@ -122,7 +122,7 @@ class Origin(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """Names a member that has forwarded commands of its clients to the leader. This member answers them when it applies
     the entry (`group/forwarding/forwarder.py`).
 
-    life: a random number of the member, which is new after each start.
+    life: the member's incarnation: a random number, which is new after each start.
     number: the member's number for these commands.
     start: the position of the first of them in the entry.
     refusals: why the leader has left out some of these commands -> their positions among the forwarded ones. Thousands

@@ -30,11 +30,11 @@ from raftkv.machine.internal_commands import as_sent
 T = TypeVar("T")
 
 ERROR_KINDS_MAX: Final = 128
-"""Scripts can make errors with any first argument. Further ones count as OTHER_ERRORS."""
+"""Scripts can make errors with any first word. Further ones count as OTHER_ERRORS."""
 
 OTHER_ERRORS: Final = "OTHER"
 ERROR_KIND_LENGTH_MAX: Final = 30
-"""An error whose first argument is longer counts as ERR, as in Redis."""
+"""An error whose first word is longer counts as ERR, as in Redis."""
 
 LONG_NS_MIN: Final = 20_000
 """A command that might have taken long, but has not, is measured together with others."""
@@ -188,7 +188,7 @@ class Meter:
     events: the durations of EVENTS. on_long_event: called with each that has taken `long_event_ns_min` or longer.
     on_raised: called with the exceptions that `contained` has caught, and with the name of the work.
     longest_ns: the longest time that commands have taken together, since somebody set this to 0.
-    errors: first argument of an error reply -> how often it was sent.
+    errors: first word of an error reply -> how often it was sent.
     expired_keys, evicted_keys: how many keys were removed because their time was over, or to make room.
     expired_fields: how many fields of hashes were removed because their time was over.
     keys_found, keys_missing: how often a read has looked up a key that was there, or was not there. Reads of a single
@@ -309,8 +309,7 @@ class Meter:
             for argv in short:
                 self._tell_slow(argv, share_ns)
         elif duration_ns >= self.slow_ns_min:
-            # Perhaps one of them has very many arguments, such as a long MSET. Then nearly all the time was for that
-            # one.
+            # Perhaps one of them has very many arguments, such as a long MSET. Then it took nearly all the time.
             longest = max(short, key=len)
             if 2 * len(longest) > sum(map(len, short)):
                 self._tell_slow(longest, duration_ns)

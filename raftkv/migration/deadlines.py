@@ -47,7 +47,7 @@ end
 _EXPIRE: Final = {b"EXPIRE": (1000, True), b"PEXPIRE": (1, True), b"EXPIREAT": (1000, False), b"PEXPIREAT": (1, False)}
 _SETEX: Final = {b"SETEX": 1000, b"PSETEX": 1}
 _OPTIONS: Final = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
-"""Word -> (milliseconds in one unit, whether the time counts from now). Redis before 7.0 sends times that count from
+"""Name -> (milliseconds in one unit, whether the time counts from now). Redis before 7.0 sends times that count from
 now. As its replicas do, we take the moment at which the command is executed."""
 
 

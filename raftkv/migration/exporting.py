@@ -124,7 +124,7 @@ class _RdbWriter:
         self._parts: list[bytes] = [header]
         self._size = self._checksum = 0
         self._database = -1
-        self._keys = self._keys_ended = 0
+        self._keys = self._keys_expired = 0
         self._keys_told: int | None = None
         self._large: dict[tuple[int, bytes], _LargeValue] = {}
         self._streams: dict[tuple[int, bytes], list[bytes]] = {}
@@ -150,7 +150,7 @@ class _RdbWriter:
 
     def finish(self) -> int:
         """Write the end. Return the number of keys. Raises StorageCorrupt if the snapshot was incomplete."""
-        if self._keys_told != self._keys + self._keys_ended:
+        if self._keys_told != self._keys + self._keys_expired:
             raise StorageCorrupt(f"the backup is incomplete: it has {self._keys} of {self._keys_told} keys")
         self._put(END)
         self._flush()
@@ -189,7 +189,7 @@ class _RdbWriter:
             if large.count:
                 self._put_key(*place, record.deadline_ms, large.type_number, large.head, encoded_length(large.count))
             else:
-                self._keys_ended += 1
+                self._keys_expired += 1
             large.body.seek(0)
             while data := large.body.read(WRITTEN_BYTES):
                 self._put(data)

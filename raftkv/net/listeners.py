@@ -1,7 +1,7 @@
 """The listening sockets of a member. They stay open when the member restarts inside its process.
 
 An incarnation that fails is followed by another (`server/supervisor.py`). Clients and members that connect in between
-wait in the kernel's queue instead of being refused, and no other process can take the port. Each life accepts
+wait in the kernel's queue instead of being refused, and no other process can take the port. Each incarnation accepts
 connections on duplicates of these sockets.
 """
 
@@ -79,7 +79,7 @@ class Listeners:
         return [trio.SocketListener(listener.socket.dup()) for listener in self._http]
 
     def close_clients(self) -> None:
-        """Refuse new clients from now on. The life's own duplicates must be closed as well."""
+        """Refuse new clients from now on. The incarnation's own duplicates must be closed as well."""
         _close(self._clients)
 
     def close(self) -> None:

@@ -46,7 +46,8 @@ _REASONS: Final = {
 
 _NOT_YET_VALID: Final = 9
 _EXPIRED: Final = 10
-"""X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED of OpenSSL. They may also mean a CA."""
+"""X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED of OpenSSL. They may also concern the certificate of a
+CA."""
 
 
 def why_failed(error: Exception) -> str:

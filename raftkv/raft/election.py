@@ -18,7 +18,7 @@ So such a candidate needs the pre-votes of all voters, and says in its request t
 an empty candidate that does not say so. After `bootstrap_timeout_ms`, a member is content with a majority. But a member
 that has learned that the cluster has data never helps to begin an empty one (`RaftState.has_forgotten`).
 
-**Liveness heartbeats** are signs of life from a member whose event loop is busy
+**Liveness heartbeats** come from a member whose event loop is busy
 (docs/decisions/0016-liveness-heartbeats.md). A member that computes for two seconds neither sends Raft's heartbeats
 nor answers them. But a second thread still says that the member is alive, and whether it leads. This keeps a cluster
 calm:

@@ -13,7 +13,7 @@
     node.install_snapshot(...)           a snapshot of the leader is durable here: the log goes on after it
     node.begin_read_round()              leader: prove once more that this member leads
     node.on_synced(sequence)             all disk writes up to that number are durable
-    node.on_link_reset(peer)             messages that were on their way to `peer` may be lost
+    node.on_link_reset(peer)             messages that were in flight to `peer` may be lost
     node.on_link_lost(peer)              there is no connection to `peer` any more
     node.on_asked(peer)                  leader: `peer` has clients that wait for commits
     node.on_quiet()                      nothing has arrived for a moment
@@ -294,7 +294,8 @@ class Node(RaftState):
 
     @property
     def leader_busy_ms(self) -> int:
-        """How long the leader has given only signs of life, because it is busy. It says nothing to a removed member."""
+        """How long the leader has sent only liveness heartbeats, because it is busy. It sends nothing to a removed
+        member."""
         return self.leader_heard_ms - self.leader_spoke_ms if self.id in self.members else 0
 
     @property

@@ -32,12 +32,12 @@ class Mode(enum.Enum):
 
     PROBE      The leader does not know yet where the logs agree. It sends one Append at a time until one is accepted.
     REPLICATE  The logs agree up to `match`. The leader sends Appends without waiting for answers (pipelining). `next`
-               moves when they leave, and a window limits how many, and how many bytes, are on their way.
+               moves when they leave, and a window limits how many, and how many bytes, are in flight.
     SNAPSHOT   The member needs entries that the log no longer has. It gets no Appends until it has installed a
                snapshot.
 
     Heartbeats go on in every mode. After a rejection, or when the link broke, the mode is PROBE again: messages that
-    were on their way may be lost.
+    were in flight may be lost.
     """
 
     PROBE = "probe"
@@ -264,8 +264,8 @@ class RaftState:
         """The leader of `term`, if it is known. Invariant: it is `id` if and only if this member leads."""
 
         self.leader_heard_ms = self.leader_spoke_ms = now_ms
-        """When the leader last gave a sign of life, and when it last sent a message. A busy leader gives only signs of
-        life."""
+        """When the leader was last heard at all, and when it last sent a Raft message. A busy leader sends only
+        liveness heartbeats."""
 
         self.votes_received: dict[int, bool] = {}
         """Candidate: voter -> whether it has granted its vote."""

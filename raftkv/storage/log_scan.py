@@ -172,7 +172,7 @@ class LogScan:
 
 
 class LogReplay:
-    """Executes all writes of a log again, in memory.
+    """Replays all writes of a log, in memory.
 
     scan: has read the log.
     index: the entries in the log.

@@ -53,7 +53,7 @@ class SpareFiles:
         self._hurry, self._stop = threading.Event(), threading.Event()
 
     def prepare(self, size: int) -> None:
-        """Start the helper thread, unless a spare file is ready or in flight."""
+        """Start the helper thread, unless a spare file is ready or being made."""
         if not self.ahead or self._thread is not None or self._spare is not None:
             return
         self._hurry.clear()

@@ -1,7 +1,7 @@
 """Makes random logs for the conformance suite from a machine's own command table.
 
 The type of each argument comes from the command's spec (`arguments`, in the form of COMMAND DOCS). A spec without
-`arguments` gets as many arguments as its arity asks for. Values come from small sets, so that commands often use the
+`arguments` gets as many values as its arity asks for. Values come from small sets, so that commands often use the
 same keys, and include difficult ones: text that is almost a number, empty arguments, binary data. One command in eight
 is malformed on purpose: an unknown name, no name, too few or too many arguments. Time advances a little, not at all, or
 sometimes by minutes.

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 Argument = bytes | str | int | float
-"""One argument of a command, as a program gives it: the name of the command or an argument."""
+"""One argument of a command, as a program gives it. The command's name counts as the first."""
 
 
 def encode_arguments(args: Sequence[Argument]) -> list[bytes]:

@@ -1,5 +1,4 @@
-"""Limits for the bytes that a client or a member may send. They bound the memory that an unauthenticated client can
-take.
+"""Limits for the bytes that a client or a member may send. They bound the memory that any sender can take.
 
 The limits for clients are those of Redis, so a client that Redis accepts is accepted here.
 """

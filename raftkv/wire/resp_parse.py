@@ -115,7 +115,7 @@ class TooLarge(list[bytes]):
 class RequestParser:
     """Parses the bytes of one client. Call `feed` with new bytes, then `parse` until nothing is `pending`.
 
-    command_bytes_max: the size of the largest command that is kept. Each argument counts WORD_BYTES more than its
+    command_bytes_max: the size of the largest command that is kept. Each argument counts ARG_BYTES more than its
         length.
     """
 

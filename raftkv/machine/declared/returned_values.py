@@ -2,7 +2,7 @@
 are allowed.
 
 The check happens right after the handler, while its changes can still be undone. If the encoder found the problem
-later, the command would stay executed, and the connection would have to be closed.
+later, the command would keep its effect, and the connection would have to be closed.
 
 A `Push` is not allowed, because a RESP3 client does not take it for a reply and would wait for one.
 """

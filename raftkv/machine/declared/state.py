@@ -74,8 +74,8 @@ class MapWalk:
     changing.
 
     The Map calls `keep` before each change. If the walk has not reached the key yet, it keeps the old value. The walk
-    then goes through two sorted rows of keys at the same time: those of the Map and those with kept values. A Map that
-    is cleared leaves its old content to the walk.
+    then goes through two sorted sequences of keys at the same time: those of the Map and those with kept values. A Map
+    that is cleared leaves its old content to the walk.
 
     keys, values: the content of the Map itself, which the Map goes on changing.
     """
@@ -99,7 +99,7 @@ class MapWalk:
             yield [(key, value) for key, value in map(self._pass, ahead) if value is not MISSING]
 
     def _ahead(self) -> list[Any]:
-        """Return the next keys of both rows together, each key once."""
+        """Return the next keys of both sequences together, each key once."""
         first = None if self._passed is MISSING else self._passed
         present = islice(self._keys.irange(first, None, (self._passed is MISSING, True)), SLICE_ITEMS)
         return sorted({*present, *islice(self._kept, SLICE_ITEMS)})[:SLICE_ITEMS]

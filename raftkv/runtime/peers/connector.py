@@ -214,7 +214,7 @@ class Peers:
 
     @contextmanager
     def _one_handshake(self, peer_id: int, purpose: int) -> Iterator[None]:
-        """Make the handshake with a member with a higher id on one connection at a time. Raises ProtocolError if this
+        """Do the handshake with a member with a higher id on one connection at a time. Raises ProtocolError if this
         is another one.
 
         If two members dial each other at the same moment, and each accepts the other one, the second link replaces the

@@ -36,8 +36,8 @@ FRAME_BYTES_MAX: Final = 64
 RECEIVE_BYTES: Final = 64 * 1024
 
 LATE_INTERVALS: Final = 2.2
-"""After so many heartbeat intervals without a pass of the event loop, the liveness thread sends the liveness
-heartbeats. With a little more than 2, the thread of an idle member wakes up only after every second heartbeat."""
+"""After so many heartbeat intervals without a pass of the event loop, the thread sends the liveness heartbeats. With a
+little more than 2, the thread of an idle member wakes up only after every second heartbeat."""
 
 _UNREACHABLE: Final = frozenset({errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.ENETUNREACH})
 """Why the kernel ends a connection to a machine that does not answer."""
@@ -75,8 +75,7 @@ class _Connection:
             self.heard = HeardLiveness(self.peer_id, self.instance, message.term, message.leads, now_ms)
 
     def send(self, frame: bytes) -> None:
-        """Send a liveness heartbeat. If the other member reads nothing at the moment, the liveness heartbeat is left
-        out."""
+        """Send a liveness heartbeat. It is left out if the other member reads nothing at the moment."""
         try:
             sent = self.sock.send(frame)
         except BlockingIOError:

@@ -1,4 +1,4 @@
-"""The byte streams on which two members make their handshake: trio's own, or one with TLS.
+"""The byte streams on which two members do their handshake: trio's own, or one with TLS.
 
 After the handshake, the socket leaves trio, and belongs to the event loop or to the liveness thread. (trio's own TLS
 stream cannot give its socket away.) Bytes that the other member has sent after its handshake stay in the `TlsSocket`.
