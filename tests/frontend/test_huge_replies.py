@@ -94,7 +94,7 @@ def test_a_follower_puts_a_long_exec_reply_together_piece_by_piece(
         assert len(made) <= before + 1
     assert len(made) > 5
     assert [client.receive() for _ in range(5)] == [Simple("PONG"), OK, QUEUED, QUEUED, [b"a", ITEMS]]
-    assert not follower.server.polling.clients
+    assert not follower.frontend.polling.clients
 
 
 def test_hidden_replies_to_an_exec_with_a_huge_reply(cluster: Cluster) -> None:

@@ -29,7 +29,7 @@ def test_clients_keep_their_state_in_the_next_incarnation(make_cluster: Callable
     subscriber.send([b"SUBSCRIBE", b"a"])
     for connection in old.client_port.release_clients():
         new.client_port.adopt(connection)
-    assert new.server.awake
+    assert new.frontend.awake
     other = new.connect()
     assert [line.split(b"flags=")[1].split()[0] for line in other.ask("CLIENT LIST").splitlines()] == [
         *(b"Oe", b"b", b"P", b"N")

@@ -163,7 +163,7 @@ def test_a_full_table_drops_its_oldest_keys(cluster: Cluster) -> None:
 def test_a_member_without_a_leader_does_not_let_its_clients_trust_their_caches(members: Cluster) -> None:
     reader = caching(members)
     reader.ask("get a")
-    members.cut_off = {members.server.settings.node.id}
+    members.cut_off = {members.frontend.settings.node.id}
     members.advance(tracking.LAG_MS_MAX + 1000, step_ms=100)
     assert reader.ask("ping") == EVERYTHING
     assert reader.receive().text == "PONG"

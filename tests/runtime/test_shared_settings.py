@@ -261,13 +261,13 @@ def test_a_member_that_starts_asks_for_the_password_before_its_log_is_read(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     before = make_cluster()
-    before.server.shared.use_directory(str(tmp_path), run_jobs)
+    before.frontend.shared.use_directory(str(tmp_path), run_jobs)
     before.connect().ask("config set requirepass secret")
     before.advance(20)
     assert b"secret" not in (tmp_path / FILE).read_bytes()
 
     after = make_cluster()  # with an empty log, as one that is not read yet
-    after.server.shared.use_directory(str(tmp_path), run_jobs)
+    after.frontend.shared.use_directory(str(tmp_path), run_jobs)
     unauthenticated = after.connect()
     assert (unauthenticated.ask("dirtyget a"), unauthenticated.ask("auth secret")) == (NOAUTH, OK)
 
@@ -336,12 +336,12 @@ def test_a_member_that_starts_knows_the_users_before_its_log_is_read(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     before = make_cluster()
-    before.server.shared.use_directory(str(tmp_path), run_jobs)
+    before.frontend.shared.use_directory(str(tmp_path), run_jobs)
     admin = before.connect()
     assert admin.ask("acl setuser admin on >pw ~* &* +@all") == OK
     assert admin.ask("acl setuser default off") == OK
     after = make_cluster()
-    after.server.shared.use_directory(str(tmp_path), run_jobs)
+    after.frontend.shared.use_directory(str(tmp_path), run_jobs)
     client = after.connect()
     assert client.pipeline("ping", "auth admin pw", "ping") == [NOAUTH, OK, Simple("PONG")]
 
