@@ -22,7 +22,7 @@ from raftkv.group.snapshots.slices import MACHINE
 from raftkv.machine.interface import StateMachine
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.snapshot import SnapshotHead, records_in
-from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, steps_to
+from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, entries_to
 from raftkv.replay.search import Sent, last_command
 from raftkv.server.machine_loading import SHIPPED, make_machine
 from raftkv.storage.archive import Archive, ArchivedFile, archives_in
@@ -151,8 +151,8 @@ def state_at(source: Path, until: str, before: str, machine_for: MachineFor) -> 
     applied = replay.state.applied
     try:
         with progress_bar("replaying", files_to(archive, applied, moment), in_bytes=False) as advance:
-            for step in steps_to(archive, applied, moment, lambda: advance(1)):
-                replay.apply(step)
+            for archived in entries_to(archive, applied, moment, lambda: advance(1)):
+                replay.apply(archived)
     except Gap as gap:
         raise StorageCorrupt(
             f"{gap}. Nothing was restored. Everything up to {reached(replay)} is sound: use --until"

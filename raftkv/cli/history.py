@@ -22,7 +22,7 @@ from raftkv.commands.glob import glob_matcher
 from raftkv.errors import StorageCorrupt
 from raftkv.redis.machine import RedisMachine
 from raftkv.replay.history import PastChange, changes_of_keys, removals
-from raftkv.replay.replay import NEVER, ArchivedEntry, Gap, MachineFor, Moment, Replay, steps_to
+from raftkv.replay.replay import NEVER, ArchivedEntry, Gap, MachineFor, Moment, Replay, entries_to
 from raftkv.storage.archive import Archive
 
 
@@ -43,7 +43,7 @@ def show_history(directory: Path, keys: str, since: str, until: str, machine_for
             damage.append(error)
             warn(f"{error}. Changes before the next backup are not listed")
         else:
-            for change in _changes(replay, _steps(archive, replay, last, damage), fits):
+            for change in _changes(replay, _entries(archive, replay, last, damage), fits):
                 if change.index > after and (change.index >= first.index or change.date_ms >= first.date_ms):
                     count += 1
                     print_above_bar(_line(change))
@@ -63,20 +63,20 @@ def _line(change: PastChange) -> str:
     return f"{shown_date(change.date_ms)}  entry {change.index}  {': '.join(filter(None, parts))}"
 
 
-def _steps(archive: Archive, replay: Replay, last: Moment, damage: list[StorageCorrupt]) -> Iterator[ArchivedEntry]:
+def _entries(archive: Archive, replay: Replay, last: Moment, damage: list[StorageCorrupt]) -> Iterator[ArchivedEntry]:
     """Yield the entries behind `replay`, up to `last` or to a gap."""
     after = replay.state.applied
     try:
         with progress_bar("reading", files_to(archive, after, last), in_bytes=False) as advance:
-            yield from steps_to(archive, after, last, lambda: advance(1))
+            yield from entries_to(archive, after, last, lambda: advance(1))
     except Gap as gap:
         damage.append(gap)
         warn(f"{gap}. Changes between {reached(replay)} and the next backup are not listed")
 
 
 def _changes(
-    replay: Replay, steps: Iterator[ArchivedEntry], fits: Callable[[bytes], bool] | None
+    replay: Replay, entries: Iterator[ArchivedEntry], fits: Callable[[bytes], bool] | None
 ) -> Iterator[PastChange]:
     if fits is None and isinstance(replay.machine, RedisMachine):
-        return removals(replay, steps, replay.machine)
-    return changes_of_keys(replay, steps, fits or (lambda _key: True))
+        return removals(replay, entries, replay.machine)
+    return changes_of_keys(replay, entries, fits or (lambda _key: True))

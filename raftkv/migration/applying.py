@@ -24,14 +24,14 @@ from raftkv.commands.keys import keys_of
 from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position
 from raftkv.migration.deadlines import SLEEP_MS, WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, asleep, with_sleeping_deadlines
-from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_STEPS_MAX, Loader, Report
+from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Loader, Report
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import key_counts
 from raftkv.redis.registry import COMMANDS
 from raftkv.wire.arguments import NOTHING_YET
 
-TRANSACTION_STEPS_MAX: Final = 50_000
+TRANSACTION_COMMANDS_MAX: Final = 50_000
 """A transaction of the source stays one transaction, unless it has more commands than this."""
 
 AGAIN_MAX: Final = 100
@@ -94,8 +94,8 @@ class ImportWriter:
         """Delete all data of the cluster, and begin anew."""
         self._position = Position(source=self._position.source)
         self._begin_reading()
-        steps = [ImportCommand(0, args, self._position) for args in ([b"FLUSHALL"], [b"FUNCTION", b"FLUSH"])]
-        await self._carrier.carry(steps)
+        batch = [ImportCommand(0, args, self._position) for args in ([b"FLUSHALL"], [b"FUNCTION", b"FLUSH"])]
+        await self._carrier.carry(batch)
 
     async def load(self, file: RdbFile, history: str, offset: int, on_bytes: Callable[[int], object]) -> None:
         """Replace all data of the cluster by those of a file. history, offset: the position of its newest command.
@@ -110,9 +110,9 @@ class ImportWriter:
     def _begin_reading(self) -> None:
         self._reader = hiredis.Reader(notEnoughData=NOTHING_YET)
         self._read = self._position
-        """The position after the newest command that was read. Those in `_steps` are not executed yet."""
+        """The position after the newest command that was read. Those in `_pending` are not executed yet."""
 
-        self._steps: list[ImportCommand] = []
+        self._pending: list[ImportCommand] = []
         self._before_transaction = 0
         """How many of them came before the newest MULTI."""
 
@@ -124,8 +124,8 @@ class ImportWriter:
         self._reader.feed(data)
         while (args := self._next_command()) is not None:
             self._take(args, history)
-            is_full = len(self._steps) >= BATCH_STEPS_MAX or self._bytes >= BATCH_BYTES_MAX
-            if is_full and (not self.is_in_transaction or len(self._steps) >= TRANSACTION_STEPS_MAX):
+            is_full = len(self._pending) >= BATCH_COMMANDS_MAX or self._bytes >= BATCH_BYTES_MAX
+            if is_full and (not self.is_in_transaction or len(self._pending) >= TRANSACTION_COMMANDS_MAX):
                 await self._execute()
         if not self.is_in_transaction:
             await self._execute()
@@ -150,31 +150,31 @@ class ImportWriter:
         read = self._read = Position(None, before.source, history, offset, database, before.again)
         if name in (b"MULTI", b"EXEC"):
             self.is_in_transaction = name == b"MULTI"
-            self._before_transaction = len(self._steps)
+            self._before_transaction = len(self._pending)
         elif name not in _NOT_FOR_US:
             commands = as_known(args)
             if name == b"SWAPDB" and b"0" in args:  # it would move our own key, too
-                self._steps.append(ImportCommand(0, [b"DEL", STATE_KEY], before))
+                self._pending.append(ImportCommand(0, [b"DEL", STATE_KEY], before))
             date_ms = int(time.time() * 1000)
             for number, each in enumerate(commands, 1):  # the last one completes the command of the source
                 position = read if number == len(commands) else before
-                self._steps.append(ImportCommand(database, with_sleeping_deadlines(each, date_ms), position))
+                self._pending.append(ImportCommand(database, with_sleeping_deadlines(each, date_ms), position))
             self._bytes += sum(map(len, args))
 
     async def leave_out_transaction(self) -> None:
         """Nothing more comes, so the newest transaction may have no end. Execute what came before."""
         if self.is_in_transaction:
-            del self._steps[self._before_transaction :]
+            del self._pending[self._before_transaction :]
             await self._execute()
 
     async def _execute(self) -> None:
         """Execute everything that was read."""
-        steps, self._steps, self._bytes, self._before_transaction = self._steps, [], 0, 0
+        batch, self._pending, self._bytes, self._before_transaction = self._pending, [], 0, 0
         again: dict[bytes, None] = dict.fromkeys(self._read.again)
-        for step, outcome in zip(steps, await self._carrier.carry(steps), strict=True):
+        for command, outcome in zip(batch, await self._carrier.carry(batch), strict=True):
             if isinstance(outcome, CommandError):
-                keys, reason = _keys(step.args), _reason(step.args, outcome)
-            elif again and (keys := _keys(step.args, read_from=again)):
+                keys, reason = _keys(command.args), _reason(command.args, outcome)
+            elif again and (keys := _keys(command.args, read_from=again)):
                 reason = _NOT_AGAIN
             else:
                 continue
@@ -182,7 +182,7 @@ class ImportWriter:
                 again |= dict.fromkeys(keys)
             else:
                 self.report.skip(reason, keys[0] if keys else b"")
-        self.commands += len(steps)
+        self.commands += len(batch)
         if len(again) == len(self._read.again):
             self._advance(self._read)
         else:

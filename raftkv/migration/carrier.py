@@ -129,25 +129,25 @@ class Carrier:
             except (NotDone, OutcomeUnknown) as error:
                 await self._pause(error, until_s)
 
-    async def carry(self, steps: Sequence[ImportCommand]) -> list[Outcome]:
+    async def carry(self, batch: Sequence[ImportCommand]) -> list[Outcome]:
         """Execute commands, and return the outcome of each. Raises NotDone if the cluster takes no commands, and
         YourFault if another import has begun."""
-        if not steps:
+        if not batch:
             return []
-        await self._check_databases({step.database for step in steps})
+        await self._check_databases({command.database for command in batch})
         self._batch += 1
-        state = msgspec.json.encode(State(self._importer, self._batch, steps[-1].position))
-        outcomes = await self._commit(steps, state)
+        state = msgspec.json.encode(State(self._importer, self._batch, batch[-1].position))
+        outcomes = await self._commit(batch, state)
         if not isinstance(outcomes, _Refusal):
             return outcomes
         if any(outcomes.errors):  # some commands are wrong in themselves
-            good = [step for step, error in zip(steps, outcomes.errors, strict=True) if error is None]
+            good = [command for command, error in zip(batch, outcomes.errors, strict=True) if error is None]
             others = iter(await self.carry(good))
             return [next(others) if error is None else error for error in outcomes.errors]
-        if len(steps) == 1:
+        if len(batch) == 1:
             return [outcomes.whole]
-        half = len(steps) // 2  # too much for one transaction
-        return await self.carry(steps[:half]) + await self.carry(steps[half:])
+        half = len(batch) // 2  # too much for one transaction
+        return await self.carry(batch[:half]) + await self.carry(batch[half:])
 
     async def finish(self) -> None:
         """Delete STATE_KEY: the import is complete. Raises as `carry`."""
@@ -166,16 +166,16 @@ class Carrier:
                 ) from error
             self._databases.add(number)
 
-    async def _commit(self, steps: Sequence[ImportCommand], state: bytes | None) -> list[Outcome] | _Refusal:
+    async def _commit(self, batch: Sequence[ImportCommand], state: bytes | None) -> list[Outcome] | _Refusal:
         """Execute a transaction that leaves `state` in STATE_KEY."""
-        transaction, places = _transaction(steps, state)
+        transaction, places = _transaction(batch, state)
         until_s, refusal = self._patience(), None
         while True:
             try:
                 connection = await self._connected()
                 if self._found == state:
                     self._left = state
-                    return [UNANSWERED] * len(steps)
+                    return [UNANSWERED] * len(batch)
                 if self._found != self._left:
                     raise YourFault("another import into this cluster has begun, so this one has stopped")
                 if refusal is not None:
@@ -239,22 +239,23 @@ class Carrier:
 
 
 class _Refusal(NamedTuple):
-    """A transaction was refused. errors: for each step, why it was refused alone, or None. whole: why the transaction
-    was refused."""
+    """A transaction was refused. errors: for each command, why it was refused alone, or None. whole: why the
+    transaction was refused."""
 
     errors: list[CommandError | None]
     whole: CommandError
 
 
-def _transaction(steps: Sequence[ImportCommand], state: bytes | None) -> tuple[list[Command], list[int]]:
-    """Return the commands of a transaction and the next WATCH, and the places of the steps among EXEC's replies."""
+def _transaction(batch: Sequence[ImportCommand], state: bytes | None) -> tuple[list[Command], list[int]]:
+    """Return the commands of a transaction and the next WATCH, and the places of the batch's commands among EXEC's
+    replies."""
     commands: list[Command] = []
     places: list[int] = []
-    for database, group in groupby(steps, key=lambda step: step.database):
+    for database, group in groupby(batch, key=lambda command: command.database):
         commands.append(("SELECT", database))
-        for step in group:
+        for command in group:
             places.append(len(commands))
-            commands.append(step.args)
+            commands.append(command.args)
     end: Command = ("DEL", STATE_KEY) if state is None else ("SET", STATE_KEY, state)
     return [("MULTI",), *commands, ("SELECT", 0), end, ("EXEC",), ("WATCH", STATE_KEY)], places
 

@@ -20,7 +20,7 @@ from raftkv.migration.carrier import Carrier, ImportCommand, Position
 from raftkv.migration.rdb_file import WITHOUT_COPY, Key, RdbFile, RdbLibrary, Record, Unknown
 from raftkv.redis.rdb import Malformed
 
-BATCH_STEPS_MAX: Final = 500
+BATCH_COMMANDS_MAX: Final = 500
 BATCH_BYTES_MAX: Final = 512 * 1024
 """A batch takes each member some milliseconds. Other clients wait meanwhile."""
 
@@ -76,9 +76,9 @@ class Loader:
         self.report = Report()
         self._file, self._carrier, self._replace = file, carrier, replace
         self._deadline_of, self._position = deadline_of, position
-        self._steps: list[ImportCommand] = []
+        self._pending: list[ImportCommand] = []
         self._records: list[tuple[str, bytes]] = []
-        """(type, name) for each step."""
+        """(type, name) for each command."""
 
         self._bytes = 0
 
@@ -88,7 +88,7 @@ class Loader:
         told = 0
         for record in self._file.records():
             await self._load(record)
-            if len(self._steps) >= BATCH_STEPS_MAX or self._bytes >= BATCH_BYTES_MAX:
+            if len(self._pending) >= BATCH_COMMANDS_MAX or self._bytes >= BATCH_BYTES_MAX:
                 await self._flush()
                 on_bytes(self._file.at - told)
                 told = self._file.at
@@ -129,14 +129,14 @@ class Loader:
                     self._add(values.TYPE_NAMES[key.value.type_number], key.name, key.database, args)
 
     def _add(self, type_name: str, name: bytes, database: int, args: list[bytes]) -> None:
-        self._steps.append(ImportCommand(database, args, self._position))
+        self._pending.append(ImportCommand(database, args, self._position))
         self._records.append((type_name, name))
         self._bytes += sum(map(len, args))
 
     async def _flush(self) -> None:
-        steps, records = self._steps, self._records
-        self._steps, self._records, self._bytes = [], [], 0
-        outcomes = await self._carrier.carry(steps)
+        batch, records = self._pending, self._records
+        self._pending, self._records, self._bytes = [], [], 0
+        outcomes = await self._carrier.carry(batch)
         for (type_name, name), outcome in zip(records, outcomes, strict=True):
             if outcome is None or (isinstance(outcome, CommandError) and _EXISTS.match(str(outcome))):
                 self.report.skip(EXISTS, name)
@@ -152,25 +152,25 @@ class Loader:
                 self.report.skip(EXISTS, key.name)
                 return
         half = msgspec.structs.replace(self._position, half=(key.database, key.name))
-        steps, size = [ImportCommand(key.database, [b"UNLINK", key.name], half)], 0
+        batch, size = [ImportCommand(key.database, [b"UNLINK", key.name], half)], 0
         try:
             for args in values.parts(self._file.data, key, deadline_ms, self._deadline_of):
-                steps.append(ImportCommand(key.database, args, half))
+                batch.append(ImportCommand(key.database, args, half))
                 size += sum(map(len, args))
-                if len(steps) >= BATCH_STEPS_MAX or size >= BATCH_BYTES_MAX:
-                    await self._carry_parts(steps)
-                    steps, size = [], 0
-            # The last step only tells that the key is complete.
-            await self._carry_parts([*steps, ImportCommand(key.database, [b"EXISTS", key.name], self._position)])
+                if len(batch) >= BATCH_COMMANDS_MAX or size >= BATCH_BYTES_MAX:
+                    await self._carry_parts(batch)
+                    batch, size = [], 0
+            # The last command only tells that the key is complete.
+            await self._carry_parts([*batch, ImportCommand(key.database, [b"EXISTS", key.name], self._position)])
         except Malformed as error:
             self.report.skip(f"{MALFORMED}: {error}", key.name)
             await self._carrier.carry([ImportCommand(key.database, [b"UNLINK", key.name], self._position)])
         else:
             self.report.loaded[values.TYPE_NAMES[key.value.type_number]] += 1
 
-    async def _carry_parts(self, steps: list[ImportCommand]) -> None:
+    async def _carry_parts(self, batch: list[ImportCommand]) -> None:
         """Raises Malformed if a command is refused."""
-        for outcome in await self._carrier.carry(steps):
+        for outcome in await self._carrier.carry(batch):
             if isinstance(outcome, CommandError):
                 raise Malformed(f"the cluster has refused a part of it: {outcome}")
 

@@ -51,26 +51,26 @@ class _Keys:
 
 
 def changes_of_keys(
-    replay: Replay, steps: Iterable[ArchivedEntry], fits: Callable[[bytes], bool]
+    replay: Replay, entries: Iterable[ArchivedEntry], fits: Callable[[bytes], bool]
 ) -> Iterator[PastChange]:
     """Yield the changes of the keys that `fits` accepts."""
     changes = changes_of(replay.machine)
     if changes.reports_changes:
         changes.report_changes(_Keys(fits))
-    for step in steps:
-        context = replay.apply(step)
+    for archived in entries:
+        context = replay.apply(archived)
         if not changes.reports_changes:
-            named = (sent for sent in writes_in(step, replay.machine) if any(map(fits, sent.argv[1:] or [b" "])))
+            named = (sent for sent in writes_in(archived, replay.machine) if any(map(fits, sent.argv[1:] or [b" "])))
             yield from (PastChange(sent.index, sent.date_ms, [], "", sent) for sent in named)
         elif context.changed:
-            yield from _explained(step, context, replay.machine)
+            yield from _explained(archived, context, replay.machine)
 
 
-def _explained(step: ArchivedEntry, context: Context, machine: StateMachine) -> Iterator[PastChange]:
+def _explained(archived: ArchivedEntry, context: Context, machine: StateMachine) -> Iterator[PastChange]:
     """Yield the changes of one entry, in the order of its commands. Entries of `notify-stream` are left out."""
-    change = partial(PastChange, context.index, step.date_ms)
+    change = partial(PastChange, context.index, archived.date_ms)
     keys = dict.fromkeys(key for key, _ in context.changed)
-    writes = list(writes_in(step, machine))
+    writes = list(writes_in(archived, machine))
     explained = {key for _, key in stream_keys(machine.keyspace)} if isinstance(machine, RedisMachine) else set()
     if removed := [key for key in dict.fromkeys(context.removed) if key in keys and key not in explained]:
         yield change(removed, "expired (the key or fields) or evicted", None)
@@ -86,26 +86,28 @@ def _explained(step: ArchivedEntry, context: Context, machine: StateMachine) -> 
         yield change(unnamed, "", _first_of(writes, [_SCRIPTS]))
 
 
-def removals(replay: Replay, steps: Iterable[ArchivedEntry], machine: RedisMachine) -> Iterator[PastChange]:
+def removals(replay: Replay, entries: Iterable[ArchivedEntry], machine: RedisMachine) -> Iterator[PastChange]:
     """Yield each FLUSHALL and its relatives, and the beginning of each time in which many keys went. Keys that expire
     do not count."""
     databases, meter = machine.keyspace.databases, machine.keyspace.meter
     machine.changes_part.report_changes(())  # it still tells when whole databases change
     event: _Removal | None = None
     keys, expired = sum(len(db.values) for db in databases), meter.expired_keys
-    for step in steps:
-        context, before, expired_before = replay.apply(step), keys, expired
+    for archived in entries:
+        context, before, expired_before = replay.apply(archived), keys, expired
         keys, expired = sum(len(db.values) for db in databases), meter.expired_keys
         removed = before - keys - (expired - expired_before)
         is_large = bool(context.changed) or _are_many(removed, before)
-        if event is not None and (context.changed or event.is_over(step.date_ms) or (is_large and not event.is_large)):
+        if event is not None and (
+            context.changed or event.is_over(archived.date_ms) or (is_large and not event.is_large)
+        ):
             yield from event.ended()  # an ordinary DEL just before a large removal is not its beginning
             event = None
         if event is None and (removed > 0 or is_large):
-            cause = _first_of(list(writes_in(step, machine)), _REMOVING)
-            event = _Removal(PastChange(context.index, step.date_ms, [], "", cause), before, is_large=is_large)
+            cause = _first_of(list(writes_in(archived, machine)), _REMOVING)
+            event = _Removal(PastChange(context.index, archived.date_ms, [], "", cause), before, is_large=is_large)
         if event is not None:
-            event.note(removed, step.date_ms)
+            event.note(removed, archived.date_ms)
     if event is not None:
         yield from event.ended()
 

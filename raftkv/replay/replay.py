@@ -67,7 +67,7 @@ class Gap(StorageCorrupt):
     """The archive lacks the next entry, or its file is damaged. All entries before it are sound."""
 
 
-def steps_in(archive: Archive, file: ArchivedFile, after: int = 0) -> Iterator[ArchivedEntry]:
+def entries_in(archive: Archive, file: ArchivedFile, after: int = 0) -> Iterator[ArchivedEntry]:
     """Yield the entries of a log file that come after this index. Raises StorageCorrupt before the first one."""
     part = archive.read_log(file)
     for entry in part.entries[max(0, after + 1 - file.first) :]:
@@ -75,7 +75,7 @@ def steps_in(archive: Archive, file: ArchivedFile, after: int = 0) -> Iterator[A
         yield ArchivedEntry(entry, commands_of(entry, is_skipped=is_skipped), is_skipped)
 
 
-def steps_to(archive: Archive, after: int, moment: Moment, on_file: Callable[[], object]) -> Iterator[ArchivedEntry]:
+def entries_to(archive: Archive, after: int, moment: Moment, on_file: Callable[[], object]) -> Iterator[ArchivedEntry]:
     """Yield the entries after this index, up to `moment` or to the end of the archive. Raises Gap."""
     damage: list[tuple[ArchivedFile, StorageCorrupt]] = []
     for file in archive.logs:
@@ -84,12 +84,12 @@ def steps_to(archive: Archive, after: int, moment: Moment, on_file: Callable[[],
         if file.last <= after:
             continue
         try:
-            for step in steps_in(archive, file, after):
-                if step.entry.index > moment.index or step.date_ms > moment.date_ms:
+            for archived in entries_in(archive, file, after):
+                if archived.entry.index > moment.index or archived.date_ms > moment.date_ms:
                     return
-                if step.entry.index == moment.index and step.batch is not None:
-                    del step.batch.commands[moment.commands :]
-                yield step
+                if archived.entry.index == moment.index and archived.batch is not None:
+                    del archived.batch.commands[moment.commands :]
+                yield archived
         except StorageCorrupt as error:
             damage.append((file, error))  # another member may have written the same entries
         else:
@@ -118,11 +118,11 @@ class Replay:
             raise StorageCorrupt(f"{path} cannot be read ({error.strerror})") from error
         self.path, self._term, self._cluster_id = path, file.meta.term, file.meta.cluster_id
 
-    def apply(self, step: ArchivedEntry) -> Context:
-        self._term = step.entry.term
-        if step.batch is None:
-            return self.state.apply_without_commands(step.entry, tells_machine=not step.is_skipped)
-        return self.state.apply(step.entry, step.batch, ())[1]
+    def apply(self, archived: ArchivedEntry) -> Context:
+        self._term = archived.entry.term
+        if archived.batch is None:
+            return self.state.apply_without_commands(archived.entry, tells_machine=not archived.is_skipped)
+        return self.state.apply(archived.entry, archived.batch, ())[1]
 
     @property
     def meta(self) -> SnapshotMeta:

@@ -12,7 +12,7 @@ from raftkv.commands.replies import printable
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.system.commands import inner_of
 from raftkv.machine.interface import StateMachine
-from raftkv.replay.replay import ArchivedEntry, Moment, steps_in
+from raftkv.replay.replay import ArchivedEntry, Moment, entries_in
 from raftkv.storage.archive import Archive
 
 
@@ -26,16 +26,18 @@ class Sent(msgspec.Struct, frozen=True):
     argv: list[bytes]
 
 
-def writes_in(step: ArchivedEntry, machine: StateMachine) -> Iterator[Sent]:
+def writes_in(archived: ArchivedEntry, machine: StateMachine) -> Iterator[Sent]:
     """Yield the commands of an entry that may change data. raftkv's own commands are left out: they have passwords."""
-    if step.batch is None:
+    if archived.batch is None:
         return
-    for position, whole in enumerate(step.batch.commands):
+    for position, whole in enumerate(archived.batch.commands):
         inner = inner_of(whole) if whole and whole[0].lower() == b"raft.once" else whole
         for argv in machine.commands_in(inner) if inner else ():
             spec = machine.commands.get(argv[0].lower()) if argv else None
             if spec is not None and spec.kind is Kind.WRITE:
-                yield Sent(step.entry.index, step.date_ms, position, step.batch.databases.get(position, 0), argv)
+                yield Sent(
+                    archived.entry.index, archived.date_ms, position, archived.batch.databases.get(position, 0), argv
+                )
 
 
 def last_command(
@@ -54,9 +56,9 @@ def last_command(
         try:
             found = [
                 sent
-                for step in steps_in(archive, file)
-                if step.entry.index <= until.index and step.date_ms <= until.date_ms
-                for sent in writes_in(step, machine)
+                for archived in entries_in(archive, file)
+                if archived.entry.index <= until.index and archived.date_ms <= until.date_ms
+                for sent in writes_in(archived, machine)
                 if [arg.lower() for arg in sent.argv[: len(names)]] == names
                 and all(any(map(fits, sent.argv[len(names) :])) for fits in patterns)
             ]

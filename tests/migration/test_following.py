@@ -18,7 +18,7 @@ from raftkv.migration.applying import AGAIN_MAX
 from raftkv.migration.carrier import STATE_KEY, Carrier, Position
 from raftkv.migration.deadlines import SLEEP_MS, WAKE_SCRIPT, asleep, with_sleeping_deadlines
 from raftkv.migration.following import Follower
-from raftkv.migration.loading import BATCH_STEPS_MAX
+from raftkv.migration.loading import BATCH_COMMANDS_MAX
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.source import PART_BYTES, Copy, ReplicaLink, SourceAddress, Spool, _Conversation
 from tests.migration.files import key, rdb, store
@@ -95,8 +95,8 @@ class Followed:
         self.link.received += len(data)
         trio.run(self.follower.apply, data, self.link.history)
 
-    def __call__(self, *words: str, database: int = 0) -> Any:
-        return self.carrier.call(database, *words)
+    def __call__(self, *args: str, database: int = 0) -> Any:
+        return self.carrier.call(database, *args)
 
 
 def test_databases_and_positions() -> None:
@@ -177,10 +177,10 @@ def test_too_many_commands_that_are_refused() -> None:
     ],
 )
 def test_commands_of_newer_servers(line: str, expected: list[str]) -> None:
-    assert [b" ".join(words).decode() for words in as_known(line.encode().split())] == expected
+    assert [b" ".join(args).decode() for args in as_known(line.encode().split())] == expected
 
 
-def test_the_source_decides_when_fields_end() -> None:
+def test_the_source_decides_when_fields_expire() -> None:
     followed, late = Followed(), 9_999_999_999_999
     followed("HSETEX", "dumped", "PXAT", str(late), "FIELDS", "1", "f", "1")
     followed.receive(encode_command([b"RESTORE", b"dumped", b"0", followed("DUMP", "dumped"), b"REPLACE"]))
@@ -313,7 +313,7 @@ def test_a_source_that_restarts_while_its_commands_are_executed(monkeypatch: pyt
         return await carry(steps)
 
     monkeypatch.setattr(followed.carrier, "carry", carry_slowly)
-    followed.send(*["INCR a"] * (BATCH_STEPS_MAX + 1))
+    followed.send(*["INCR a"] * (BATCH_COMMANDS_MAX + 1))
     assert {step.position.history for step in followed.carrier.steps} == {"h"}
 
 
