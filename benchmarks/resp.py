@@ -18,8 +18,8 @@ class RespClient:
         self._socket = socket.create_connection(("127.0.0.1", port), timeout_s)
         self._reader = hiredis.Reader()
 
-    def command(self, *words: str | bytes | int) -> Any:
-        self.send(*words)
+    def command(self, *args: str | bytes | int) -> Any:
+        self.send(*args)
         return self.reply()
 
     def send(self, *words: str | bytes | int) -> None:
@@ -55,11 +55,11 @@ class RespClient:
         self.close()
 
 
-def ask(port: int, *words: str | bytes | int, timeout_s: float = 2.0) -> Any:
+def ask(port: int, *args: str | bytes | int, timeout_s: float = 2.0) -> Any:
     """Send one command on its own connection. Returns None when the server cannot be reached or does not answer in
     time."""
     with contextlib.suppress(OSError), RespClient(port, timeout_s) as client:
-        return client.command(*words)
+        return client.command(*args)
     return None
 
 

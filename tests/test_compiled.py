@@ -37,7 +37,7 @@ from tests.redis_machine.casework import START_MS, context
 
 DECISION = Path(__file__).parents[1] / "docs" / "decisions" / "0031-compiled-functions.md"
 NAMES = set(re.findall(r"`(\w+)`", "".join(re.findall(r"(?m)^\| (.*?) \|", DECISION.read_text()))))
-"""The first column of the table that says who needs each native version. A new native version needs a line there."""
+"""The first column of the table that says who needs each native version. A new one needs a line there."""
 
 
 def test_the_compiled_functions_are_in_use() -> None:
@@ -80,7 +80,7 @@ NUMBERS = st.one_of(
 
 
 def encoded(argv: list[bytes]) -> bytes:
-    return b"*%d\r\n" % len(argv) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in argv)
+    return b"*%d\r\n" % len(argv) + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in argv)
 
 
 COMMANDS = st.lists(WORDS, max_size=5).map(encoded)
@@ -387,7 +387,7 @@ def stream_entries(draw: st.DrawFn, names: list[bytes]) -> tuple[int, list[bytes
     """An entry, nearly always with these names."""
     if draw(st.integers(0, 9)) == 0:
         names = draw(NAMES_OF_ENTRIES)
-    return draw(IDS), [word for name in names for word in (name, draw(TEXTS_OF_ENTRIES))]
+    return draw(IDS), [arg for name in names for arg in (name, draw(TEXTS_OF_ENTRIES))]
 
 
 @given(st.data(), IDS, NAMES_OF_ENTRIES, st.integers(0, 200), st.integers(-9, 5000))

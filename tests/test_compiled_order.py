@@ -24,7 +24,7 @@ def test_the_compiled_form_is_in_use() -> None:
     assert not issubclass(Order, PythonOrder)
 
 
-class Twins:
+class BesideModel:
     """An order, and a list that gets the same changes."""
 
     def __init__(self, order, pairs, chance):
@@ -66,7 +66,7 @@ class Twins:
 
     def part(self):
         first, behind = self.range()
-        return Twins(self.order.part(first, behind), self.pairs[first:behind], self.chance)
+        return BesideModel(self.order.part(first, behind), self.pairs[first:behind], self.chance)
 
     def check(self):
         first, behind = self.range()
@@ -83,7 +83,7 @@ def test_random_steps(form, seed, monkeypatch) -> None:
     monkeypatch.setattr(PythonOrder, "DEFAULT_LOAD_FACTOR", 8)
     chance = Random(seed)
     scores = {b"first %d" % number: chance.random() for number in range(3000)}
-    alive = [Twins(form(scores), sorted((score, name) for name, score in scores.items()), chance)]
+    alive = [BesideModel(form(scores), sorted((score, name) for name, score in scores.items()), chance)]
     for _ in range(120):
         one = chance.choice(alive)
         alive.append(one.part())

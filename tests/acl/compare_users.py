@@ -91,11 +91,11 @@ def rules(random: Random) -> list[bytes]:
 
 def command(random: Random) -> list[bytes]:
     name, spec = random.choice(SPECS)
-    words = name.split(b"|")
+    args = name.split(b"|")
     if name == b"xreadgroup":  # Redis also finds keys in commands without GROUP, which can never be executed
-        words += [b"group", b"g", b"c"]
-    more = max(0, abs(spec.arity) - len(words)) + random.choice((0, 0, 0, 1, 2, 3)) * (spec.arity < 0)
-    return [*words, *(random.choice(WORDS) for _ in range(more))]
+        args += [b"group", b"g", b"c"]
+    more = max(0, abs(spec.arity) - len(args)) + random.choice((0, 0, 0, 1, 2, 3)) * (spec.arity < 0)
+    return [*args, *(random.choice(WORDS) for _ in range(more))]
 
 
 def refusal(error: Exception) -> str:
@@ -130,11 +130,11 @@ def differences(redis: RespConnection, random: Random, commands: int) -> Iterato
     redis.call(b"ACL", b"DELUSER", b"u", b"v")
     user, given = User(), []
     for _ in range(random.randint(1, 3)):
-        words = rules(random)
-        given.append(words)
-        theirs = redis.call(b"ACL", b"SETUSER", b"u", *words)
+        args = rules(random)
+        given.append(args)
+        theirs = redis.call(b"ACL", b"SETUSER", b"u", *args)
         try:
-            user = user.changed(words, TABLE.get)
+            user = user.changed(args, TABLE.get)
             ours: Any = Simple("OK")
         except (BadRule, Unclosed) as error:
             ours = Error(refusal(error))

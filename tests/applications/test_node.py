@@ -148,7 +148,7 @@ def test_tls(scripts: Path, tmp_path: Path) -> None:
     """No client loses its connection when the members get other certificates, and no write in a failover."""
     ca = CertificateAuthority(tmp_path)
     flags = ca.flags("optional", tls_auth_clients="optional")
-    argv = [word for name, value in flags.items() for word in (f"--{name.replace('_', '-')}", value)]
+    argv = [arg for name, value in flags.items() for arg in (f"--{name.replace('_', '-')}", value)]
     with Cluster(tmp_path, 3, *argv) as cluster:
 
         def exchange(name: str, tell: Callable[[Member], object]) -> None:

@@ -87,7 +87,7 @@ class OfCelery(Queue):
         super().__init__(port, is_own)
         app = Celery("jobs", broker=self.url, backend=self.url)
         app.conf.broker_transport_options = self.options
-        self.app, self.task = app, app.task(execute, name="carry_out")
+        self.app, self.task = app, app.task(execute, name="execute")
 
     def add(self, number: int) -> object:
         return self.task.delay(number)
@@ -161,14 +161,14 @@ class OfArq(Queue):
 
     async def _add(self, number: int) -> object:
         self.pool = self.pool or await arq.create_pool(self.settings)
-        return await self.pool.enqueue_job("carry_out", number)
+        return await self.pool.enqueue_job("execute", number)
 
     def close(self) -> None:
         self.runner.run(self.pool.aclose(close_connection_pool=True))
         self.runner.close()
 
     def work(self) -> None:
-        task = arq.func(execute_in_arq, name="carry_out")
+        task = arq.func(execute_in_arq, name="execute")
         arq.Worker([task], redis_settings=self.settings, **self.options).run()
 
 
@@ -180,7 +180,7 @@ class OfTaskiq(Queue):
         super().__init__(port, is_own)
         # Without this consumer_id, tasks are lost that were added before the first worker began.
         self.broker = RedisStreamBroker(self.url, consumer_id="0", **self.options)
-        self.task = self.broker.task("carry_out")(execute)
+        self.task = self.broker.task("execute")(execute)
         self.runner = asyncio.Runner()
 
     def add(self, number: int) -> object:

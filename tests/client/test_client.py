@@ -39,7 +39,7 @@ async def three(nursery: trio.Nursery) -> FakeCluster:
 # ---- values and the command's own errors
 
 
-async def test_values_and_words(one: FakeCluster) -> None:
+async def test_values_and_arguments(one: FakeCluster) -> None:
     one.members[0].answer = lambda argv: [argv[1], 1, None, {b"a": 1.5}]
     async with raftkv.connect(one.addresses) as client:
         assert await client.call("GET", 12) == [b"12", 1, None, {b"a": 1.5}]
@@ -212,7 +212,7 @@ async def test_numbers_in_use_stay_within_what_members_remember(one: FakeCluster
     async with raftkv.connect(one.addresses, exactly_once=True) as client, trio.open_nursery() as nursery:
         for _ in range(100):
             nursery.start_soon(client.call, "INCR", "a")
-        await let_run_until("64 are under way", lambda: len(numbers()) >= 64)
+        await let_run_until("64 are in flight", lambda: len(numbers()) >= 64)
         await trio.testing.wait_all_tasks_blocked(0.1)
         nursery.cancel_scope.cancel()
     assert numbers() == set(range(1, 65))
@@ -332,7 +332,7 @@ async def test_closing_ends_the_calls_of_other_threads(one: FakeCluster) -> None
         with raftkv.connect_sync(one.addresses, silence_ms_max=3_600_000) as client:
             thread = threading.Thread(target=ask, args=(client,))
             thread.start()
-            wait_until("the call is under way", lambda: one.members[0].asked)
+            wait_until("the call is in flight", lambda: one.members[0].asked)
         thread.join()
 
     with trio.fail_after(TIMEOUT_S):

@@ -81,7 +81,7 @@ NAMED = {each.name: each for spec in SPECS for each in (spec, *spec.subcommands)
 
 def absurd_commands(spec: Command, name: str, chance: random.Random) -> Iterator[list[bytes]]:
     """Yield the command `name` with absurd arguments: as many as it needs, and sometimes more if it allows more."""
-    begun = [word.encode() for word in name.split("|")]
+    begun = [arg.encode() for arg in name.split("|")]
     least = max(abs(spec.arity), len(begun))
     for number in range(ROUNDS):
         more = 0 if spec.arity > 0 else chance.choice((0, 0, 1, 2, 3, 9))

@@ -510,7 +510,7 @@ def test_long_rules_count_as_room_in_the_log(make_cluster: MakeCluster) -> None:
     submit = cluster.replicas[1].submit
 
     def noted(kind: Any, commands: Any, databases: Any, size_bytes: int, *more: Any, **other: Any) -> None:
-        sizes.append((size_bytes, sum(len(word) for argv in commands for word in argv)))
+        sizes.append((size_bytes, sum(len(arg) for argv in commands for arg in argv)))
         submit(kind, commands, databases, size_bytes, *more, **other)
 
     cluster.replicas[1].submit = noted  # type: ignore[method-assign]

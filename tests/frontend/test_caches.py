@@ -213,9 +213,9 @@ def test_the_checker_finds_commands_that_only_could_block(monkeypatch: pytest.Mo
     """Here no message waits for the reply to a command with the flag "blocking"."""
     on_command = Tracking.on_command
 
-    def by_flag(self: Tracking, row: Any, *args: Any) -> None:
-        on_command(self, row, *args)
-        self.is_busy = self.is_busy and not (row is not None and "blocking" in row.flags)
+    def by_flag(self: Tracking, spec: Any, *args: Any) -> None:
+        on_command(self, spec, *args)
+        self.is_busy = self.is_busy and not (spec is not None and "blocking" in spec.flags)
 
     monkeypatch.setattr(Tracking, "on_command", by_flag)
     assert any(stale_values(seed) for seed in range(SEEDS))

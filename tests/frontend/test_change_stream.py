@@ -92,7 +92,7 @@ def test_served_clients_and_expired_keys_add_entries(three: Cluster, client: Cli
     assert recorded(three) == ["rpush o:1 0", "lpop o:1 0", "del o:1 0", "set o:2 0", "expire o:2 0", "expired o:2 0"]
 
 
-def test_fields_that_end_add_entries(three: Cluster, client: Client) -> None:
+def test_fields_that_expire_add_entries(three: Cluster, client: Client) -> None:
     client.pipeline("HSET o:1 a 1 b 1", "HPEXPIRE o:1 20 FIELDS 1 a", "HPEXPIRE o:1 90 FIELDS 1 b")
     events = ["hset", "hexpire", "hexpire", "hexpired", "hexpired", "del"]
     assert recorded(three) == [f"{event} o:1 0" for event in events]

@@ -276,8 +276,8 @@ def pair(redis_port: int, resp3: bool, make_cluster: Callable[..., Cluster]) -> 
 @pytest.mark.parametrize("line", LINES.strip().splitlines())
 def test_the_same_reply(pair: tuple[RespConnection, Client], line: str) -> None:
     theirs, ours = pair
-    words = [word.encode() for word in shlex.split(line)]
-    assert ours.call(*words) == theirs.call(*words)
+    args = [arg.encode() for arg in shlex.split(line)]
+    assert ours.call(*args) == theirs.call(*args)
 
 
 def shared(specs: Any) -> dict[bytes, Any]:
@@ -366,8 +366,8 @@ def test_the_same_login(lines: list[str], make_cluster: Callable[..., Cluster]) 
     ours = make_cluster(client_requirepass="pw").connect()
     with start_redis_server("--requirepass", "pw") as port, RespConnection(port) as theirs:
         for line in lines:
-            words = [word.encode() for word in shlex.split(line)]
-            assert ours.call(*words) == theirs.call(*words), line
+            args = [arg.encode() for arg in shlex.split(line)]
+            assert ours.call(*args) == theirs.call(*args), line
 
 
 KEYS_OF = """

@@ -114,8 +114,8 @@ def test_auth_without_a_configured_password(client: Client) -> None:
 
 
 def test_hello_chooses_the_protocol_and_tells_about_the_server(client: Client) -> None:
-    greeting = client.ask("hello 3 setname me")
-    assert greeting == {
+    hello = client.ask("hello 3 setname me")
+    assert hello == {
         b"server": b"redis",
         b"version": b"7.4.0",
         b"proto": 3,

@@ -84,8 +84,8 @@ def pair(
 @pytest.mark.parametrize("line", LINES.strip().splitlines())
 def test_the_same_reply(pair: tuple[RespConnection, Client], line: str) -> None:
     theirs, ours = pair
-    words = line.encode().split()
-    assert ours.call(*words) == theirs.call(*words)
+    args = line.encode().split()
+    assert ours.call(*args) == theirs.call(*args)
 
 
 def shape(value: Any) -> Any:
@@ -105,8 +105,8 @@ def shape(value: Any) -> Any:
 @pytest.mark.parametrize("line", ["cluster slots", "cluster shards", "cluster myid"])
 def test_the_same_shape(pair: tuple[RespConnection, Client], line: str) -> None:
     theirs, ours = pair
-    words = line.encode().split()
-    assert shape(ours.call(*words)) == shape(theirs.call(*words))
+    args = line.encode().split()
+    assert shape(ours.call(*args)) == shape(theirs.call(*args))
 
 
 @pytest.mark.redis
@@ -379,7 +379,7 @@ def test_no_slot_moves(make_cluster: Callable[..., Cluster]) -> None:
 def test_clusterscan_finds_each_key(make_cluster: Callable[..., Cluster], member: int) -> None:
     cluster = make_cluster(voters=3, client_routing="redirect")
     keys = [b"{%b}%d" % (tag, number) for tag in (b"a", b"b") for number in range(30)]
-    cluster.connect().call(b"MSET", *(word for key in keys for word in (key, b"1")))
+    cluster.connect().call(b"MSET", *(arg for key in keys for arg in (key, b"1")))
     client = cluster.connect(at=member)
     if member == 2:
         assert client.ask("clusterscan 0") == Error("MOVED 0 127.0.0.1:7001")

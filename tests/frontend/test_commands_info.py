@@ -62,8 +62,8 @@ def test_sections_can_be_chosen(client: Client) -> None:
     assert re.findall(r"^# (\w+)\r$", client.ask("info errorstats commandstats").decode(), re.MULTILINE) == [
         *("Commandstats", "Errorstats")
     ]
-    for word in ("all", "everything"):
-        more = info(client, f"{word} cluster").keys() - info(client).keys()
+    for arg in ("all", "everything"):
+        more = info(client, f"{arg} cluster").keys() - info(client).keys()
         assert {"cmdstat_info", "latency_percentiles_usec_info"} <= more
 
 

@@ -76,8 +76,8 @@ def pair(
 @pytest.mark.parametrize("line", LINES.strip().splitlines())
 def test_the_same_reply(pair: tuple[RespConnection, Client], line: str) -> None:
     theirs, ours = pair
-    words = line.encode().split()
-    assert ours.call(*words) == theirs.call(*words)
+    args = line.encode().split()
+    assert ours.call(*args) == theirs.call(*args)
 
 
 def shape(value: Any) -> Any:
@@ -97,8 +97,8 @@ def shape(value: Any) -> Any:
 )
 def test_the_same_shape(pair: tuple[RespConnection, Client], line: str) -> None:
     theirs, ours = pair
-    words = [b"SENTINEL", line.encode(), *([b"mymaster"] if line not in ("masters", "myid") else [])]
-    their_reply, our_reply = theirs.call(*words), ours.call(*words)
+    args = [b"SENTINEL", line.encode(), *([b"mymaster"] if line not in ("masters", "myid") else [])]
+    their_reply, our_reply = theirs.call(*args), ours.call(*args)
     assert shape(our_reply) == shape(their_reply)
     assert list(shape(our_reply)) == list(shape(their_reply))
 
@@ -115,8 +115,8 @@ def test_commands_that_control_sentinel_are_refused(client: Client) -> None:
     rows = [row for row in sentinel.command.specs if row.handler is sentinel.refused]
     assert rows
     for name, arity in ((row.name.partition("|")[2], row.arity) for row in rows):
-        words = [b"SENTINEL", name.encode(), *[b"a"] * (abs(arity) - 2)]
-        assert client.call(*words).text.startswith(f"ERR SENTINEL {name.upper()} is not possible here")
+        args = [b"SENTINEL", name.encode(), *[b"a"] * (abs(arity) - 2)]
+        assert client.call(*args).text.startswith(f"ERR SENTINEL {name.upper()} is not possible here")
 
 
 # Three members
@@ -198,9 +198,9 @@ def redis_port() -> Iterator[int]:
         yield port
 
 
-def replies_to(redis: RespConnection, words: list[bytes]) -> list[Any]:
+def replies_to(redis: RespConnection, args: list[bytes]) -> list[Any]:
     """Return all replies to one command. Redis sends one for each name, so a PING marks where they end."""
-    replies = redis.pipeline([words])
+    replies = redis.pipeline([args])
     redis.send([b"PING", b"the end"])
     while (reply := redis.receive()) not in (b"the end", [b"pong", b"the end"]):
         replies.append(reply)
@@ -215,9 +215,9 @@ def test_subscribing_gets_the_same_replies(redis_port: int, resp3: bool, cluster
         for line in lines:
             if resp3 and line == "hello 3":
                 continue  # Redis allows HELLO here, but its reply describes the server
-            words = line.encode().split()
-            expected = replies_to(theirs, words)
-            ours.send(words)
+            args = line.encode().split()
+            expected = replies_to(theirs, args)
+            ours.send(args)
             assert [ours.receive() for _ in expected] == expected, line
             assert ours.is_silent
 

@@ -41,7 +41,7 @@ def test_the_commands_are_refused_until_all_members_have_them() -> None:
     three.close()
 
 
-def test_an_ended_field_stops_a_transaction_and_clears_caches(three: Cluster) -> None:
+def test_an_expired_field_stops_a_transaction_and_clears_caches(three: Cluster) -> None:
     client, cache = three.connect(), three.connect(resp3=True, at=2)
     assert client.pipeline("HSET h b 2", "HSETEX h PX 50 FIELDS 1 a 1", "WATCH h") == [1, 1, OK]
     assert cache.pipeline("CLIENT TRACKING ON", "HGET h a") == [OK, b"1"]
@@ -76,14 +76,14 @@ class Year:
         fields = [f"f{number}" for number in random.sample(range(20), random.randint(1, 9))]
         named, known = f"FIELDS {len(fields)} {' '.join(fields)}", self.model[key]
         found = [field for field in fields if field in known]
-        life_ms = random.randint(1, random.choice([100, DAY_MS, 30 * DAY_MS]))
+        ttl_ms = random.randint(1, random.choice([100, DAY_MS, 30 * DAY_MS]))
         match random.choice(["set"] * 4 + ["expire"] * 2 + ["add", "plain", "persist", "delete", "copy"]):
             case "set":
-                assert self.ask(f"HSETEX {key} PX {life_ms} FIELDS {len(fields)} {' 1 '.join(fields)} 1") == 1
-                known |= dict.fromkeys(fields, (1, now_ms + life_ms))
+                assert self.ask(f"HSETEX {key} PX {ttl_ms} FIELDS {len(fields)} {' 1 '.join(fields)} 1") == 1
+                known |= dict.fromkeys(fields, (1, now_ms + ttl_ms))
             case "expire":
-                assert self.ask(f"HPEXPIRE {key} {life_ms} {named}").count(1) == len(found)
-                known |= {field: (known[field][0], now_ms + life_ms) for field in found}
+                assert self.ask(f"HPEXPIRE {key} {ttl_ms} {named}").count(1) == len(found)
+                known |= {field: (known[field][0], now_ms + ttl_ms) for field in found}
             case "add":
                 value, end_ms = known.get(fields[0], (0, inf))
                 assert self.ask(f"HINCRBY {key} {fields[0]} 1") == value + 1
@@ -164,7 +164,9 @@ class Year:
         self.settle()
 
 
-def test_a_year_of_hash_fields_none_ends_early_and_none_stays(three: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_year_of_hash_fields_none_expires_early_and_none_stays(
+    three: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(database, "SWEEP_FIELDS_MAX", 2)
     monkeypatch.setattr(expiring_hash, "UNORDERED_MAX", 8)
     three.does_jobs = True

@@ -52,7 +52,7 @@ def test_a_monitor_sees_all_commands(cluster: Cluster) -> None:
     assert client.ask("GET b") == b"1"
 
 
-def test_a_command_of_many_words_is_cut(cluster: Cluster) -> None:
+def test_a_command_of_many_arguments_is_cut(cluster: Cluster) -> None:
     monitor, client = cluster.connect(), cluster.connect()
     monitor.ask("MONITOR")
     client.call(b"DEL", *[b"x"] * 2000)
@@ -117,7 +117,7 @@ def test_a_monitor_that_does_not_read_is_closed(make_cluster: Callable[..., Clus
         (b"x" * 70_000, b'"%b... (4464 more bytes)"' % (b"x" * 65536)),
     ],
 )
-def test_words_are_quoted_as_in_redis(word: bytes, shown: bytes) -> None:
+def test_arguments_are_quoted_as_in_redis(word: bytes, shown: bytes) -> None:
     assert quoted(word) == shown
 
 

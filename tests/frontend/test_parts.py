@@ -1,4 +1,4 @@
-"""What all parts have in common: they sleep without work, and they take over clients from the incarnation before."""
+"""What all parts have in common: they sleep without work, and they take over clients from the last incarnation."""
 
 from __future__ import annotations
 

@@ -88,9 +88,9 @@ def test_the_same_commands_give_the_same_figures_as_in_redis(
         each(b"CONFIG", b"RESETSTAT")
     for line in LINES.split("\n"):
         if line:
-            words = [word.encode() for word in shlex.split(line)]
-            client.call(*words)
-            redis.call(*words)
+            args = [arg.encode() for arg in shlex.split(line)]
+            client.call(*args)
+            redis.call(*args)
     ours, theirs = (figures(each(b"INFO", b"everything")) for each in (client.call, redis.call))
     assert ours == theirs
 
@@ -177,21 +177,21 @@ def test_slowlog_shows_no_hashes_and_no_session_numbers(make_cluster: Callable[.
     entries = [entry[3] for entry in client.ask("slowlog get -1")]
     assert [b"raft.once", b"(redacted)", b"1", b"incr", b"a"] in entries
     assert not re.search(f"hunter2|[0-9a-f]{{32}}|{session}", repr(entries))
-    internal = [words for words in entries if words[0] in (b"RAFT.USERS", b"RAFT.SETTINGS", b"RAFT.SESSIONKEY")]
-    assert {word for words in internal for word in words[1:]} == {b"(redacted)"}
+    internal = [args for args in entries if args[0] in (b"RAFT.USERS", b"RAFT.SETTINGS", b"RAFT.SESSIONKEY")]
+    assert {arg for args in internal for arg in args[1:]} == {b"(redacted)"}
 
 
-def test_slowlog_shows_no_passwords_and_no_long_words(client: Client) -> None:
+def test_slowlog_shows_no_passwords_and_no_long_arguments(client: Client) -> None:
     client.ask("config set slowlog-log-slower-than 0")
     client.ask("auth my-password")
     client.ask("hello 3 auth default my-password")
     client.ask("config set requirepass my-password")
     client.call(b"MSET", *[b"x" * 200] * 40)
-    words = client.ask("slowlog get")[0][3]
+    args = client.ask("slowlog get")[0][3]
     assert b"my-password" not in repr(client.ask("slowlog get -1")).encode()
-    assert len(words) == 32
-    assert words[1] == b"x" * 128 + b"... (72 more bytes)"
-    assert words[-1] == b"... (10 more arguments)"
+    assert len(args) == 32
+    assert args[1] == b"x" * 128 + b"... (72 more bytes)"
+    assert args[-1] == b"... (10 more arguments)"
 
 
 # LATENCY
@@ -253,8 +253,8 @@ def test_histograms_have_the_limits_of_redis(client: Client) -> None:
     ],
 )
 def test_replies_are_those_of_redis(client: Client, redis: RespConnection, line: str) -> None:
-    words = [word.encode() for word in line.split()]
-    assert re.sub(r"'.*?'", "", repr(client.call(*words))) == re.sub(r"'.*?'", "", repr(redis.call(*words)))
+    args = [arg.encode() for arg in line.split()]
+    assert re.sub(r"'.*?'", "", repr(client.call(*args))) == re.sub(r"'.*?'", "", repr(redis.call(*args)))
 
 
 def test_the_search_for_the_clients_of_slow_commands_ends(cluster: Cluster) -> None:

@@ -27,7 +27,7 @@ PONG = Simple("PONG")
 
 @pytest.fixture(scope="module")
 def ca(tmp_path_factory: pytest.TempPathFactory) -> CertificateAuthority:
-    return CertificateAuthority(tmp_path_factory.mktemp("authority"))
+    return CertificateAuthority(tmp_path_factory.mktemp("ca"))
 
 
 class Outside:
@@ -49,9 +49,9 @@ class Outside:
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname="localhost")
         self._until_done(self._tls.do_handshake)
 
-    def call(self, *words: bytes) -> Any:
+    def call(self, *args: bytes) -> Any:
         """Return the reply, or b"" if the member has closed the connection."""
-        return self.send(encode_command(list(words)))
+        return self.send(encode_command(list(args)))
 
     def send(self, data: bytes) -> Any:
         if self._tls is None:

@@ -700,8 +700,8 @@ def test_random_commands_use_the_watched_keys() -> None:
 
 def test_hello_changes_the_protocol_of_the_replies_after_it(client: Client) -> None:
     lines = ["multi", "config get hz", "hello 3", "config get hz", "exec"]
-    [before, greeting, after] = [client.call(*line.encode().split()) for line in lines][-1]
-    assert (before, type(greeting), after) == ([b"hz", b"10"], dict, {b"hz": b"10"})
+    [before, hello, after] = [client.call(*line.encode().split()) for line in lines][-1]
+    assert (before, type(hello), after) == ([b"hz", b"10"], dict, {b"hz": b"10"})
 
 
 @pytest.mark.parametrize("at", [1, 2])

@@ -120,7 +120,7 @@ def test_users_see_only_keys_that_they_may_read(
     user = cluster.connect(resp3=True)
     user.ask("auth u x")
     assert user.ask("hotkeys get")[0][b"by-net-bytes"][::2] == keys
-    assert {len(words) for _, words in logged(user, "large-request")} == {1}
+    assert {len(args) for _, args in logged(user, "large-request")} == {1}
 
 
 @pytest.mark.parametrize(

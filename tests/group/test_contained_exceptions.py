@@ -106,7 +106,7 @@ def test_a_skipped_entry_still_moves_the_time(member: Alone) -> None:
 
 
 def test_a_snapshot_that_raises_is_abandoned(member: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
-    """If it ended the incarnation, the snapshot would be due again in the next incarnation, and every member would fail
+    """If it ended the incarnation, the snapshot would be due again in the next one, and every member would fail
     again and again."""
 
     def later(self: RedisMachine) -> Iterator[bytes]:

@@ -504,7 +504,7 @@ def test_held_replies_are_released_when_the_member_closes() -> None:
     member = Alone(WithEffects())
     late = member.send(Kind.WRITE, [b"LATE", b"a"], [b"LATE", b"b"])
     member.replica.effects.release_all()
-    assert late.replies == [OK, OK], "the writes were carried out, so the clients must hear it"
+    assert late.replies == [OK, OK], "the writes were executed, so the clients must hear it"
 
 
 def test_the_new_leader_gets_the_effects_of_handle_system_write() -> None:

@@ -386,7 +386,7 @@ def test_a_member_with_an_older_machine_than_the_cluster_stops() -> None:
 # ---- a model: a second implementation of the rules, as simple as possible
 
 
-class Twin:
+class Model:
     """One session whose replies have no limit in bytes. The machine is one counter."""
 
     def __init__(self, replies_max: int) -> None:
@@ -411,7 +411,7 @@ class Twin:
 @settings(max_examples=200, derandomize=True, database=None)
 @given(replies_max=st.integers(1, 4), seqs=st.lists(st.integers(1, 9), max_size=30), restored_at=st.integers(0, 30))
 def test_sessions_behave_as_their_model(replies_max: int, seqs: list[int], restored_at: int) -> None:
-    log, model = Log(replies_max=replies_max), Twin(replies_max)
+    log, model = Log(replies_max=replies_max), Model(replies_max)
     session = log("RAFT.SESSION OPEN")
     applied_for: dict[int, int] = {}
     for position, seq in enumerate(seqs):

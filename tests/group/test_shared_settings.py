@@ -12,9 +12,9 @@ from raftkv.machine.internal_commands import SETTINGS, settings_command
 from raftkv.machine.register import RegisterMachine
 
 
-def decide(system_machine: SystemMachine, index: int, *words: bytes) -> Reply:
+def decide(system_machine: SystemMachine, index: int, *args: bytes) -> Reply:
     context = Context(index=index, term=1, time_ms=index * 1000, seed=1, members=(1,), wants_replies=True)
-    [reply] = system_machine.handle_write(context, [[SETTINGS, *words]])
+    [reply] = system_machine.handle_write(context, [[SETTINGS, *args]])
     return reply
 
 
@@ -42,8 +42,8 @@ def test_a_snapshot_of_an_older_version_has_no_settings() -> None:
 
 def test_malformed_settings_in_the_log_do_no_harm() -> None:
     system_machine = SystemMachine(RegisterMachine())
-    for words in ([b"odd"], [b"\xff\xfe", b"\x00"], [b"", b""], []):
-        assert decide(system_machine, 3, *words) == 3
+    for args in ([b"odd"], [b"\xff\xfe", b"\x00"], [b"", b""], []):
+        assert decide(system_machine, 3, *args) == 3
         assert len(list(system_machine.snapshot())) == 1
 
 

@@ -1,1 +1,1 @@
-"""What clients, unauthenticated clients, clocks and disks may do to a cluster of real members without ending it."""
+"""What clients (logged in or not), clocks and disks may do to a cluster of real members without ending it."""

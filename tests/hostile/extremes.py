@@ -85,7 +85,7 @@ def _members(form: bytes) -> Iterator[bytes]:
 
 
 def _with_numbers(form: bytes) -> Argv:
-    return [word for number in range(MEMBERS) for word in (b"%d" % (number % 180 - 90), form % number)]
+    return [arg for number in range(MEMBERS) for arg in (b"%d" % (number % 180 - 90), form % number)]
 
 
 PREPARATION: Final[tuple[Argv, ...]] = (
@@ -120,23 +120,23 @@ class Extremes:
         """A command line for `spec`, or for one of its subcommands. Mostly its syntax is right."""
         if spec.subcommands:
             return self.argv(self._chance.choice(spec.subcommands))
-        words = [word.encode() for word in spec.name.split("|")]
-        words += self._some(spec, spec.arguments)
-        while not spec.takes(len(words)) and len(words) < abs(spec.arity):
-            words.append(self._chance.choice(STRINGS))
-        return words
+        args = [arg.encode() for arg in spec.name.split("|")]
+        args += self._some(spec, spec.arguments)
+        while not spec.takes(len(args)) and len(args) < abs(spec.arity):
+            args.append(self._chance.choice(STRINGS))
+        return args
 
     def _some(self, spec: Command, arguments: Sequence[Any]) -> Argv:
-        words: Argv = []
+        args: Argv = []
         count_at = None
         for argument in arguments:
             if argument["name"] == "numkeys":
-                count_at = len(words)
+                count_at = len(args)
             given = self._one(spec, argument)
             if argument["type"] == "key" and count_at is not None and self._chance.random() < 0.9:
-                words[count_at] = b"%d" % len(given)
-            words += given
-        return words
+                args[count_at] = b"%d" % len(given)
+            args += given
+        return args
 
     def _one(self, spec: Command, argument: Any) -> Argv:
         flags, chance = argument.get("flags", ()), self._chance
@@ -145,10 +145,10 @@ class Extremes:
         token = [argument["token"].encode()] if argument.get("token") else []
         repeated = chance.choice(self._reps) if "multiple" in flags else 1
         if "optional" in flags and chance.random() < 0.1:  # no option may be given twice, so clients do
-            return [word for _ in range(chance.choice(self._reps)) for word in (*token, *self._value(spec, argument))]
+            return [arg for _ in range(chance.choice(self._reps)) for arg in (*token, *self._value(spec, argument))]
         if "multiple_token" in flags:
-            return [word for _ in range(repeated) for word in (*token, *self._value(spec, argument))]
-        return [*token, *(word for _ in range(repeated) for word in self._value(spec, argument))]
+            return [arg for _ in range(repeated) for arg in (*token, *self._value(spec, argument))]
+        return [*token, *(arg for _ in range(repeated) for arg in self._value(spec, argument))]
 
     def _value(self, spec: Command, argument: Any) -> Argv:
         type_, chance = argument["type"], self._chance

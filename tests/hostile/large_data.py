@@ -45,7 +45,7 @@ def preparation() -> Iterator[Argv]:
     """Yield the commands that write large values to the keys of `Extremes`."""
     names = [b"m%d" % number for number in range(MEMBERS)]
     numbers = [b"%d" % number for number in range(MEMBERS)]
-    pairs = [word for pair in zip(numbers, names, strict=True) for word in pair]
+    pairs = [arg for pair in zip(numbers, names, strict=True) for arg in pair]
     yield [b"MSET", b"{k}string", b"text", b"{k}number", b"41", b"{k}long", LONG]
     yield [b"SETRANGE", b"{k}long", b"536870911", b"x"]
     yield [b"PFADD", b"{k}hll", *names]
@@ -56,7 +56,7 @@ def preparation() -> Iterator[Argv]:
     yield [
         b"GEOADD",
         b"{k}geo",
-        *(word for number in range(MEMBERS) for word in (b"%d" % (number % 180), b"1", names[number])),
+        *(arg for number in range(MEMBERS) for arg in (b"%d" % (number % 180), b"1", names[number])),
     ]
     yield [b"HSET", b"{k}hash", *pairs, LONG, b"1"]
     for number in numbers[1:]:

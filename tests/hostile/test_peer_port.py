@@ -149,7 +149,7 @@ def without_first(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]
 def _send(cluster: Cluster, let_in: list[int], messages: list[raft.RaftMessage], number: int) -> None:
     member = cluster.members[number]
     with Caller(member) as caller:
-        reply = caller.greet(hello(cluster, 1))
+        reply = caller.say_hello(hello(cluster, 1))
         if reply.ok:  # otherwise the last connection has not ended yet
             let_in.append(number)
             caller.send(b"".join(map(encode_frame, messages)))

@@ -71,7 +71,7 @@ def plain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
 @pytest.fixture(scope="module")
 def encrypted(ca: CertificateAuthority, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
     flags = ca.flags("required", tls_members="required")
-    argv = [word for name, value in flags.items() for word in (f"--{name.replace('_', '-')}", value)]
+    argv = [arg for name, value in flags.items() for arg in (f"--{name.replace('_', '-')}", value)]
     target = Target(tmp_path_factory.mktemp("encrypted"), *argv)
     with target.cluster:
         yield target
@@ -145,8 +145,8 @@ def test_a_certificate_that_does_not_fit_opens_no_port(
     other, ended = CertificateAuthority(tmp_path), datetime(2020, 1, 1, tzinfo=UTC)
     files = {
         "right": ca.issue("right", "member-2.raftkv"),
-        "ended": ca.issue("ended", "member-2.raftkv", ends=ended),
-        "of another authority": other.issue("other", "member-2.raftkv"),
+        "expired": ca.issue("expired", "member-2.raftkv", ends=ended),
+        "of another CA": other.issue("other", "member-2.raftkv"),
         "of member 3": ca.issue("third", "member-3.raftkv"),
         "of a client": ca.client_file,
     }
@@ -158,7 +158,7 @@ def test_a_certificate_that_does_not_fit_opens_no_port(
             served.add(name)
         if len(hear(encrypted.member.peer_port, message(KNOCK, 2, 1, NONCE) + message(PROOF, b""), context)) > 50:
             proven.add(name)
-    assert served == files.keys() - {"ended", "of another authority"}
+    assert served == files.keys() - {"expired", "of another CA"}
     assert proven == {"right"}
 
 

@@ -92,7 +92,7 @@ def test_ways_out_of_the_sandbox(cluster: Cluster, client: Client) -> None:
 def test_members_agree_on_what_scripts_draw(cluster: Cluster, client: Client) -> None:
     """A script may store data in the order in which it has read them. All members must have the same order."""
     client("SADD", "s", *range(200))
-    client("HSET", "h", *[word for number in range(200) for word in (number, number)])
+    client("HSET", "h", *[arg for number in range(200) for arg in (number, number)])
     commands = (
         "SMEMBERS s",
         "SRANDMEMBER s 50",
@@ -104,8 +104,8 @@ def test_members_agree_on_what_scripts_draw(cluster: Cluster, client: Client) ->
         "SPOP s 9",
     )
     for command in commands:
-        words = ", ".join(f"'{word}'" for word in command.split())
-        client("EVAL", f"redis.call('SET', 'drawn:' .. ARGV[1], cjson.encode(redis.call({words})))", 0, command)
+        args = ", ".join(f"'{arg}'" for arg in command.split())
+        client("EVAL", f"redis.call('SET', 'drawn:' .. ARGV[1], cjson.encode(redis.call({args})))", 0, command)
     client("EVAL", "redis.call('SET', 'random', math.random() .. tostring({}) .. tostring(redis.call))", 0)
     cluster.wait_equal()
     assert verify(cluster.wait_leader())["equal"] == 1

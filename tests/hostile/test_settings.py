@@ -23,7 +23,7 @@ pytestmark = pytest.mark.processes
 def reply(client: Client, *argv: object) -> object:
     """Return the reply, or the text of an error."""
     try:
-        return client(*(os.fsencode(word) if isinstance(word, str) else word for word in argv))
+        return client(*(os.fsencode(arg) if isinstance(arg, str) else arg for arg in argv))
     except ReplyError as error:
         return str(error)
 

@@ -109,14 +109,14 @@ async def waits_s(port: int, ways: tuple[Way, ...], unauthenticated_clients: int
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.hostile.unauthenticated_http", description=__doc__)
     parser.add_argument("--seconds", type=float, default=60, help="for each way, and for all ways together")
-    parser.add_argument("--strangers", type=int, default=UNAUTHENTICATED)
+    parser.add_argument("--clients", type=int, default=UNAUTHENTICATED)
     options = parser.parse_args()
     [port] = free_ports(1)
     flags = ("--http-port", str(port), "--client-requirepass", "nobody guesses this")
     longest_s = 0.0
     with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory), 1, *flags):
         for name, ways in {**{way.__name__: (way,) for way in WAYS}, "all together": WAYS}.items():
-            waits = trio.run(waits_s, port, ways, options.unauthenticated_clients, options.seconds)
+            waits = trio.run(waits_s, port, ways, options.clients, options.seconds)
             print(f"{name.replace('_', ' '):16} {len(waits):4} checks, longest wait {max(waits):.3f} s", flush=True)
             longest_s = max(longest_s, *waits)
     return int(longest_s > WAIT_S_MAX)

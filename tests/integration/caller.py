@@ -1,4 +1,4 @@
-"""A caller at a member's peer port. It is either an unauthenticated caller, or it has the secret and behaves badly."""
+"""A caller at a member's peer port. It is either unauthenticated, or it has the secret and behaves badly."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ class Caller:
         assert isinstance(hello, Hello)
         return hello
 
-    def greet(self, hello: Hello) -> HelloReply:
+    def say_hello(self, hello: Hello) -> HelloReply:
         """Connect as a member that has the secret, and return the answer to this hello."""
         assert isinstance(self.prove(hello.member_id), Proof)
         self.send(encode_frame(hello))

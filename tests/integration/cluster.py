@@ -56,8 +56,8 @@ class Client:
         """Send a pipeline. Call `receive` for each of its replies."""
         packed: list[bytes] = []
         for argv in commands:
-            words: tuple[Any, ...] = tuple([str(a) if isinstance(a, int) else a for a in argv])
-            packed.append(hiredis.pack_command(words))
+            args: tuple[Any, ...] = tuple([str(a) if isinstance(a, int) else a for a in argv])
+            packed.append(hiredis.pack_command(args))
         self.sock.sendall(b"".join(packed))
 
     def receive(self) -> Any:
@@ -297,15 +297,15 @@ class Partitions:
         with incoming, contextlib.suppress(OSError):
             parser = FrameParser()
             first = b""
-            greeting: list[Any] = []
-            while not greeting:
+            frames: list[Any] = []
+            while not frames:
                 data = incoming.recv(65536)
                 if not data:
                     return
                 first += data
-                greeting = list(parser.feed(data))
-            assert isinstance(greeting[0], Knock)
-            dialler = greeting[0].member_id
+                frames = list(parser.feed(data))
+            assert isinstance(frames[0], Knock)
+            dialler = frames[0].member_id
             with self._lock:
                 if (dialler, listener) in self._cut:
                     return

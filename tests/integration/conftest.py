@@ -34,7 +34,7 @@ def cluster(shared_members: Cluster) -> Cluster:
 @pytest.fixture(scope="session")
 def ca(tmp_path_factory: pytest.TempPathFactory) -> CertificateAuthority:
     """Signs the certificates of `redirecting` and its clients."""
-    return CertificateAuthority(tmp_path_factory.mktemp("authority"))
+    return CertificateAuthority(tmp_path_factory.mktemp("ca"))
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +42,7 @@ def redirecting(ca: CertificateAuthority, tmp_path_factory: pytest.TempPathFacto
     """Like `cluster`, but the followers redirect clients to the leader, as in Redis Cluster. Clients may use TLS, with
     or without a certificate."""
     flags = {"client_routing": "redirect", **ca.flags("optional", tls_auth_clients="optional")}
-    argv = [word for name, value in flags.items() for word in (f"--{name.replace('_', '-')}", value)]
+    argv = [arg for name, value in flags.items() for arg in (f"--{name.replace('_', '-')}", value)]
     with Cluster(tmp_path_factory.mktemp("redirecting"), 3, *argv) as cluster:
         cluster.wait_leader()
         cluster.wait_linked()

@@ -24,9 +24,9 @@ from tests.migration.content import SHORT_LIVED_S, ask_all, assert_same_data, ch
 from tests.support.redis_server import start_redis_server
 
 
-def begin(*words: object) -> subprocess.Popen[str]:
+def begin(*args: object) -> subprocess.Popen[str]:
     """Start a raftkv command."""
-    command = [sys.executable, "-m", "raftkv", *map(str, words)]
+    command = [sys.executable, "-m", "raftkv", *map(str, args)]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 

@@ -28,13 +28,13 @@ class Terminal:
     """`home`: an empty directory, where redis-cli keeps its history."""
 
     def __init__(self, home: Path, *argv: str) -> None:
-        self._keyboard, admission = pty.openpty()
-        fcntl.ioctl(admission, termios.TIOCSWINSZ, struct.pack("HHHH", ROWS, COLUMNS, 0, 0))
+        self._keyboard, screen = pty.openpty()
+        fcntl.ioctl(screen, termios.TIOCSWINSZ, struct.pack("HHHH", ROWS, COLUMNS, 0, 0))
         env = {**os.environ, "TERM": "xterm", "HOME": str(home)}
         self._process = subprocess.Popen(
-            argv, stdin=admission, stdout=admission, stderr=admission, env=env, start_new_session=True
+            argv, stdin=screen, stdout=screen, stderr=screen, env=env, start_new_session=True
         )
-        os.close(admission)
+        os.close(screen)
         self._raw = b""
 
     def __enter__(self) -> Self:

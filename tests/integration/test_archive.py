@@ -23,8 +23,8 @@ def flags(archive: Path, *more: str) -> list[str]:
     return ["--backup-directory", str(archive), "--backup-log-every", "50ms", *more]
 
 
-def raftkv(*words: object, code: int = 0) -> str:
-    found, output = run_raftkv(*words)
+def raftkv(*args: object, code: int = 0) -> str:
+    found, output = run_raftkv(*args)
     assert found == code, output
     return output
 
@@ -50,7 +50,7 @@ def accident(tmp_path_factory):
         member = cluster.wait_leader()
         wait_written(archive, member)
         with member.client() as client:
-            client("MSET", *(word for number in range(300) for word in (f"users:{number}", number)))
+            client("MSET", *(arg for number in range(300) for arg in (f"users:{number}", number)))
             client("HSET", "orders:1", "item", "book")
             client("HEXPIRE", "orders:1", 100_000, "FIELDS", 1, "item")
             client("RPUSH", "orders:long", *range(50_000))
@@ -105,17 +105,17 @@ def test_history_of_keys_has_scripts_and_deadlines_and_no_terminal_codes(acciden
 
 
 def test_some_keys_go_back_into_the_running_cluster(accident):
-    words = ["restore", accident.archive, "--until", accident.first, "--keys", "orders:*", "--into", accident.at]
+    args = ["restore", accident.archive, "--until", accident.first, "--keys", "orders:*", "--into", accident.at]
     with accident.member.client() as client:
-        planned = raftkv(*words, "--dry-run")
+        planned = raftkv(*args, "--dry-run")
         assert "2 would be written\n1 would be left out: exists" in planned
         assert client("KEYS", "*") == [b"orders:2"]
-        raftkv(*words)
+        raftkv(*args)
         assert sorted(client("KEYS", "*")) == [b"orders:1", b"orders:2", b"orders:long"]
         assert (client("GET", "orders:2"), client("LLEN", "orders:long")) == (b"new", 50_000)
         assert client("FUNCTION", "LIST") == []
         assert client("HTTL", "orders:1", "FIELDS", 1, "item")[0] > 99_000
-        raftkv(*words, "--replace")
+        raftkv(*args, "--replace")
         assert client("GET", "orders:2") == b"lamp"
         assert client("TTL", "orders:2") > 99_000
 

@@ -17,12 +17,12 @@ pytestmark = pytest.mark.processes
 
 KEYS = 3000
 FAR_MS = 10_000_000
-"""A time to live that does not end during the test."""
+"""A time to live that does not expire during the test."""
 
 
-def raftkv(*words: object, ok: bool = True) -> str:
+def raftkv(*args: object, ok: bool = True) -> str:
     """Run a raftkv command, which must fail with `ok=False`. Returns its output."""
-    code, output = run_raftkv(*words)
+    code, output = run_raftkv(*args)
     assert (code == 0) == ok, output
     return output
 
@@ -211,9 +211,9 @@ def test_a_survivor_becomes_the_cluster_and_grows_again(tmp_path: Path) -> None:
         for member in cluster:
             member.kill()
         table = ",".join(f"{member.id}=127.0.0.1:{member.peer_port}" for member in cluster)
-        words = ["recover", survivor.data, "--members", f"{survivor.id}=127.0.0.1:{survivor.peer_port}"]
-        assert "--yes" in raftkv(*words, "--founders", table, ok=False)
-        told = raftkv(*words, "--founders", table, "--yes")
+        args = ["recover", survivor.data, "--members", f"{survivor.id}=127.0.0.1:{survivor.peer_port}"]
+        assert "--yes" in raftkv(*args, "--founders", table, ok=False)
+        told = raftkv(*args, "--founders", table, "--yes")
         [record] = survivor.data.glob("RECOVERED-*.txt")
         assert record.read_text() in told
         new = [alone(tmp_path / f"new{number}", number, "--join", f"127.0.0.1:{survivor.port}") for number in (4, 5)]

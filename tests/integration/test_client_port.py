@@ -224,14 +224,14 @@ def test_one_client_too_many(tmp_path: Path) -> None:
         wait_for_clients(member, 1)
 
 
-@pytest.mark.parametrize("how", ["closed", "reset", "in the middle of a command", "with replies under way"])
+@pytest.mark.parametrize("how", ["closed", "reset", "in the middle of a command", "with replies in flight"])
 def test_clients_that_go_are_forgotten(member: Member, bystander: Client, how: str) -> None:
     for number in range(20):
         client = member.client()
         assert client("CLIENT", "SETNAME", f"gone-{number}") == b"OK"
         if how == "in the middle of a command":
             client.sock.sendall(UNSENT)
-        elif how == "with replies under way":
+        elif how == "with replies in flight":
             client.sock.sendall(encode_command([b"INCR", b"counter"]) * 500)
         if how == "closed":
             client.sock.close()

@@ -24,17 +24,17 @@ def bank(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-def ask(member: Member, *words: object) -> object:
+def ask(member: Member, *args: object) -> object:
     client = redis.Redis(port=member.port, decode_responses=True)
     try:
-        return client.execute_command(*words)
+        return client.execute_command(*args)
     finally:
         client.close()
 
 
-def cli(member: Member, *words: str) -> str:
+def cli(member: Member, *args: str) -> str:
     done = subprocess.run(
-        ["redis-cli", "-p", str(member.port), *words], capture_output=True, text=True, check=True, timeout=20
+        ["redis-cli", "-p", str(member.port), *args], capture_output=True, text=True, check=True, timeout=20
     )
     return done.stdout.strip()
 

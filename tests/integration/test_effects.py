@@ -18,7 +18,7 @@ def test_a_durable_effect_survives_its_leader(tmp_path: Path) -> None:
         leader = cluster.wait_leader()
         with Client(leader.port) as client:
             assert client("PUT", "first", str(mail)) == b"OK"
-            wait_until("it is carried out and forgotten", lambda: client.status()["outbox"] == 0)
+            wait_until("it is executed and forgotten", lambda: client.status()["outbox"] == 0)
             closed.touch()
             assert client("PUT", "second", str(mail)) == b"OK"
             wait_until("it has failed", lambda: client.status()["effects_failed"])
@@ -27,7 +27,7 @@ def test_a_durable_effect_survives_its_leader(tmp_path: Path) -> None:
         closed.unlink()
         next_leader = cluster.wait_leader([member for member in cluster if member is not leader])
         with Client(next_leader.port) as client:
-            wait_until("the next leader has carried it out", lambda: client.status()["outbox"] == 0)
+            wait_until("the next leader has executed it", lambda: client.status()["outbox"] == 0)
         leader.start()
         wait_until("it is back", leader.status)
         cluster.wait_equal()

@@ -31,8 +31,8 @@ def waiting(directory: Path, count: int) -> Iterator[Cluster]:
         yield cluster
 
 
-def redis_cli(member: Member, *words: str) -> str:
-    command = ["redis-cli", "-p", str(member.port), *words]
+def redis_cli(member: Member, *args: str) -> str:
+    command = ["redis-cli", "-p", str(member.port), *args]
     return subprocess.run(command, capture_output=True, text=True, check=False, timeout=60).stdout.strip()
 
 

@@ -35,7 +35,7 @@ def valkey_py(follower: Member) -> Iterator[Any]:
         yield client
 
 
-def test_redis_py_sets_and_reads_the_ends_of_fields(redis_py: Any) -> None:
+def test_redis_py_sets_and_reads_the_deadlines_of_fields(redis_py: Any) -> None:
     redis_py.hset("h", mapping={"a": 1, "b": 2, "c": 3, "d": 4})
     assert redis_py.hexpire("h", timedelta(hours=1), "a", "x", nx=True) == [1, -2]
     assert redis_py.hpexpire("h", 3_600_000, "b", gt=True) == [0]
@@ -49,7 +49,7 @@ def test_redis_py_sets_and_reads_the_ends_of_fields(redis_py: Any) -> None:
     assert redis_py.hpersist("h", "a", "b") == [1, -1]
 
 
-def test_redis_py_reads_and_writes_fields_with_their_ends(redis_py: Any) -> None:
+def test_redis_py_reads_and_writes_fields_with_their_deadlines(redis_py: Any) -> None:
     assert redis_py.hsetex("h", mapping={"a": 1, "b": 2}, ex=3600) == 1
     assert redis_py.hsetex("h", "a", 5, data_persist_option=HashDataPersistOptions.FNX) == 0
     assert redis_py.hgetex("h", "a", "x", exat=FAR) == ["1", None]
@@ -58,7 +58,7 @@ def test_redis_py_reads_and_writes_fields_with_their_ends(redis_py: Any) -> None
     assert redis_py.hgetdel("h", "a", "b") == ["1", "2"]
 
 
-def test_valkey_py_writes_fields_with_their_ends(valkey_py: Any) -> None:
+def test_valkey_py_writes_fields_with_their_deadlines(valkey_py: Any) -> None:
     """HSETEX is the only one of these commands for which valkey-py 6.2 has a method."""
     assert valkey_py.hsetex("h", "a", 1, xx=True) == 0
     assert valkey_py.hsetex("h", mapping={"a": 1, "b": 2}, nx=True, exat=FAR) == 1

@@ -55,7 +55,7 @@ def assert_has_everything(client: Client, old: Path) -> None:
     """The replies of exactly-once sessions are part of the old data. Their commands are not executed again."""
     assert read_keys(client) == read_at_that_time(client, old)
     for argv, reply in read_json(old)["replies"]:
-        assert answer(client, [word.encode("latin-1") for word in argv]) == reply, argv
+        assert answer(client, [arg.encode("latin-1") for arg in argv]) == reply, argv
 
 
 def test_a_log_and_a_snapshot_open(old: Path, tmp_path: Path) -> None:

@@ -13,10 +13,10 @@ from tests.integration.cluster import Cluster, wait_until
 pytestmark = pytest.mark.processes
 
 
-def ask(port: int, protocol: int, *words: object) -> object:
+def ask(port: int, protocol: int, *args: object) -> object:
     client = redis.Redis(port=port, protocol=protocol)
     try:
-        return client.execute_command(*words)
+        return client.execute_command(*args)
     finally:
         client.close()
 

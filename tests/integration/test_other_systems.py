@@ -38,9 +38,9 @@ with raftkv.connect_sync(sys.argv[1:]) as client:
 """
 
 
-def run_on(system: str, directory: Path, *words: str) -> tuple[int, str]:
+def run_on(system: str, directory: Path, *args: str) -> tuple[int, str]:
     done = subprocess.run(
-        [sys.executable, "-m", "tests.support.other_system", system, *words],
+        [sys.executable, "-m", "tests.support.other_system", system, *args],
         cwd=directory,
         env=os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])},
         stdout=subprocess.PIPE,
@@ -72,8 +72,8 @@ def test_no_member_starts(system: str, words: tuple[str, ...], tmp_path: Path) -
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_clients_and_tools_that_ask_a_member_work(system: str, address: str, tmp_path: Path) -> None:
     assert run_on(system, tmp_path, CLIENTS, address) == (0, f"{system}\n")
-    for words in (("status", address), ("member", "list", "--at", address)):
-        code, output = run_on(system, tmp_path, PROGRAM, *words)
+    for args in (("status", address), ("member", "list", "--at", address)):
+        code, output = run_on(system, tmp_path, PROGRAM, *args)
         assert (code, "lead" in output) == (0, True), output
 
 

@@ -168,7 +168,7 @@ def test_refusals(cluster: Cluster, undisturbed: None, caller_id: int, changes: 
     links_lost = len(logged(asked, "peer_disconnected"))
     for _ in range(3):
         with Caller(asked) as caller:
-            reply = caller.greet(hello(cluster, caller_id, **changes))
+            reply = caller.say_hello(hello(cluster, caller_id, **changes))
             assert not reply.ok
             assert reason in reply.reason
             assert bool(reply.history) is ("cluster_id" not in changes), "another cluster always has other data"
@@ -183,7 +183,7 @@ def test_a_second_process_is_refused_by_a_member_that_hears_nothing_of_the_first
     leader = cluster.wait_leader()
     low, high = sorted((member for member in cluster if member is not leader), key=lambda member: member.id)
     with Caller(high) as caller:
-        reply = caller.greet(hello(cluster, low.id))
+        reply = caller.say_hello(hello(cluster, low.id))
         assert reply.reason == f"another process is connected as member {low.id}"
 
 
@@ -198,12 +198,12 @@ def test_two_members_that_dial_each_other_keep_one_connection(cluster: Cluster) 
         while True:  # the others dial, too, and so do the connections for liveness heartbeats
             sock, _ = server.accept()
             dialled = Caller(low, sock)
-            greeting = dialled.answer()
-            if (greeting.member_id, greeting.purpose) == (low.id, Purpose.LINK):
+            said = dialled.answer()
+            if (said.member_id, said.purpose) == (low.id, Purpose.LINK):
                 break
             sock.close()
         with dialled, Caller(low) as caller:
-            assert caller.greet(hello(cluster, high.id)).reason == "connected already"
+            assert caller.say_hello(hello(cluster, high.id)).reason == "connected already"
             dialled.send(
                 encode_frame(HelloReply(True, "", high.id, INSTANCE, "127.0.0.1:1", protocol=PROTOCOL_VERSION))
             )
@@ -230,7 +230,7 @@ def without_first(cluster: Cluster) -> Iterator[Cluster]:
 def speak(cluster: Cluster, member: Member, data: bytes) -> None:
     """Connect as member 1, send this data, and wait until the member closes the connection."""
     with Caller(member) as caller:
-        assert caller.greet(hello(cluster, 1)).ok
+        assert caller.say_hello(hello(cluster, 1)).ok
         caller.send(data)
         caller.wait_closed()
 
@@ -275,7 +275,7 @@ def test_a_frame_that_ends_in_the_middle(without_first: Cluster, asked: Member, 
     for cut in range(1, len(HARMLESS)):
         before = len(logged(asked, "peer_disconnected", "peer=1"))
         with Caller(asked) as caller:
-            assert caller.greet(hello(without_first, 1)).ok
+            assert caller.say_hello(hello(without_first, 1)).ok
             caller.send(HARMLESS + HARMLESS[:cut])
             caller.sock.shutdown(socket.SHUT_WR)
             caller.wait_closed()
@@ -295,7 +295,7 @@ def test_forwards_that_no_member_sends(without_first: Cluster, asked: Member, un
         ForwardReply(2**62, [b"+OK\r\n"] * 3),
     ]
     with Caller(asked) as caller:
-        assert caller.greet(hello(without_first, 1)).ok
+        assert caller.say_hello(hello(without_first, 1)).ok
         for message in nonsense:
             caller.send(encode_frame(message))
     requests: list[list[list[bytes]]] = [
@@ -307,11 +307,11 @@ def test_forwards_that_no_member_sends(without_first: Cluster, asked: Member, un
     ]
     for commands in requests:
         with Caller(asked) as caller:
-            assert caller.greet(hello(without_first, 1)).ok
+            assert caller.say_hello(hello(without_first, 1)).ok
             caller.send(encode_frame(Forward(7, int(Kind.ADMIN), False, commands, {})))
     for kind in (2, 3, 77, -1):
         with Caller(asked) as caller:
-            assert caller.greet(hello(without_first, 1)).ok
+            assert caller.say_hello(hello(without_first, 1)).ok
             caller.send(encode_frame(Forward(6, kind, False, [[b"PING"]], {})))
     with asked.client() as client:
         assert client("SET", "still", "there") == b"OK"

@@ -36,7 +36,7 @@ def test_random_programs_have_the_same_results_as_on_redis(cluster: Cluster, lea
                 ours = Error(str(error))
             assert comparable(ours) == comparable(theirs.call(b"EVAL", program, b"0")), f"program {seed}"
         for command in (["LRANGE", "results", "0", "-1"], ["HGETALL", "counts"]):
-            expected = theirs.call(*[word.encode() for word in command])
+            expected = theirs.call(*[arg.encode() for arg in command])
             found = clients[0](*command)
             assert [comparable(item) for item in found] == [comparable(item) for item in expected]
     assert verify(leader)["equal"] == 1

@@ -352,7 +352,7 @@ def test_another_cluster_name(tmp_path: Path) -> None:
         unauthenticated = cluster.members[3]
         assert unauthenticated.terminate() == 0
         unauthenticated.start("--cluster-name", "other", "--data", str(tmp_path / "other"))
-        # Members 1 and 2 connect to the stranger. So the stranger refuses them, and they log the reason.
+        # Members 1 and 2 connect to the other cluster's member. So it refuses them, and they log the reason.
         wait_until("it refuses", lambda: "but this member belongs to" in unauthenticated.log_text())
         wait_until("they hear why", lambda: "refused: cluster" in cluster.members[1].log_text())
         cluster.wait_leader([cluster.members[1], cluster.members[2]])

@@ -49,7 +49,7 @@ def connect(member: Member, ca: CertificateAuthority) -> redis.Redis:
 def test_every_member_serves_the_tools_and_redis_py_in_a_failover(ca: CertificateAuthority, tmp_path: Path) -> None:
     """With and without a certificate. Their commands wait for the next leader."""
     settings = ca.flags("optional", tls_auth_clients="optional")
-    argv = [word for name, value in settings.items() for word in (f"--{name.replace('_', '-')}", value)]
+    argv = [arg for name, value in settings.items() for arg in (f"--{name.replace('_', '-')}", value)]
     with Cluster(tmp_path, 3, *argv) as cluster, ThreadPoolExecutor() as threads:
 
         def work(member: Member, with_certificate: bool) -> None:

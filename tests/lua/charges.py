@@ -20,7 +20,7 @@ import msgspec
 
 from raftkv.machine.internal_commands import configure_command
 from raftkv.redis.engine.script_store import STEPS_MAX
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 from tests.hostile.extremes import PREPARATION, Extremes
 from tests.redis_machine.casework import MachineClient, context
 
@@ -60,10 +60,10 @@ def _operations(word, version):
 
 def _commands(word, version):
     extremes = Extremes(Random(1), reps=(1, 1, 2, 40))
-    for row in ROWS:
+    for spec in SPECS:
         for _ in range(12):
-            argv = extremes.argv(row)
-            if word in row.name:
+            argv = extremes.argv(spec)
+            if word in spec.name:
                 shown = b" ".join(argv)[:100].decode("latin-1")
                 yield _measured(shown, b"while true do redis.pcall(unpack(ARGV)) end", argv, version, PREPARATION)
 

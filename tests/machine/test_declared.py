@@ -34,11 +34,11 @@ class Client:
         self.exceptions: list[tuple[str, Exception]] = []
 
     def __call__(self, line: str) -> Reply:
-        words = line.encode().split()
-        spec = self.machine.commands.get(words[0].lower())
+        args = line.encode().split()
+        spec = self.machine.commands.get(args[0].lower())
         if spec is not None and spec.kind is not Kind.WRITE:
-            return self.machine.handle_read(ReadContext(self.time_ms), [words])[0]
-        return self.entry(words)[0]
+            return self.machine.handle_read(ReadContext(self.time_ms), [args])[0]
+        return self.entry(args)[0]
 
     def entry(self, *commands: list[bytes]) -> list[Reply]:
         self.index += 1
@@ -219,7 +219,7 @@ def test_specs_come_from_the_signature() -> None:
         "flags": ["optional"],
     }
     assert set(Counter.commands) == {
-        word for spec in specs.values() for word in (spec.name.encode(), spec.name.upper().encode())
+        arg for spec in specs.values() for arg in (spec.name.encode(), spec.name.upper().encode())
     }
 
 
@@ -362,7 +362,7 @@ def test_an_exception_in_deadline_ms_does_not_stop_the_member() -> None:
     assert client("HOLDER") == "me"
 
 
-def test_a_lease_ends_by_log_time() -> None:
+def test_a_lease_expires_by_log_time() -> None:
     client = Client(Lease())
     assert client("ACQUIRE me TTL_MS 500") == 1
     assert client("ACQUIRE you TTL_MS 500") == Error("HELD by me")
@@ -556,7 +556,7 @@ def test_options_behind_variadic_arguments() -> None:
 
         class Bad(raftkv.Machine):
             @raftkv.write
-            def f(self, *words: str, force: bool = False) -> None: ...
+            def f(self, *args: str, force: bool = False) -> None: ...
 
 
 def test_state_that_was_not_declared(client: Client) -> None:

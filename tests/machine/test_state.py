@@ -44,16 +44,16 @@ def change(target: Any, operation: tuple[str, int]) -> None:
 @given(st.lists(OPERATION), st.lists(OPERATION))
 def test_undoing_is_as_if_nothing_had_been(before: list[tuple[str, int]], undone: list[tuple[str, int]]) -> None:
     numbers, undo_log = new_map()
-    twin: dict[int, int] = {}
+    model: dict[int, int] = {}
     for operation in before:
         change(numbers, operation)
-        change(twin, operation)
+        change(model, operation)
     undo_log.forget()
     for operation in undone:
         change(numbers, operation)
     undo_log.roll_back()
-    assert list(numbers.items()) == sorted(twin.items())
-    assert len(numbers) == len(twin)
+    assert list(numbers.items()) == sorted(model.items())
+    assert len(numbers) == len(model)
 
 
 @given(st.lists(OPERATION), st.lists(st.tuples(st.booleans(), st.lists(OPERATION)), max_size=12))

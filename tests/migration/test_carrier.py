@@ -65,7 +65,7 @@ class Member:
                     reply = self.refusal(command) or "QUEUED"
                     queue.append(command)
                 else:
-                    reply = self.carry_out(command)
+                    reply = self.execute_one(command)
                 await stream.send_all(encode(reply))
 
     def refusal(self, command: list[bytes]) -> Exception | None:
@@ -79,9 +79,9 @@ class Member:
         if len(queue) > 8:
             return Exception("EXECABORT Transaction discarded because of: the transaction is too much work")
         self.executed += 1
-        return [self.carry_out(command) for command in queue]
+        return [self.execute_one(command) for command in queue]
 
-    def carry_out(self, command: list[bytes]) -> Any:
+    def execute_one(self, command: list[bytes]) -> Any:
         match command:
             case [b"RAFT.STATUS"]:
                 return {"leader_address": "", "peers": []}
@@ -117,7 +117,7 @@ def steps(*lines: str, database: int = 0) -> list[ImportCommand]:
 
 
 @pytest.mark.parametrize("faults", ["lost", "late", "never", "late lost", "never late late never"])
-async def test_each_command_is_carried_out_once(faults: str) -> None:
+async def test_each_command_is_executed_once(faults: str) -> None:
     member = Member(*faults.split())
     async with carrier_to(member) as carrier:
         assert await carrier.open() is None

@@ -55,9 +55,9 @@ class MachineCarrier:
                 replies.append(self.call(database, *command))
         return replies
 
-    def call(self, database: int, *words: Any) -> Any:
+    def call(self, database: int, *args: Any) -> Any:
         self.client.database = database
-        reply = self.client.call(*(word if isinstance(word, bytes) else str(word).encode() for word in words))
+        reply = self.client.call(*(arg if isinstance(arg, bytes) else str(arg).encode() for arg in args))
         return CommandError(reply.text) if isinstance(reply, Error) else reply
 
 

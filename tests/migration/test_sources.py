@@ -95,8 +95,8 @@ async def test_keys_are_copied_again_if_a_command_was_refused(tmp_path: Path, mo
     carrier = MachineCarrier()
     execute = carrier.call
 
-    def refuse_some(database: int, *words: Any) -> Any:
-        return CommandError("ERR unknown command") if words[0] == b"LPUSH" else execute(database, *words)
+    def refuse_some(database: int, *args: Any) -> Any:
+        return CommandError("ERR unknown command") if args[0] == b"LPUSH" else execute(database, *args)
 
     monkeypatch.setattr(carrier, "call", refuse_some)
     names = ("list", "copied", "moved", "gone", "lasting")

@@ -46,7 +46,7 @@ async def test_no_time_limit_counts_the_look_up_and_all_go_on_after_it() -> None
         connected = []
 
         async def wait_in_vain() -> None:
-            with time_limit(LIMIT_S, "no answer"), time_limit(1.2 * LIMIT_S, "no greeting"):
+            with time_limit(LIMIT_S, "no answer"), time_limit(1.2 * LIMIT_S, "no handshake"):
                 async with await open_tcp_stream("slow.test", server.getsockname()[1]) as stream:
                     connected.append(stream)
                     await stream.receive_some()

@@ -16,7 +16,7 @@ from raftkv.runtime.logs import library_log
 from tests.support.waiting import let_run_until
 
 
-class Door(socket.socket):
+class FailingListener(socket.socket):
     """A listening socket that first has to fail so often as `failures` says."""
 
     failures: list[int]
@@ -29,30 +29,30 @@ class Door(socket.socket):
 
 
 @pytest.fixture
-def door() -> Iterator[Door]:
-    with Door() as door:
-        door.failures = []
-        door.bind(("127.0.0.1", 0))
-        door.listen(100)
-        yield door
+def listener() -> Iterator[FailingListener]:
+    with FailingListener() as listener:
+        listener.failures = []
+        listener.bind(("127.0.0.1", 0))
+        listener.listen(100)
+        yield listener
 
 
-def knock(door: Door, count: int) -> list[socket.socket]:
-    return [socket.create_connection(door.getsockname()) for _ in range(count)]
+def connect(listener: FailingListener, count: int) -> list[socket.socket]:
+    return [socket.create_connection(listener.getsockname()) for _ in range(count)]
 
 
-async def let_in(door: Door, clients: int) -> list[str]:
+async def let_in(listener: FailingListener, clients: int) -> list[str]:
     """The addresses of those let in, when nothing more happens; the accepting has ended then."""
     admitted: list[str] = []
 
     def add(connection: socket.socket, address: str, local: str) -> None:
-        assert local == "{}:{}".format(*door.getsockname())
+        assert local == "{}:{}".format(*listener.getsockname())
         connection.close()
         admitted.append(address)
 
     accepting = trio.CancelScope()
-    knocking = knock(door, clients)
-    listening: list[socket.socket] = [door]
+    connected = connect(listener, clients)
+    listening: list[socket.socket] = [listener]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(accept_clients, listening, add, accepting, lambda: 0, library_log(1))
         for _ in range(3):
@@ -61,25 +61,29 @@ async def let_in(door: Door, clients: int) -> list[str]:
         immediately = list(admitted)
         await let_run_until("all clients are let in", lambda: len(admitted) >= clients)
         accepting.cancel()
-    assert sorted(admitted) == sorted("{}:{}".format(*client.getsockname()) for client in knocking)
-    for client in knocking:
+    assert sorted(admitted) == sorted("{}:{}".format(*client.getsockname()) for client in connected)
+    for client in connected:
         client.close()
     return immediately
 
 
-async def test_all_waiting_clients_are_accepted_at_once(door: Door, autojump_clock: trio.testing.MockClock) -> None:
-    assert len(await let_in(door, 50)) == 50
-    assert door.fileno() == -1, "nobody else is let in afterwards"
+async def test_all_waiting_clients_are_accepted_at_once(
+    listener: FailingListener, autojump_clock: trio.testing.MockClock
+) -> None:
+    assert len(await let_in(listener, 50)) == 50
+    assert listener.fileno() == -1, "nobody else is let in afterwards"
 
 
 async def test_a_client_that_left_again_keeps_no_other_client_out(
-    door: Door, autojump_clock: trio.testing.MockClock
+    listener: FailingListener, autojump_clock: trio.testing.MockClock
 ) -> None:
-    door.failures = [errno.ECONNABORTED]
-    assert len(await let_in(door, 2)) == 2
+    listener.failures = [errno.ECONNABORTED]
+    assert len(await let_in(listener, 2)) == 2
 
 
-async def test_without_descriptors_it_waits_a_moment(door: Door, autojump_clock: trio.testing.MockClock) -> None:
-    door.failures = [errno.EMFILE, errno.EMFILE]
-    assert await let_in(door, 2) == []
-    assert door.failures == []
+async def test_without_descriptors_it_waits_a_moment(
+    listener: FailingListener, autojump_clock: trio.testing.MockClock
+) -> None:
+    listener.failures = [errno.EMFILE, errno.EMFILE]
+    assert await let_in(listener, 2) == []
+    assert listener.failures == []

@@ -130,7 +130,7 @@ class Member:
         self.synced_sequence = 0
         self.waiting: list[tuple[int, list[Addressed]]] = []
         self.running: Node | None = None
-        self.lives = 0
+        self.incarnations = 0
         self.now_ms = 0
 
     @property
@@ -176,7 +176,7 @@ class Cluster:
     def __getitem__(self, member_id: int) -> Node:
         return self.members[member_id].node
 
-    # ---- life and death
+    # ---- starts and crashes
 
     def crash(self, member_id: int, *, surviving_writes: int = 0) -> None:
         """Lose everything that is not durable. The oldest `surviving_writes` pending writes had reached the disk."""
@@ -193,7 +193,7 @@ class Cluster:
         disk = member.disk
         disk.open()
         member.sent_snapshot.clear()
-        member.lives += 1
+        member.incarnations += 1
         member.synced_sequence = 0
         member.running = Node(
             member_id,
@@ -208,7 +208,7 @@ class Cluster:
                 read_stored=disk.read,
             ),
             settings=self.settings,
-            random=Random(f"{self.seed}/{member_id}/{member.lives}"),
+            random=Random(f"{self.seed}/{member_id}/{member.incarnations}"),
             now_ms=member.now_ms,
         )
         self.observer.on_restart(member)

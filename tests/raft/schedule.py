@@ -1,4 +1,4 @@
-"""One random life of a cluster, made from one seed and watched by the checkers.
+"""One random run of a cluster, made from one seed and watched by the checkers.
 
 With `changing`, the schedule also changes the members, cuts logs, so that followers need snapshots, and transfers
 leadership. Its disks may hang for too long.

@@ -33,7 +33,7 @@ def bounded(entries: list[Entry], bytes_max: int) -> list[Entry]:
     return taken
 
 
-class LogBesideTwin(RuleBasedStateMachine):
+class LogBesideModel(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.entries: list[Entry] = []
@@ -212,8 +212,8 @@ class LogBesideTwin(RuleBasedStateMachine):
             assert self.log._tail_bytes <= CACHE_BYTES_MAX
 
 
-TestLogBesideTwin = LogBesideTwin.TestCase
-TestLogBesideTwin.settings = settings(max_examples=60, stateful_step_count=40, derandomize=True)
+TestLogBesideModel = LogBesideModel.TestCase
+TestLogBesideModel.settings = settings(max_examples=60, stateful_step_count=40, derandomize=True)
 
 
 def test_after_a_restart_the_commit_index_is_within_the_log() -> None:

@@ -31,7 +31,7 @@ OPTIONS: Final = {"set-max-listpack-entries": "0"}
 
 _SLACK_MS: Final = 30_000
 _HASHES_IN_VALKEY: Final = ((b"listpackex", b"listpack"), (b"listpackex", b"hashtable"))
-_EXPIRING_FIELDS: Final = frozenset(row.name.encode() for row in hash_expiry.command.specs)
+_EXPIRING_FIELDS: Final = frozenset(spec.name.encode() for spec in hash_expiry.command.specs)
 _BAD_ARGUMENT: Final = ("ERR syntax error", "ERR value is not an integer")
 _BAD_TIME: Final = ("ERR invalid expire time", "ERR value is not an integer")
 
@@ -40,7 +40,7 @@ def as_in_redis_7(server: Server, argv: Argv, ours: Any, theirs: Any) -> Any:
     """Return the server's reply without the known differences."""
     if server.kind == "redis7":
         return theirs
-    line = [word.lower() for word in argv]
+    line = [arg.lower() for arg in argv]
     if line[0] == b"dump" and _same_expiring_hash(ours, theirs, server.kind):
         return ours
     theirs = _counters(ours, _fields(theirs, _lacking(ours))) if line[0] == b"xinfo" else _dump(line, ours, theirs)
@@ -94,8 +94,8 @@ def _limits(line: Argv, ours: Any, theirs: Any) -> Any:
 
 
 def _digits(line: Argv, ours: Any, theirs: Any) -> Any:
-    row = COMMANDS.get(line[0])
-    if row is None or row.group not in ("sorted-set", "geo", "scripting"):
+    spec = COMMANDS.get(line[0])
+    if spec is None or spec.group not in ("sorted-set", "geo", "scripting"):
         return theirs
     if isinstance(ours, list) and isinstance(theirs, list) and len(ours) == len(theirs):
         return [_digits(line, *pair) for pair in zip(ours, theirs, strict=True)]
@@ -105,7 +105,7 @@ def _digits(line: Argv, ours: Any, theirs: Any) -> Any:
         number = float(theirs)
     except ValueError:
         return theirs
-    texts = [b"%.17g" % number, *([(b"%.17f" % number).rstrip(b"0")] if row.group == "geo" else [])]
+    texts = [b"%.17g" % number, *([(b"%.17f" % number).rstrip(b"0")] if spec.group == "geo" else [])]
     return ours if ours in (*texts, *map(float, texts)) else theirs
 
 
@@ -222,7 +222,7 @@ def same_events(server: Server, argv: Argv, ours: list[tuple[bytes, bytes]], the
     if ours == theirs or server.kind == "redis7":
         return ours == theirs
     here, there = ([text for channel, text in each if channel.startswith(b"__keyspace")] for each in (ours, theirs))
-    name, *rest = (word.lower() for word in argv)
+    name, *rest = (arg.lower() for arg in argv)
     if name == b"set" and {b"exat", b"pxat"} & set(rest) and b"1" in rest[3:]:
         return here[-2:] == [b"set", b"expire"] and there in ([], [b"del"])
     if name == b"msetex" and {b"exat", b"pxat"} & set(rest) and b"1" in rest[3:]:  # there a key may be new twice

@@ -165,7 +165,7 @@ def _is_avoided(argv: Argv) -> bool:
     """Whether the line has filters of clients that differences.py names: a repeated one, or an odd ID."""
     if argv[0] != b"CLIENT":
         return False
-    filters = [word for word in map(bytes.lower, argv) if word in FILTERS]
+    filters = [arg for arg in map(bytes.lower, argv) if arg in FILTERS]
     lists_below_1 = argv[1:3] == [b"LIST", b"ID"] and not {b"0", b"-1"}.isdisjoint(argv)
     lacks_number = any(name.endswith(b"ID") and text in (b"", b"x") for name, text in pairwise([*argv, b""]))
     return len(set(filters)) < len(filters) or lists_below_1 or lacks_number

@@ -88,10 +88,10 @@ class Pair:
             judged = zip(self._queue, ours, theirs, strict=True)
         else:
             judged = zip([list(argv)], [ours], [theirs], strict=True)
-        for words, left, right in judged:
-            known = as_in_redis_7(self._server, words, left, right)
-            assert same_reply(words, left, known, self.sent_names), (words, left, right)
-            self.sent_names.add(words[0].decode(errors="replace").lower())
+        for args, left, right in judged:
+            known = as_in_redis_7(self._server, args, left, right)
+            assert same_reply(args, left, known, self.sent_names), (args, left, right)
+            self.sent_names.add(args[0].decode(errors="replace").lower())
         if argv[0] in (b"EXEC", b"DISCARD"):
             self._queue.clear()
         return ours
@@ -144,8 +144,8 @@ class Sides:
                 client.call(b"SELECT", b"%d" % database)
                 for key in _keys_seen(argv):
                     client.exchange(key, client.ours if number % 2 else client.theirs)
-                for words in with_preparation(argv, self._server):
-                    client.call(*words)
+                for args in with_preparation(argv, self._server):
+                    client.call(*args)
         else:
             for argv in _script(self._server, sequence, marks if mode.in_multi else []):
                 client.call(*argv)
@@ -160,8 +160,8 @@ class Sides:
             watcher.call(b"SELECT", b"%d" % database)
             watcher.call(b"WATCH", key)
         client.call(b"SELECT", b"%d" % database)
-        for words in with_preparation(argv, self._server):
-            client.call(*words)
+        for args in with_preparation(argv, self._server):
+            client.call(*args)
         for key in watched:
             self._watchers[key].call(b"MULTI")
             self._watchers[key].call(b"EXEC")
@@ -173,8 +173,8 @@ class Sides:
         for number in range(DATABASES):
             call(b"SELECT", b"%d" % number)
             for key in call(b"KEYS", b"*"):
-                for words in LOOKS:
-                    call(*words, key)
+                for args in LOOKS:
+                    call(*args, key)
         members = self._cluster.replicas.values()
         assert len({member.applied for member in members}) == 1
         restored = RedisMachine()

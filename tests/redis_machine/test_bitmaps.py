@@ -129,12 +129,12 @@ def test_ranges_agree_with_a_text_of_zeros_and_ones(data: bytes, start: int, end
     first = max(0, start + total if start < 0 else start) * step
     last = (min(max(0, end + total if end < 0 else end), total - 1) + 1) * step
     cut = row[first:last]
-    words = [b"%d" % start, b"%d" % end, unit]
+    args = [b"%d" % start, b"%d" % end, unit]
     is_crossed = 0 > start > end  # only BITCOUNT checks this before it limits both numbers to the string
-    assert client.call(b"BITCOUNT", b"b", *words) == (0 if is_crossed else cut.count("1"))
+    assert client.call(b"BITCOUNT", b"b", *args) == (0 if is_crossed else cut.count("1"))
     for bit in "01":
         place = cut.find(bit)
-        assert client.call(b"BITPOS", b"b", bit.encode(), *words) == (place + first if place >= 0 else -1)
+        assert client.call(b"BITPOS", b"b", bit.encode(), *args) == (place + first if place >= 0 else -1)
 
 
 @pytest.mark.parametrize("operation", [b"AND", b"OR", b"XOR", b"DIFF", b"DIFF1", b"ANDOR", b"ONE"])
@@ -144,7 +144,7 @@ def test_bitop_stops_looking_at_strings_that_have_ended(operation: bytes, monkey
     strings = {b"short": b"\x0f" * 1500, b"long": b"\x33" * 40_000, b"half": b"\x55" * 20_000}
     for name, text in strings.items():
         client.call(b"SET", name, text)
-    monkeypatch.setattr(bitmaps, "_result", lambda word, blocks: counts.append(len(blocks)) or result(word, blocks))
+    monkeypatch.setattr(bitmaps, "_result", lambda arg, blocks: counts.append(len(blocks)) or result(arg, blocks))
     for names in permutations(strings):
         client.call(b"BITOP", operation, b"to", names[0], *[b"missing"] * 1000, *names[1:])
         assert client.machine.keyspace.databases[0].values[b"to"][:] == result(

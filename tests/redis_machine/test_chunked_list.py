@@ -22,7 +22,7 @@ def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(chunked_list, "CHUNK_MAX", 4)
 
 
-class Twin(RuleBasedStateMachine):
+class BesideModel(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.ours, self.plain = ChunkedList(), list[bytes]()
@@ -94,8 +94,8 @@ class Twin(RuleBasedStateMachine):
         assert all(list(copied) == plain for copied, plain in self.others), "later changes must not reach a copy"
 
 
-TestTwin: Any = Twin.TestCase
-TestTwin.settings = settings(max_examples=60, stateful_step_count=30, derandomize=True)
+TestBesideModel: Any = BesideModel.TestCase
+TestBesideModel.settings = settings(max_examples=60, stateful_step_count=30, derandomize=True)
 
 
 @given(st.lists(ELEMENT))

@@ -164,8 +164,8 @@ def test_payloads_that_redis_does_not_always_check(client: MachineClient, name: 
     ids=lambda value: value if isinstance(value, str) else value[0],
 )
 def test_a_restored_value_equals_the_dumped_one(client: MachineClient, fill: list[str], expected: str) -> None:
-    command, *words = (word.encode() for word in fill)
-    client.call(command, b"a", *words)
+    command, *args = (arg.encode() for arg in fill)
+    client.call(command, b"a", *args)
     dumped = client.call(b"DUMP", b"a")
     assert client.call(b"RESTORE", b"b", b"0", dumped) == OK
     for key in (b"a", b"b"):

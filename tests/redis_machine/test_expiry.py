@@ -152,7 +152,7 @@ TIMED_CASES = cases(
             ("@advance 1000", None),
             ("GET a", None),
         ],
-        "a shortened key ends at its new deadline": [
+        "a shortened key expires at its new deadline": [
             ("SET a 1 PX 3000", OK),
             ("PEXPIRE a 1000", 1),
             ("@advance 1000", None),

@@ -312,10 +312,10 @@ def test_older_entries_keep_the_places_that_they_stored() -> None:
         client = MachineClient()
         for number in range(200):
             client.call(b"GEOADD", b"k", b"1", b"%d" % (number % 5), b"m%d" % number)
-        words = [b"GEOSEARCHSTORE", b"d", b"k", *b"FROMLONLAT 0 0 BYRADIUS 9999 km COUNT 30".split()]
+        args = [b"GEOSEARCHSTORE", b"d", b"k", *b"FROMLONLAT 0 0 BYRADIUS 9999 km COUNT 30".split()]
         entry = context(client.index + 1)
         entry.version = version
-        client.machine.handle_write(entry, [words])
+        client.machine.handle_write(entry, [args])
         return client.call(b"ZRANGE", b"d", b"0", b"-1")
 
     assert len(stored(1)) == len(stored(10)) == 30

@@ -295,11 +295,11 @@ def overdue(monkeypatch: pytest.MonkeyPatch) -> Client:
         ("LPUSH gone a", 1),
     ],
 )
-def test_no_command_sees_an_ended_field(overdue: Client, line: str, reply: Any) -> None:
+def test_no_command_sees_an_expired_field(overdue: Client, line: str, reply: Any) -> None:
     assert overdue.ask(line) == reply
 
 
-def test_ended_fields_stay_hidden_in_other_places(overdue: Client) -> None:
+def test_expired_fields_stay_hidden_in_other_places(overdue: Client) -> None:
     assert overdue.restored().ask("HLEN h") == 1
     assert overdue.call(b"RESTORE", b"new", b"0", overdue.ask("DUMP h")) == OK
     assert overdue.ask("HKEYS new") == [b"stays"]
@@ -309,7 +309,7 @@ def test_ended_fields_stay_hidden_in_other_places(overdue: Client) -> None:
     assert overdue.call(b"EVAL", script.encode(), b"0") == 1
 
 
-def test_a_long_reply_hides_ended_fields_and_later_changes(overdue: Client) -> None:
+def test_a_long_reply_hides_expired_fields_and_later_changes(overdue: Client) -> None:
     overdue.fill(b"h", 1500, 50)
     reply = overdue.ask("HKEYS h")
     overdue.ask("HPEXPIRE h 0 FIELDS 1 50:7")
@@ -317,7 +317,7 @@ def test_a_long_reply_hides_ended_fields_and_later_changes(overdue: Client) -> N
     assert list(reply) == [b"stays", *(b"50:%d" % number for number in range(1500))]
 
 
-def test_passing_over_ended_fields_is_work(overdue: Client) -> None:
+def test_passing_over_expired_fields_is_work(overdue: Client) -> None:
     budget = overdue.machine.keyspace.budget
     budget.units, budget.units_max = 1, 100
     overdue.machine.keyspace.reading_budget = budget
@@ -451,7 +451,7 @@ def test_notifications_of_commands(line: str, events: str) -> None:
     assert client.events(line) == events.split()
 
 
-def test_notifications_of_ended_fields() -> None:
+def test_notifications_of_expired_fields() -> None:
     client = Client()
     client.fill(b"h", 2, 10)
     client.fill(b"h", 2, 20)
@@ -459,7 +459,7 @@ def test_notifications_of_ended_fields() -> None:
     assert client.events("HSET h a 1", after_ms=10) == ["hexpired", "del", "new", "hset"]
 
 
-def test_notifications_of_a_write_to_an_ended_field(overdue: Client) -> None:
+def test_notifications_of_a_write_to_an_expired_field(overdue: Client) -> None:
     assert overdue.events("HSET h 10:0 1") == ["hexpired", "hset"]
 
 

@@ -135,14 +135,14 @@ def test_adding_many_elements_to_a_long_sparse_value_is_quick(monkeypatch: pytes
     """Each change searches the sparse form from its beginning. Every member would need a minute for a value that was
     made long on purpose, so such a value becomes dense early."""
     monkeypatch.setattr("raftkv.redis.handlers.hyperloglog._SPARSE_WORK_MAX", 20_000)
-    client, twin = MachineClient(), MachineClient()
+    client, reference = MachineClient(), MachineClient()
     names = [b"%d" % number for number in range(1000)]
     client.call(b"PFADD", b"h", *names)
     assert len(client.call(b"GET", b"h")) == 16 + 12288
     for name in names:
-        twin.call(b"PFADD", b"h", name)
-    assert len(twin.call(b"GET", b"h")) < 3000
-    assert twin.call(b"PFCOUNT", b"h") == client.call(b"PFCOUNT", b"h")
+        reference.call(b"PFADD", b"h", name)
+    assert len(reference.call(b"GET", b"h")) < 3000
+    assert reference.call(b"PFCOUNT", b"h") == client.call(b"PFCOUNT", b"h")
 
 
 @given(st.binary(max_size=40))

@@ -98,26 +98,26 @@ POLYNOMIAL = bytes.fromhex("410671db01")
 def test_keys_with_the_same_hash_share_a_page_and_no_bucket() -> None:
     """Once, they shared a bucket. An SADD of 100,000 such members took minutes on all members of the cluster."""
     choices = itertools.product([bytes(len(POLYNOMIAL)), POLYNOMIAL], repeat=9)
-    twins = {b"".join(parts) for parts in choices}
-    assert len({crc32(key) for key in twins}) == 1
-    check(KeyIndex(twins), twins)
+    colliding = {b"".join(parts) for parts in choices}
+    assert len({crc32(key) for key in colliding}) == 1
+    check(KeyIndex(colliding), colliding)
     index = KeyIndex([])
-    for key in twins:
+    for key in colliding:
         index.add(key)
-    check(index, twins)
+    check(index, colliding)
     cursor, page = index.page(0, 1)
     assert cursor == 0
-    assert set(page) == twins
+    assert set(page) == colliding
     others = {b"%d" % number for number in range(500)}
     for key in others:
         index.add(key)
-    check(index, twins | others)
+    check(index, colliding | others)
     found = pages(index, 1)
-    assert sorted(map(len, found)) == [1] * 500 + [len(twins)]
-    assert {*itertools.chain(*found)} == twins | others
+    assert sorted(map(len, found)) == [1] * 500 + [len(colliding)]
+    assert {*itertools.chain(*found)} == colliding | others
     cursor, page = index.page(crc32(page[0]), 500)
-    assert {*page} == twins, "a page that is too long already does not go on in the next bucket"
-    for key in twins:
+    assert {*page} == colliding, "a page that is too long already does not go on in the next bucket"
+    for key in colliding:
         index.discard(key)
     check(index, others)
 
@@ -149,15 +149,15 @@ def test_long_keys_are_hashed_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_keys_with_the_same_hash_are_ordered_by_name() -> None:
-    twins = [b"".join(parts) for parts in itertools.product([bytes(len(POLYNOMIAL)), POLYNOMIAL], repeat=5)]
+    colliding = [b"".join(parts) for parts in itertools.product([bytes(len(POLYNOMIAL)), POLYNOMIAL], repeat=5)]
     chance = random.Random(0)
-    chance.shuffle(twins)
-    index = KeyIndex(twins[:10])
-    present = set(twins[:10])
+    chance.shuffle(colliding)
+    index = KeyIndex(colliding[:10])
+    present = set(colliding[:10])
     for _ in range(300):
         in_order = sorted(present)
         assert [index.draw(Drawn(rank), len(present)) for rank in range(len(present))] == in_order
-        key = chance.choice(twins)
+        key = chance.choice(colliding)
         if key not in present:
             present.add(key)
             index.add(key)

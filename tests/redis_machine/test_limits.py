@@ -129,7 +129,7 @@ def test_the_first_command_of_an_entry_is_never_too_late(monkeypatch: pytest.Mon
     """Once, commands on sixteen million members were refused for ever, because they count the bytes of the members
     after the members themselves."""
     client = MachineClient()
-    client.call(b"ZADD", b"z", *(word for number in range(3000) for word in (b"1", b"member%d" % number)))
+    client.call(b"ZADD", b"z", *(arg for number in range(3000) for arg in (b"1", b"member%d" % number)))
     monkeypatch.setattr(database, "Budget", partial(limits.Budget, 1000))
     entry = [line.encode().split(), [b"SORT", b"z", b"ALPHA", b"STORE", b"e"]]
     assert client.machine.handle_write(context(100), entry) == [3000, COMMAND_TOO_LATE]
@@ -622,7 +622,7 @@ def test_a_pipeline_of_keys_is_cut_when_the_keys_cannot_be_listed_later(monkeypa
     assert client.call(b"KEYS", b"*") == [b"stays"]
 
 
-class CountedWords(list[bytes]):
+class CountedArguments(list[bytes]):
     """Counts how many words are copied when somebody takes a part of a command."""
 
     copied = 0
@@ -631,8 +631,8 @@ class CountedWords(list[bytes]):
         found = super().__getitem__(place)
         if not isinstance(place, slice):
             return found
-        CountedWords.copied += len(found)
-        return CountedWords(found)
+        CountedArguments.copied += len(found)
+        return CountedArguments(found)
 
 
 @pytest.mark.parametrize(
@@ -653,7 +653,7 @@ class CountedWords(list[bytes]):
 def test_a_repeated_option_is_read_in_one_pass(line: str, option: str) -> None:
     client = MachineClient()
     client.call(b"ZADD", b"z", b"1", b"a")
-    words = CountedWords([*line.encode().split(), *option.encode().split() * 1000])
-    CountedWords.copied = 0
-    client.machine.handle_write(context(client.index + 1), [words])
-    assert CountedWords.copied <= 10 * len(words), "a million of these options would stop all members for hours"
+    args = CountedArguments([*line.encode().split(), *option.encode().split() * 1000])
+    CountedArguments.copied = 0
+    client.machine.handle_write(context(client.index + 1), [args])
+    assert CountedArguments.copied <= 10 * len(args), "a million of these options would stop all members for hours"

@@ -191,10 +191,10 @@ _REPLAY = """
 import hashlib, random
 from raftkv.machine.interface import Context
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.registry import ROWS
+from raftkv.redis.registry import SPECS
 
 chance, machine, seen = random.Random({seed}), RedisMachine(), hashlib.sha256()
-names = [row.name.encode() for row in ROWS if row.name != "randomkey"]
+names = [spec.name.encode() for spec in SPECS if spec.name != "randomkey"]
 keys = [b"k%d" % number for number in range(40)]
 words = keys + [b"1", b"2", b"-1", b"EX", b"PX", b"NX", b"XX", b"GET", b"0.1", b"1700000001"]
 time_ms = 1_700_000_000_000

@@ -264,7 +264,7 @@ def test_moved_elements_count_as_work() -> None:
 
 def test_a_polygon_with_many_corners_around_many_places_is_refused() -> None:
     client = MachineClient()
-    client.call(b"GEOADD", b"g", *(word for number in range(5000) for word in (b"1", b"1", b"%d" % number)))
+    client.call(b"GEOADD", b"g", *(arg for number in range(5000) for arg in (b"1", b"1", b"%d" % number)))
     corners = b"0 0 3 0 3 3 0 3".split() * 1000
     assert client.call(b"GEOSEARCH", b"g", b"BYPOLYGON", b"4000", *corners) == REPEATED_TOO_OFTEN
 
@@ -277,7 +277,7 @@ def test_a_search_finds_each_place_in_a_polygon_once() -> None:
         return random.uniform(-180, 180), random.choice([random.uniform(-85, 85), random.uniform(80, 85)])
 
     scores = {b"%d" % number: geohash.encode(*place()) for number in range(300)}
-    client.call(b"ZADD", b"g", *(word for name, score in scores.items() for word in (b"%d" % score, name)))
+    client.call(b"ZADD", b"g", *(arg for name, score in scores.items() for arg in (b"%d" % score, name)))
     for _ in range(200):
         corners = [place() for _ in range(3)]
         polygon = geohash.Polygon(corners, geohash.NEVER)

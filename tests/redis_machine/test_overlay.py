@@ -15,7 +15,7 @@ from raftkv.redis.engine.overlay import LayeredView, Overlay
 def test_an_overlay_behaves_like_a_changed_dict(seed: int) -> None:
     chance = Random(seed)
     base = {b"%d" % number: b"old" for number in range(chance.randrange(12))}
-    twin, whole = dict(base), dict(base)
+    model, whole = dict(base), dict(base)
     overlay, lazy_items = Overlay(base), iter(base.items())
     overlay.readers = 1
     walked: list[tuple[bytes, bytes]] = []
@@ -23,16 +23,16 @@ def test_an_overlay_behaves_like_a_changed_dict(seed: int) -> None:
     for step in range(80):
         key = b"%d" % chance.randrange(16)
         if chance.random() < 0.5:
-            overlay[key] = twin[key] = b"%d" % step
+            overlay[key] = model[key] = b"%d" % step
         else:
-            assert overlay.pop(key, None) == twin.pop(key, None)
-        assert list(overlay.items()) == list(twin.items())
-        assert list(overlay) == list(twin)
-        assert len(overlay) == len(twin)
-        assert {key: overlay.get(key) for key in whole | twin} == {key: twin.get(key) for key in whole | twin}
-        assert [key in overlay for key in whole] == [key in twin for key in whole]
+            assert overlay.pop(key, None) == model.pop(key, None)
+        assert list(overlay.items()) == list(model.items())
+        assert list(overlay) == list(model)
+        assert len(overlay) == len(model)
+        assert {key: overlay.get(key) for key in whole | model} == {key: model.get(key) for key in whole | model}
+        assert [key in overlay for key in whole] == [key in model for key in whole]
         if chance.random() < 0.1:
-            views.append((overlay.frozen_view(), dict(twin)))
+            views.append((overlay.frozen_view(), dict(model)))
         elif views and chance.random() < 0.1:
             del views[chance.randrange(len(views))]
         assert [list(frozen_view.items()) for frozen_view, _ in views] == [list(then.items()) for _, then in views]
@@ -46,7 +46,7 @@ def test_an_overlay_behaves_like_a_changed_dict(seed: int) -> None:
     assert dict(walked) == whole
     views.clear()
     assert overlay.merge(200) > 0
-    assert list(base.items()) == list(twin.items())
+    assert list(base.items()) == list(model.items())
 
 
 def test_deleting_a_missing_key_raises() -> None:

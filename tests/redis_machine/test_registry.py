@@ -56,7 +56,7 @@ def older(arguments: list[Any]) -> list[Any]:
 @pytest.mark.parametrize("spec", SHARED, ids=lambda spec: spec.name)
 def test_info_equals_redis(spec: Command, connection: RespConnection) -> None:
     [info] = connection.call(b"COMMAND", b"INFO", spec.name.encode())
-    assert info is not None, "Redis does not have this command: give its row `in_redis=False`"
+    assert info is not None, "Redis does not have this command: give its spec `in_redis=False`"
     name, arity, flags, first, last, step, categories, tips, key_specs, _ = plain(info)
     if name in ("zrank", "zrevrank"):
         arity = -arity  # for WITHSCORE

@@ -125,7 +125,7 @@ def test_a_new_command_has_a_new_version(spec: Command) -> None:
 def test_no_released_command_was_removed() -> None:
     gone = PINNED.keys() - {spec.name for spec in SPECS}
     assert not gone, (
-        f"Old logs may have the commands {sorted(gone)}: keep their rows, or an old log gives another state."
+        f"Old logs may have the commands {sorted(gone)}: keep their specs, or an old log gives another state."
     )
 
 
@@ -205,7 +205,7 @@ def test_members_refuse_the_same_work() -> None:
     names = ("REPEATED_COST_MAX", "TRANSACTION_COST_MAX", "BATCH_COST_MAX")
     assert tuple(getattr(limits, name) for name in names) == pinned, (
         "Older members refuse other commands than upgraded ones would: let the new limits count only for entries whose"
-        " `Context.version` is a new RedisMachine.version, as PUT_OFF_SINCE does."
+        " `Context.version` is a new RedisMachine.version, as DEFER_SINCE does."
     )
     client = MachineClient()
     client.call(b"SADD", b"s", *(b"%d" % number for number in range(1000)))
@@ -283,7 +283,7 @@ def test_older_entries_keep_the_steps_of_an_order() -> None:
 
     def steps(version: int) -> int:
         client = MachineClient()
-        client.call(b"GEOADD", b"g", *(word for number in range(10) for word in (b"1", b"1", b"m%d" % number)))
+        client.call(b"GEOADD", b"g", *(arg for number in range(10) for arg in (b"1", b"1", b"m%d" % number)))
         _reply_in(client, version, "GEOSEARCHSTORE d g FROMLONLAT 1 1 BYRADIUS 1 km ASC")
         return client.machine.keyspace.budget.units
 

@@ -151,7 +151,7 @@ def test_scripts_read_the_same_on_all_members() -> None:
     filling = [
         [b"SADD", b"s", *members],
         [b"HSET", b"h", *members],
-        [b"ZADD", b"z", *(word for each in members for word in (b"1", each))],
+        [b"ZADD", b"z", *(arg for each in members for arg in (b"1", each))],
         [b"MSET", *members],
     ]
     reads = [[b"SRANDMEMBER", b"s"], [b"RANDOMKEY"], [b"EVAL_RO", b"return redis.call('srandmember', 's')", b"0"]]
@@ -306,8 +306,8 @@ def test_the_work_of_a_script_is_known_after_its_first_run(client: Client) -> No
     assert steps([b"EVAL", short, b"0"], 0) == 120 + 200_000  # 120: the work of translating the script
     for text in (short, long):
         client.eval(text)
-    for words in ([b"EVAL", short], [b"EVALSHA", sha(short)], [b"EVALSHA", sha(b"unknown")], [b"FCALL", b"nosuch"]):
-        assert steps([*words, b"0"], 0) == 0
+    for args in ([b"EVAL", short], [b"EVALSHA", sha(short)], [b"EVALSHA", sha(b"unknown")], [b"FCALL", b"nosuch"]):
+        assert steps([*args, b"0"], 0) == 0
     assert steps([b"EVAL", long, b"0"], 0) == steps([b"EVALSHA", sha(long), b"0"], 0) > 10_000
     client.machine.keyspace.host.scripts.clear()  # as after a restart
     assert steps([b"EVALSHA", sha(short), b"0"], 0) > 50_000
@@ -326,11 +326,11 @@ def test_scripts_that_have_never_run_go_alone(client: Client) -> None:
         [b"EVALSHA", sha(b"return 'loaded'"), b"0"],
         [b"FCALL", b"LOADED", b"0"],
     ]
-    for words in [*scripts, [b"FUNCTION", b"LOAD", library], [b"function", b"restore", libraries_payload([library])]]:
-        assert client.machine.steps_of(words, 0) > PIPELINE_COST_MAX
-    for words in scripts:
-        client.call(*words)
-        assert client.machine.steps_of(words, 0) == 0
+    for args in [*scripts, [b"FUNCTION", b"LOAD", library], [b"function", b"restore", libraries_payload([library])]]:
+        assert client.machine.steps_of(args, 0) > PIPELINE_COST_MAX
+    for args in scripts:
+        client.call(*args)
+        assert client.machine.steps_of(args, 0) == 0
     client.call(b"FUNCTION", b"LOAD", b"REPLACE", library.replace(b"end", b"while true do end end"))
     assert client.machine.steps_of(scripts[-1], 0) > PIPELINE_COST_MAX
 

@@ -190,8 +190,8 @@ def test_each_slice_lists_a_limited_number_of_keys(client: MachineClient) -> Non
 
 @pytest.mark.usefixtures("small")
 def test_a_snapshot_does_not_change_any_reply(client: MachineClient) -> None:
-    twin = MachineClient()
-    for each in (client, twin):
+    reference = MachineClient()
+    for each in (client, reference):
         each.call(b"MSET", *(b"%d" % number for number in range(40)))
         each.call(b"SCAN", b"0")
     lines = ("SET new 1", "DEL 2", "SET 2 again", "DEL 4", "SET 4 again", "DEL 4", "SET 6 x EX 9", "RENAME 8 renamed")
@@ -200,9 +200,9 @@ def test_a_snapshot_does_not_change_any_reply(client: MachineClient) -> None:
     next(slices)
     for line in (*lines, *reversed(lines), "FLUSHDB", *lines):
         for command in (line, *reads):
-            assert client.call(*command.encode().split()) == twin.call(*command.encode().split()), command
-        assert sorted(client.call(b"KEYS", b"*")) == sorted(twin.call(b"KEYS", b"*"))
-        assert client.machine.state_hash() == twin.machine.state_hash()
+            assert client.call(*command.encode().split()) == reference.call(*command.encode().split()), command
+        assert sorted(client.call(b"KEYS", b"*")) == sorted(reference.call(b"KEYS", b"*"))
+        assert client.machine.state_hash() == reference.machine.state_hash()
         next(slices, None)
 
 
@@ -255,7 +255,7 @@ def test_a_collection_that_changes_in_place_before_or_during_its_slices(client: 
 )
 def test_a_collection_that_changes_between_its_slices(client: MachineClient, fill: list[str]) -> None:
     """The collection changes for the first time when some of its slices have been taken."""
-    client.call(*(word.encode() for word in fill))
+    client.call(*(arg.encode() for arg in fill))
     before = client.machine.state_hash()
     slices = client.machine.snapshot()
     taken = [next(slices), next(slices)]
@@ -298,20 +298,20 @@ def check_nothing_is_left(client: MachineClient) -> None:
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("taken", range(14))
 def test_an_abandoned_snapshot_leaves_nothing_behind(client: MachineClient, taken: int) -> None:
-    twin = MachineClient()
+    reference = MachineClient()
     slices = client.machine.snapshot()
-    for each in (client, twin):
+    for each in (client, reference):
         each.call(b"MSET", *(b"%d" % number for number in range(20)))
     for number, _ in zip(range(taken), slices, strict=False):
-        for each in (client, twin):
+        for each in (client, reference):
             each.call(b"MSET", b"%d" % number, b"1", b"new%d" % number, b"1")
             each.call(b"SWAPDB", b"0", b"1")
     slices.close()  # type: ignore[attr-defined]
-    assert client.machine.state_hash() == twin.machine.state_hash()
+    assert client.machine.state_hash() == reference.machine.state_hash()
     second = client.machine.snapshot()
     head = next(second)
     client.call(b"FLUSHALL")
-    assert restored([head, *second]).state_hash() == twin.machine.state_hash()
+    assert restored([head, *second]).state_hash() == reference.machine.state_hash()
     for _ in range(20):
         client.advance(1)
         client.call(b"SET", b"a", b"1")

@@ -50,8 +50,8 @@ def filled() -> MachineClient:
     client = MachineClient()
     client.call(b"SADD", b"s", *NAMES)
     client.call(b"RPUSH", b"l", *NAMES)
-    client.call(b"HSET", b"h", *(word for name in NAMES for word in (name, b"v" + name)))
-    client.call(b"ZADD", b"z", *(word for name in NAMES for word in (name, b"n" + name)))
+    client.call(b"HSET", b"h", *(arg for name in NAMES for arg in (name, b"v" + name)))
+    client.call(b"ZADD", b"z", *(arg for name in NAMES for arg in (name, b"n" + name)))
     return client
 
 
@@ -211,7 +211,7 @@ def test_an_iterator_keeps_a_deleted_list_alive() -> None:
 
 def test_keys_are_listed_while_they_change_and_a_hash_begins() -> None:
     client = MachineClient()
-    client.call(b"MSET", *(word for name in NAMES for word in (name, b"1")))
+    client.call(b"MSET", *(arg for name in NAMES for arg in (name, b"1")))
     replies = [client.call(b"KEYS", b"*")]
     client.call(b"DEL", *NAMES[:5000])
     client.call(b"MSET", b"new", b"1", NAMES[0], b"2")

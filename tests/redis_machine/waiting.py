@@ -87,8 +87,8 @@ class MachineSide:
 
     def tell(self, client: int, step: Step, expected: Collection[int] = ()) -> Heard:
         command = step[0] if len(step) == 1 else exec_command(step, {}, [])
-        row = self.machine.commands[step[0][0].lower()]
-        if len(step) == 1 and row.wait_ms is not None and not waiting_of(self.machine).can_answer(command, 0):
+        spec = self.machine.commands[step[0][0].lower()]
+        if len(step) == 1 and spec.wait_ms is not None and not waiting_of(self.machine).can_answer(command, 0):
             self._waiting.append(Waiter(client, 0, command))
             return {}
         return self._apply(client, command)
@@ -180,7 +180,7 @@ def _draw_change(random: Random) -> list[list[bytes]]:
     redis-server does not notice the new list, and leaves its clients waiting."""
     key, other = random.choice(KEYS), random.choice(KEYS)
     values = [b"%d" % random.randrange(100) for _ in range(random.choice((1, 1, 2, 4)))]
-    scored = [word for value in values for word in (value, b"m" + value)]
+    scored = [arg for value in values for arg in (value, b"m" + value)]
     script = b"redis.call('rpush', KEYS[1], 's1', 's2') return redis.call('zadd', KEYS[2], 1, 's')"
     changes: tuple[Callable[[], list[list[bytes]]], ...] = (
         lambda: [[b"RPUSH", key, *values]],

@@ -36,7 +36,7 @@ def write(path: Path, days: int, begins_in: int = -30) -> Settings:
     return Settings(tls=TlsSettings(clients="optional", cert_file=str(path), auth_clients="no"))
 
 
-def test_the_end_of_a_certificate_is_announced_once_a_day(tmp_path: Path) -> None:
+def test_the_expiry_of_a_certificate_is_announced_once_a_day(tmp_path: Path) -> None:
     log = Events()
     certificates = Certificates(settings := write(tmp_path / "a.pem", 10), log)
     assert certificates.days_left == 10
@@ -45,7 +45,7 @@ def test_the_end_of_a_certificate_is_announced_once_a_day(tmp_path: Path) -> Non
     assert log.seen == ["certificate_ends"]
 
 
-def test_a_certificate_that_has_ended_does_not_replace_a_good_one(tmp_path: Path) -> None:
+def test_a_certificate_that_has_expired_does_not_replace_a_good_one(tmp_path: Path) -> None:
     """But a member starts with it, since it has data, and clients without TLS."""
     log = Events()
     good = Certificates(write(tmp_path / "a.pem", 10), log)

@@ -122,8 +122,8 @@ def test_all_that_needs_no_data_is_answered_by_a_waiting_member(make_cluster: Ca
         for each in spec.subcommands or (spec,):
             if needs_no_data(each) and each.name not in asks_others | closes:
                 client = cluster.connect()
-                words = each.name.encode().split(b"|")
-                client.send(words + [b"1"] * (abs(each.arity) - len(words)))
+                args = each.name.encode().split(b"|")
+                client.send(args + [b"1"] * (abs(each.arity) - len(args)))
                 cluster.advance(4000, step_ms=1000)
                 assert not client.is_silent, each.name
 

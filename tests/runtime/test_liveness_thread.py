@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until
 SO_ATTACH_FILTER = 26
 
 
-def make_deaf(sock: socket.socket) -> None:
+def drop_all_packets(sock: socket.socket) -> None:
     """Let the kernel drop all that arrives for this socket, without an answer, as if its machine had no power."""
     drop_all = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
     sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HxxxxxxP", 1, ctypes.addressof(drop_all)))
@@ -33,7 +33,7 @@ def test_only_a_machine_that_does_not_answer_is_unreachable() -> None:
             near.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, 100)
             far[member], _ = listening.accept()
             liveness.add(member, 10 * member, near)
-    make_deaf(far[2])
+    drop_all_packets(far[2])
     far[3].close()
     times_ms = count(0, 1000)
 

@@ -46,10 +46,10 @@ async def test_links_outlive_a_busy_member(tmp_path: Path, monkeypatch: pytest.M
     patience_ms: dict[type, set[int]] = {Links: set(), LivenessThread: set()}
     for kind, seen in patience_ms.items():
 
-        def add(self: Any, *words: Any, add: Any = kind.add, seen: set[int] = seen) -> Any:
-            [sock] = (word for word in words if isinstance(word, socket.socket))
+        def add(self: Any, *args: Any, add: Any = kind.add, seen: set[int] = seen) -> Any:
+            [sock] = (arg for arg in args if isinstance(arg, socket.socket))
             seen.add(sock.getsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT))
-            return add(self, *words)
+            return add(self, *args)
 
         monkeypatch.setattr(kind, "add", add)
     settings = {"raft.stall_ms_max": 20_000}

@@ -106,7 +106,7 @@ async def test_values_are_those_of_resp3(opened: Callable[..., Any]) -> None:
 
 
 @pytest.mark.parametrize("word", [True, None, ["a"]])
-async def test_a_word_without_an_obvious_spelling_is_refused(opened: Callable[..., Any], word: Any) -> None:
+async def test_an_argument_without_an_obvious_spelling_is_refused(opened: Callable[..., Any], word: Any) -> None:
     async with opened() as server:
         with pytest.raises(TypeError, match="bytes, str, int or float"):
             await server.write("PUT", "a", word)

@@ -99,7 +99,7 @@ async def test_replay_repeats_no_reply_and_no_effect(opened: Callable[..., Any])
         await write("BOOM")
         await wait_for_restart(server)
         assert await server.read("TAKE", "a") == b"1"
-        assert recorder.calls["write"] == 2 + 2, "PUT and BOOM in each life"
+        assert recorder.calls["write"] == 2 + 2, "PUT and BOOM in each incarnation"
         assert recorder.calls["effect"] == 1, "not again in the second one"
     assert [type(answer) for answer in answers] == [bytes, OutcomeUnknown]
     assert recorder.calls["init"] == 2
@@ -130,7 +130,7 @@ async def test_connections_end_with_the_incarnation_and_the_port_stays(opened: C
         assert await trio.to_thread.run_sync(client) == b"OK"
 
 
-async def test_calls_between_two_lives_are_certainly_not_done(
+async def test_calls_between_two_incarnations_are_certainly_not_done(
     opened: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with opened(partial(Words, Recorder(booms=1)), backoff_ms=60_000) as server:

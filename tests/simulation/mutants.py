@@ -481,7 +481,7 @@ def believes_its_own_clock(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(LogTime, "lead", naive)
 
 
-def lives_by_dates(patch: pytest.MonkeyPatch) -> None:
+def expires_by_the_wall_clock(patch: pytest.MonkeyPatch) -> None:
     """The running time follows the leader's date, and stands still while this date is behind."""
     on_date = HealthExchange.on_date
 
@@ -891,7 +891,7 @@ def notes_no_changes_once_restored(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RedisMachine, "restore", hasty)
 
 
-def brings_old_stamps_to_life(patch: pytest.MonkeyPatch) -> None:
+def revives_old_stamps(patch: pytest.MonkeyPatch) -> None:
     """When all watches of a key have ended and a client watches it again, the key gets its old version back."""
     enter = Watches.enter
 
@@ -909,7 +909,7 @@ def brings_old_stamps_to_life(patch: pytest.MonkeyPatch) -> None:
 # writes and for waiting clients
 
 
-def greets_with_an_old_entry(patch: pytest.MonkeyPatch) -> None:
+def syncs_with_an_old_entry(patch: pytest.MonkeyPatch) -> None:
     """Rule 1: a leader sync names the first entry of the log, and not the newest one."""
 
     def send(self: ReplicaContext, member: int, message: PeerMessage) -> None:
@@ -927,7 +927,7 @@ def remembers_what_it_was_asked(patch: pytest.MonkeyPatch) -> None:
 
 
 def asks_again_at_once(patch: pytest.MonkeyPatch) -> None:
-    """Rule 2: a member follows a leader sync before it has applied the entry that the leader sync names."""
+    """Rule 2: a member follows a leader sync before it has applied the entry that it names."""
 
     def after(self: LeaderSyncReceiver, index: int, then: Callable[[], None]) -> None:
         original(self, index if self.is_settled else 0, then)
@@ -992,7 +992,7 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     (takes_lost_leadership_for_lost_writes, draw_scenario, {"linearizability"}),
     (matches_proposals_by_index_alone, with_snapshots, {"state machine safety", "linearizability", "bounded waiting"}),
     (believes_its_own_clock, draw_scenario, {"log time"}),
-    (lives_by_dates, draw_scenario, {"time to live"}),
+    (expires_by_the_wall_clock, draw_scenario, {"time to live"}),
     (compares_samples_with_an_old_clock, with_long_delays, {"time to live"}),
     (stamps_with_an_old_clock, with_long_delays, {"time to live"}),
     (goes_by_the_last_four_samples, with_long_delays, {"time to live"}),
@@ -1028,9 +1028,9 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     (notes_no_changes, with_transactions, {"linearizability"}),
     (restores_no_watches, with_transactions, {"state machine safety"}),
     (notes_no_changes_once_restored, with_transactions, {"state machine safety"}),
-    (brings_old_stamps_to_life, with_transactions, {"linearizability"}),
-    (greets_with_an_old_entry, with_failovers, {"linearizability"}),
-    (greets_with_an_old_entry, with_waiting_clients, {"certain answers", "nothing given twice"}),
+    (revives_old_stamps, with_transactions, {"linearizability"}),
+    (syncs_with_an_old_entry, with_failovers, {"linearizability"}),
+    (syncs_with_an_old_entry, with_waiting_clients, {"certain answers", "nothing given twice"}),
     (remembers_what_it_was_asked, with_failovers, {"linearizability"}),
     (asks_again_at_once, with_failovers, {"linearizability"}),
     (asks_again_at_once, with_waiting_clients, {"certain answers", "nothing given twice"}),

@@ -116,7 +116,7 @@ def test_an_answer_from_before_a_restart_does_not_reach_another_client() -> None
     simulation.run_until(
         lambda: former.number not in follower.open_requests and leader.id in links(follower), 2000, "a link"
     )
-    assert leader.replica.applied == before, "the write from before the restart is still under way"
+    assert leader.replica.applied == before, "the write from before the restart is still in flight"
     write = ask(simulation, follower, Kind.WRITE, [[b"APPEND", b"a2", b"<another>"]])
     for member in simulation.members.values():
         member.disk.slow_factor = 1
@@ -292,7 +292,7 @@ def test_a_busy_leader_that_is_cut_off_is_replaced_at_once() -> None:
 
 
 def test_a_long_call_in_c_on_all_members_costs_no_election() -> None:
-    """Sorting a million strings also stops the liveness heartbeat threads. The members finish at slightly different
+    """Sorting a million strings also stops the liveness threads. The members finish at slightly different
     times."""
     simulation = directed(3, IMPATIENT)
     leader = leader_of(simulation)

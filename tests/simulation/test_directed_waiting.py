@@ -145,7 +145,7 @@ def test_any_command_that_creates_the_key_serves_the_client(waiting: Waiting, li
     assert waiting.served == [(1, [b"q", b"x"])]
 
 
-def test_more_elements_than_a_command_has_words_reach_all_clients(waiting: Waiting) -> None:
+def test_more_elements_than_a_command_has_arguments_reach_all_clients(waiting: Waiting) -> None:
     waiting.wait_together(2, range(1, 31))
     waiting.write(1, "RPUSH stock " + " ".join(map(str, range(50))), "RENAME stock q")
     waiting.run_until_events(30)

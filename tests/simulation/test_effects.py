@@ -51,10 +51,10 @@ class World:
         self.simulation.run()
         for member in self.simulation.members.values():
             member.execute_effect = lambda due: self.execute(due) or True
-        self.simulation.run_until(self.all_is_done, 20_000, "carrying out what is in the outbox")
+        self.simulation.run_until(self.all_is_done, 20_000, "executing what is in the outbox")
         for effect_id, durable in self.wanted.items():
             count = self.executed[effect_id]
-            assert count >= 1 if durable else count <= 1, f"{effect_id} (durable: {durable}) carried out {count} times"
+            assert count >= 1 if durable else count <= 1, f"{effect_id} (durable: {durable}) executed {count} times"
 
     def all_is_done(self) -> bool:
         # Removed members get no more entries.

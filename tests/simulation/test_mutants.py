@@ -24,7 +24,7 @@ TRIED_FIRST = {
     "joins_a_question_that_was_asked_before-reading_locally": 12,
     "believes_old_requests-with_failovers": 24,
     "believes_old_requests-with_waiting_clients": 13,
-    "has_one_life-with_failovers": 4,
+    "has_one_incarnation-with_failovers": 4,
 }
 """For bugs that the first seeds miss: a seed that finds the bug. If it does not, the test only takes longer."""
 

@@ -32,10 +32,10 @@ SHAPES = st.lists(
 )
 
 
-class Twin(RuleBasedStateMachine):
+class BesideModel(RuleBasedStateMachine):
     @initialize(segment_bytes=st.sampled_from([1024, 4096, 1 << 16]))
     def begin(self, segment_bytes: int) -> None:
-        self.directory = tempfile.mkdtemp(prefix="raftkv-twin-")
+        self.directory = tempfile.mkdtemp(prefix="raftkv-model-")
         self.settings: dict[str, Any] = {"segment_bytes": segment_bytes}
         self.model, self.term = Model(), 1
         self.wal = open_wal(self.directory, **self.settings)
@@ -113,5 +113,5 @@ def scatter(path: str, data: bytes, offset: int, arrived: list[bool]) -> None:
     files.close(fd)
 
 
-Twin.TestCase.settings = settings(max_examples=60, stateful_step_count=25, derandomize=True)
-TestTwin = Twin.TestCase
+BesideModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25, derandomize=True)
+TestBesideModel = BesideModel.TestCase

@@ -200,7 +200,7 @@ def test_a_crash_at_any_call_leaves_the_state_before_or_after(tmp_path: Path) ->
 # ---- model
 
 
-class Twin(RuleBasedStateMachine):
+class BesideModel(RuleBasedStateMachine):
     """Random writes, also such that remove old entries, and restarts. The results are compared with the store in
     memory."""
 
@@ -265,5 +265,5 @@ class Twin(RuleBasedStateMachine):
         shutil.rmtree(self.directory)
 
 
-Twin.TestCase.settings = settings(max_examples=60, stateful_step_count=25, derandomize=True)
-TestTwin = Twin.TestCase
+BesideModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25, derandomize=True)
+TestBesideModel = BesideModel.TestCase

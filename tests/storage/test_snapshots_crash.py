@@ -39,7 +39,7 @@ def sent(tmp_path_factory: pytest.TempPathFactory) -> bytes:
     return raw(store, take(store, 40))
 
 
-class Life:
+class Run:
     """Takes snapshots at entries 10, 20 and 30, receives one of entry 40, and deletes old ones. `certain` has the
     snapshots that must exist from now on, `possible` those that may exist."""
 
@@ -82,19 +82,19 @@ def entries(store: SnapshotStore) -> list[int]:
     return [info.meta.index for info in store.list()]
 
 
-def whole_life(directory: Path, files: StepFiles, sent: bytes) -> Life:
-    life = Life(directory, files, sent)
+def whole_run(directory: Path, files: StepFiles, sent: bytes) -> Run:
+    run = Run(directory, files, sent)
     with contextlib.suppress(Crash, StorageFailed):
-        life.open()
-        life.steps()
+        run.open()
+        run.steps()
     files.free_later()
-    return life
+    return run
 
 
 def count_calls(directory: Path, sent: bytes) -> int:
     files = StepFiles()
-    life = whole_life(directory, files, sent)
-    assert life.certain == {30, 40}
+    run = whole_run(directory, files, sent)
+    assert run.certain == {30, 40}
     assert names(directory) == [f"{index:016d}-00000001.snap" for index in (30, 40)]
     return files.calls
 
@@ -105,8 +105,8 @@ def test_the_process_ends_at_every_call(tmp_path: Path, sent: bytes, how: str) -
     assert total > 60
     for stop_at in range(1, total + 1):
         directory = tmp_path / str(stop_at)
-        life = whole_life(directory, StepFiles(stop_at, how), sent)
-        life.check(open_store(directory))
+        run = whole_run(directory, StepFiles(stop_at, how), sent)
+        run.check(open_store(directory))
         assert all(name.endswith(".snap") for name in names(directory)), "unfinished files must be deleted"
 
 
@@ -115,15 +115,15 @@ def test_the_store_continues_after_a_failed_call(tmp_path: Path, sent: bytes, ho
     total = count_calls(tmp_path / "all", sent)
     for fail_at in range(1, total + 1):
         directory, files = tmp_path / str(fail_at), StepFiles(fail_at, how)
-        life = whole_life(directory, files, sent)
+        run = whole_run(directory, files, sent)
         files.stop_at = 1 << 30
-        if life.store is not None:
-            life.check(life.store)
-            take(life.store, 50)
-            assert entries(life.store)[0] == 50
-            life.certain.add(50)
-        life.possible.add(50)
-        life.check(open_store(directory))
+        if run.store is not None:
+            run.check(run.store)
+            take(run.store, 50)
+            assert entries(run.store)[0] == 50
+            run.certain.add(50)
+        run.possible.add(50)
+        run.check(open_store(directory))
 
 
 def test_a_failed_snapshot_leaves_no_file(tmp_path: Path, sent: bytes) -> None:
@@ -131,8 +131,8 @@ def test_a_failed_snapshot_leaves_no_file(tmp_path: Path, sent: bytes) -> None:
     total = count_calls(tmp_path / "all", sent)
     for fail_at in range(1, total + 1):
         directory = tmp_path / str(fail_at)
-        life = whole_life(directory, StepFiles(fail_at, "once"), sent)
-        assert life.store is None or [name for name in names(directory) if name.endswith(".tmp")] == []
+        run = whole_run(directory, StepFiles(fail_at, "once"), sent)
+        assert run.store is None or [name for name in names(directory) if name.endswith(".tmp")] == []
 
 
 def test_the_power_fails_at_every_call(tmp_path: Path, sent: bytes) -> None:
@@ -153,26 +153,26 @@ def check_power(directory: Path, sent: bytes, fail_at: int, *, keep: int) -> int
 
     def lose_power() -> None:
         for disk in files.disks():
-            state = (frozenset(disk.items()), frozenset(life.certain), frozenset(life.possible))
+            state = (frozenset(disk.items()), frozenset(run.certain), frozenset(run.possible))
             if state not in seen:
                 seen.add(state)
-                check_disk(directory / str(len(seen)), disk, life)
+                check_disk(directory / str(len(seen)), disk, run)
 
     files = PowerFiles(directory / "live/snapshots", stop_at=fail_at, how="once", on_call=lose_power)
-    life = Life(directory / "live", files, sent, keep=keep)
+    run = Run(directory / "live", files, sent, keep=keep)
     with contextlib.suppress(StorageFailed):
-        life.open()
-        life.steps()
+        run.open()
+        run.steps()
     lose_power()
     files.free_later()
     return len(seen)
 
 
-def check_disk(directory: Path, disk: dict[str, bytes], life: Life) -> None:
+def check_disk(directory: Path, disk: dict[str, bytes], run: Run) -> None:
     (directory / "snapshots").mkdir(parents=True)
     for name, data in disk.items():
         (directory / "snapshots" / name).write_bytes(data)
-    life.check(open_store(directory))
+    run.check(open_store(directory))
 
 
 @pytest.mark.parametrize("fsync", [True, False], ids=["fsync", "fsync off"])
@@ -183,30 +183,30 @@ def test_snapshots_found_at_the_start_survive_a_power_cut(tmp_path: Path, sent: 
     for stop_at in range(1, total + 1):
         directory = tmp_path / str(stop_at)
         files = PowerFiles(directory / "live/snapshots", stop_at=stop_at, how="before")
-        life = Life(directory / "live", files, sent)
+        run = Run(directory / "live", files, sent)
         with contextlib.suppress(Crash):
-            life.open(fsync=fsync)
-            life.steps()
+            run.open(fsync=fsync)
+            run.steps()
         files.free_later()
         files.stop_at = 1 << 30
-        life.open(fsync=True)
+        run.open(fsync=True)
         for number, disk in enumerate(files.disks()):
-            check_disk(directory / str(number), disk, life)
+            check_disk(directory / str(number), disk, run)
 
 
 def test_listed_snapshots_can_be_read_at_any_time(tmp_path: Path, sent: bytes) -> None:
     """The event loop does this while the thread for snapshots is working."""
 
     def look() -> None:
-        if life.store is not None:
-            looks.append(entries(life.store))
-            for info in life.store.list():
-                assert content(life.store, info) == slices_of(info.meta.index)
+        if run.store is not None:
+            looks.append(entries(run.store))
+            for info in run.store.list():
+                assert content(run.store, info) == slices_of(info.meta.index)
 
     looks, files = list[list[int]](), StepFiles(on_call=look)
-    life = Life(tmp_path, files, sent)
-    life.open()
-    life.steps()
+    run = Run(tmp_path, files, sent)
+    run.open()
+    run.steps()
     assert [10] in looks
     assert [40, 30, 20] in looks
-    assert entries(life.open()) == [40, 30]
+    assert entries(run.open()) == [40, 30]

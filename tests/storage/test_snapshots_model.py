@@ -24,12 +24,12 @@ SLICES = st.lists(
 INDEX, TERM = st.integers(1, 5), st.integers(1, 3)
 
 
-class Twin(RuleBasedStateMachine):
+class BesideModel(RuleBasedStateMachine):
     """Two members. Each has a store on disk and one in memory."""
 
     @initialize()
     def begin(self) -> None:
-        self.directory = Path(tempfile.mkdtemp(prefix="raftkv-twin-"))
+        self.directory = Path(tempfile.mkdtemp(prefix="raftkv-model-"))
         self.disk = [self.opened(member) for member in (0, 1)]
         self.memory = [MemorySnapshotStore(), MemorySnapshotStore()]
         self.readers = list[tuple[SnapshotReader, SnapshotReader]]()
@@ -129,5 +129,5 @@ class Twin(RuleBasedStateMachine):
         shutil.rmtree(self.directory)
 
 
-TestTwin = Twin.TestCase
-TestTwin.settings = settings(max_examples=60, stateful_step_count=20, derandomize=True)
+TestBesideModel = BesideModel.TestCase
+TestBesideModel.settings = settings(max_examples=60, stateful_step_count=20, derandomize=True)

@@ -58,8 +58,8 @@ async def member(data: Path, **settings: object) -> AsyncIterator[tuple[raftkv.E
             connection.close()
             return found
 
-        async def ask_in_thread(*words: Any, **headers: str) -> Answer:
-            return await trio.to_thread.run_sync(partial(ask, *words, **headers))
+        async def ask_in_thread(*args: Any, **headers: str) -> Answer:
+            return await trio.to_thread.run_sync(partial(ask, *args, **headers))
 
         ask_in_thread.port = port
         yield server, ask_in_thread
@@ -279,8 +279,7 @@ async def test_metrics_are_made_once_for_all_who_ask(tmp_path: Path, monkeypatch
 
 
 def test_a_login_of_many_brackets_is_malformed() -> None:
-    """Once, it raised RecursionError, and the log got a traceback for each such request of an unauthenticated
-    client."""
+    """Once, it raised RecursionError, and the log got a traceback for each such request, even without a login."""
     with pytest.raises(Refusal, match="the body of the request is wrong"):
         _decoded(b'{"x":' + 4000 * b"[", Login)
 

@@ -52,8 +52,8 @@ class Drawn:
         length = b"%d" % random.randint(1, 400)
         options: list[list[bytes]] = [[]] * 20
         options += [[b"MAXLEN", b"~", length], [b"MAXLEN", length], [b"MINID", b"~", random.choice(self._ids)]]
-        words = [word for field in fields for word in (field, self._value())]
-        return [b"XADD", b"s", *random.choice(options), self._ids[-1], *words]
+        args = [arg for field in fields for arg in (field, self._value())]
+        return [b"XADD", b"s", *random.choice(options), self._ids[-1], *args]
 
     def _value(self) -> bytes:
         kind = self.random.random()
