@@ -175,7 +175,7 @@ def forwarder(asked: RecordingResponder) -> Forwarder:
     forwarder = Forwarder(Random(1), reply_bytes_max=10)
     request = Request(Kind.READ, [[b"get", b"a"], [b"get", b"b"]], {}, 10, asked, 0)
     forwarder.forward(
-        [request], SimpleNamespace(leader_id=1, greeting=LeaderSync(1, 1, 1)), 0, 1000, wants_replies=True
+        [request], SimpleNamespace(leader_id=1, leader_sync=LeaderSync(1, 1, 1)), 0, 1000, wants_replies=True
     )
     return forwarder
 

@@ -37,7 +37,7 @@ class MachineCarrier:
 
     async def carry(self, steps: Sequence[ImportCommand]) -> list[Any]:
         self.steps += steps
-        return [self.call(step.database, *step.words) for step in steps]
+        return [self.call(step.database, *step.args) for step in steps]
 
     async def finish(self) -> None:
         self.steps.clear()
