@@ -121,9 +121,9 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
             is_divided = self.kind is LOCAL and any(spec.kind is not LOCAL for spec in self.subcommands)
             msgspec.structs.force_setattr(self, "is_divided", is_divided)
 
-    def subcommand(self, arg: bytes) -> Command | None:
-        """Return the spec of the subcommand `arg`, or None."""
-        return self.by_word.get(arg) or self.by_word.get(arg.lower())
+    def subcommand(self, word: bytes) -> Command | None:
+        """Return the spec of the subcommand `word`, or None."""
+        return self.by_word.get(word) or self.by_word.get(word.lower())
 
     def meant(self, argv: list[bytes]) -> Command:
         """Return the spec of the subcommand that `argv` asks for, or this spec if there is none."""
@@ -143,8 +143,8 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
             return self.unknown_subcommand(argv[1])
         return found if found.takes(len(argv)) else wrong_arity(found.name)
 
-    def unknown_subcommand(self, arg: bytes) -> Error:
-        return Error(f"ERR unknown subcommand '{printable(arg)}'. Try {self.name.upper()} {self._names_to_try()}.")
+    def unknown_subcommand(self, word: bytes) -> Error:
+        return Error(f"ERR unknown subcommand '{printable(word)}'. Try {self.name.upper()} {self._names_to_try()}.")
 
     def _names_to_try(self) -> str:
         names = [spec.name.partition("|")[2].upper() for spec in self.subcommands]

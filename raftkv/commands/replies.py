@@ -233,9 +233,9 @@ def unknown_command(argv: list[bytes]) -> Error:
     return Error(text.translate(_LINE_ENDS_TO_SPACES).decode(errors="replace"))
 
 
-def printable(arg: bytes) -> str:
+def printable(word: bytes) -> str:
     """Return a client's argument as error texts quote it: its first 128 bytes, up to the first NUL."""
-    return _printable(arg, 128).decode("utf-8", "surrogateescape")
+    return _printable(word, 128).decode("utf-8", "surrogateescape")
 
 
 _LINE_ENDS_TO_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
