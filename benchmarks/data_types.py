@@ -5,6 +5,12 @@ Prints a Markdown table. A cell is empty if the server lacks a command.
 Memory is the growth of resident memory in a new server, keys included. raftkv has one member for this, and for
 reads among small hashes. For the leaderboard it has three. Rates are the median of several rounds, with 50 clients and
 pipelines of 16. The servers get their loads in turns, so a slow moment of the machine hits all of them.
+
+With OLD, the last column is the processor time that the members need for one command, divided by that of OLD. It is the
+median of the rounds, too.
+
+With OLD, the last column is the processor time that the members need for a command, divided by that of OLD. It is the
+median of the rounds.
 """
 
 from __future__ import annotations
@@ -12,9 +18,10 @@ from __future__ import annotations
 import statistics
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from math import inf
 from pathlib import Path
 from random import Random
@@ -22,7 +29,7 @@ from typing import Annotated, Final, NamedTuple
 
 import typer
 
-from benchmarks.loadgen import Generator, GeneratorFailed, Workload, build
+from benchmarks.loadgen import Generator, GeneratorFailed, LoadResult, Workload, build
 from benchmarks.loads import CLIENTS, PIPELINE
 from benchmarks.peers.base import CHECKOUT, MEMBERS, Peer
 from benchmarks.peers.raftkv import Raftkv
@@ -40,6 +47,8 @@ RESTING_SHARE: Final = 0.25
 ADDED_TOGETHER: Final = 1000
 POPPED_SHARE: Final = 25
 """One round removes at most one in this many members."""
+FILLED_SHARE: Final = 20
+"""One round of a filling has the size divided by this many commands."""
 
 
 class Filling(NamedTuple):
@@ -104,23 +113,35 @@ class Run:
     def small_values(self, filling: Filling) -> None:
         count = self.size // filling.share
         with self.servers(member_count=1) as peers:
-            grown = [self._growth(peer, filling.commands, count) for peer in peers]
+            able = [peer for peer in peers if knows(peer, filling.commands)]
             things = count * filling.things
-            print_row(f"{things:,} {filling.name}: bytes each", [each and each / things for each in grown])
+            grown = [self._growth(peer, filling.commands, count) / things if peer in able else None for peer in peers]
+            print_row(f"{things:,} {filling.name}: bytes each", grown)
             for load in filling.reads:
-                self._rates(peers, load, "among these hashes, one member")
+                print_rounds(peers, load, "among these hashes, one member", partial(self._load, load))
+            for number, command in enumerate(filling.commands):
+                fill = partial(self._refill, command, able)
+                prepare = partial(self._begin_again, filling.commands[:number], able)
+                print_rounds(peers, command, f"for new {filling.name}, one member", fill, prepare)
 
-    def _growth(self, peer: Peer, commands: tuple[str, ...], count: int) -> int | None:
+    def _growth(self, peer: Peer, commands: tuple[str, ...], count: int) -> int:
         port = peer.main_port
-        if any(ask(port, "COMMAND", "INFO", command.split()[0]) == [None] for command in commands):
-            return None
         self._fill(port, "SET warm " + "x" * 1000, 24_000)  # the cache of the log is then full, and grows no more
         before = peer.processes[0].rss_bytes()
         for command in commands:
             self._fill(port, command, count)
         return peer.processes[0].rss_bytes() - before
 
-    def _fill(self, port: int, command: str, count: int) -> None:
+    def _begin_again(self, commands: tuple[str, ...], peers: list[Peer]) -> None:
+        for peer in peers:
+            ask(peer.main_port, "FLUSHALL")
+            for command in commands:
+                self._refill(command, peers, peer)
+
+    def _refill(self, command: str, able: list[Peer], peer: Peer, _seed: int = 0) -> LoadResult | None:
+        return self._fill(peer.main_port, command, self.size // FILLED_SHARE) if peer in able else None
+
+    def _fill(self, port: int, command: str, count: int) -> LoadResult:
         result = self.generator.run(
             port,
             Workload(command),
@@ -133,6 +154,7 @@ class Run:
         )
         if result.total_ops < count:
             raise GeneratorFailed(f"{command[:40]}: only {result.total_ops} of {count}. {result.first_error}")
+        return result
 
     def large_values(self) -> None:
         with self.servers(MEMBERS) as peers:
@@ -140,7 +162,7 @@ class Run:
                 self._fill_large(peer.main_port)
             for load in (*LOADS, *POPS):
                 about = "three members" if load.startswith("SET") else f"of {self.size:,}, three members"
-                self._rates(peers, load, about)
+                print_rounds(peers, load, about, partial(self._load, load))
 
     def _fill_large(self, port: int) -> None:
         chance = Random(1)
@@ -153,17 +175,9 @@ class Run:
                     raise GeneratorFailed(f"ZADD and SADD have replied {replies}")
             client.command("SPOP", "set")  # the first one builds an index
 
-    def _rates(self, peers: list[Peer], load: str, about: str) -> None:
-        rounds = []
-        for seed in range(1, ROUNDS + 1):
-            wait_for_rest(peers)
-            rounds.append([self._rate(peer.main_port, load, seed) for peer in peers])
-        name = load.replace("__key__", "name").replace("__score__", "score")
-        print_row(f"`{name}` {about}: 1/s", [statistics.median(rates) for rates in zip(*rounds, strict=True)])
-
-    def _rate(self, port: int, load: str, seed: int) -> float:
+    def _load(self, load: str, peer: Peer, seed: int) -> LoadResult:
         result = self.generator.run(
-            port,
+            peer.main_port,
             Workload(load),
             clients=CLIENTS,
             pipeline=PIPELINE,
@@ -174,7 +188,43 @@ class Run:
         )
         if result.errors or result.nils:
             raise GeneratorFailed(f"{load}: {result.first_error or 'some replies were nil'}")
-        return result.ops_per_second
+        return result
+
+
+def knows(peer: Peer, commands: tuple[str, ...]) -> bool:
+    return all(ask(peer.main_port, "COMMAND", "INFO", command.split()[0]) != [None] for command in commands)
+
+
+def print_rounds(
+    peers: list[Peer],
+    command: str,
+    about: str,
+    load: Callable[[Peer, int], LoadResult | None],
+    prepare: Callable[[], None] | None = None,
+) -> None:
+    """Give each server the load in turn, and print the medians. `load` gets a seed. None: the server lacks a
+    command."""
+    rates: list[list[float]] = [[] for _ in peers]
+    ratios = []
+    for seed in range(1, ROUNDS + 1):
+        if prepare is not None:
+            prepare()
+        if prepare is not None or seed == 1:
+            wait_for_rest(peers)
+        before = [peer.cpu_seconds() for peer in peers]
+        step = 1 if seed % 2 else -1  # nobody is always the first
+        results = [load(peer, seed) for peer in peers[::step]][::step]
+        wait_for_rest(peers)
+        seconds = []
+        for peer, began, result, own_rates in zip(peers, before, results, rates, strict=True):
+            if result is not None:
+                own_rates.append(result.ops_per_second)
+                seconds.append((peer.cpu_seconds() - began) / result.total_ops)
+        if len(peers) > 2 and results[-2] is not None:
+            ratios.append(seconds[-1] / seconds[-2])
+    name = " ".join(command.replace("__key__", "name").replace("__score__", "score").split()[:5])
+    medians = [statistics.median(each) if each else None for each in rates]
+    print_row(f"`{name}` {about}: 1/s", medians, statistics.median(ratios) if ratios else None)
 
 
 def wait_for_rest(peers: list[Peer]) -> None:
@@ -186,11 +236,14 @@ def wait_for_rest(peers: list[Peer]) -> None:
         time.sleep(REST_SECONDS)
 
 
-def print_row(name: str, figures: list[float | None]) -> None:
+def print_row(name: str, figures: list[float | None], time_ratio: float | None = None) -> None:
     """`figures`: that of redis-server first, and that of this checkout last."""
     theirs, ours = figures[0], figures[-1]
     cells = ["" if figure is None else f"{figure:,.0f}" for figure in figures]
-    print_cells(name, *cells, f"{ours / theirs:.2f}" if ours and theirs else "")
+    cells.append(f"{ours / theirs:.2f}" if ours and theirs else "")
+    if len(figures) > 2:
+        cells.append("" if time_ratio is None else f"{time_ratio:.2f}")
+    print_cells(name, *cells)
 
 
 def print_cells(*cells: str) -> None:
@@ -205,8 +258,11 @@ def main(
 ) -> None:
     """Measure memory and speed of collections."""
     checkouts = {"raftkv": CHECKOUT} if old is None else {"old raftkv": old.resolve(), "raftkv": CHECKOUT}
-    print_cells("", "redis-server", *checkouts, "raftkv : redis-server")
-    print_cells(*["---"] * (len(checkouts) + 3))
+    heads = ["", "redis-server", *checkouts, "raftkv : redis-server"]
+    if old is not None:
+        heads.append("processor time, raftkv : old raftkv")
+    print_cells(*heads)
+    print_cells(*["---"] * len(heads))
     with tempfile.TemporaryDirectory() as scratch:
         run = Run(Generator(build(Path(scratch))), [*checkouts.values()], size)
         for filling in FILLINGS:

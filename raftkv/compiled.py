@@ -4,12 +4,12 @@ Each file `compiled_NAME.pyx` (Cython) becomes a module of its own. `pip install
 Everything also works without them. RAFTKV_PURE=1 turns them off. The name of a built module ends with a checksum of its
 source. So a checkout never uses a module of another version.
 
-A function with the decorator `has_compiled` stays in its place, and is the one to read and to change. If its native
-version in one of these files is built, the native version is called instead. Nobody else needs to know about native
-versions.
+A function with the decorator `has_compiled` is the one to read and to change. If one of these files has a function of
+the same name, this native version is called instead. It does the usual cases, and passes all others on to the Python
+function. Both must give the same results (`tests/test_compiled.py`).
 
-A native version does the usual cases only. It passes everything else on to the Python function, so no rule is written
-twice. Both give the same results (`tests/test_compiled.py`).
+Members with and without compiled code share a cluster. So thresholds, costs, versions and the other rules of the
+replicated state stand only in Python. GET and SET are the only commands with a native version.
 """
 
 from __future__ import annotations

@@ -10,7 +10,8 @@ with the end.
 
 import sys
 
-from cpython.bytes cimport PyBytes_AsString, PyBytes_FromStringAndSize, PyBytes_Size
+cimport cython
+from cpython.bytes cimport PyBytes_AsString, PyBytes_AsStringAndSize, PyBytes_FromStringAndSize, PyBytes_Size
 from cpython.dict cimport PyDict_Next
 from cpython.float cimport PyFloat_AsDouble
 from cpython.list cimport PyList_GetSlice
@@ -19,9 +20,11 @@ from cpython.number cimport PyNumber_Remainder
 from cpython.object cimport PyObject
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.math cimport INFINITY, asin, cos, fabs, sin, sqrt
+from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
-from raftkv.commands.replies import OK as _OK, Error as _Error, Pairs as _Pairs, SetReply as _SetReply, Simple as _Simple
+from raftkv.commands.replies import OK as _OK, Error as _Error, Pairs as _Pairs, SetReply as _SetReply
+from raftkv.commands.replies import Simple as _Simple
 
 cdef object OK = _OK, Error = _Error, Pairs = _Pairs, SetReply = _SetReply, Simple = _Simple
 
@@ -413,27 +416,47 @@ cdef Py_ssize_t _natural(arg):
     return value
 
 
-def setbit(db, list argv not None):
-    """Only for a bit inside a long string."""
-    global _Rope
-    cdef Py_ssize_t offset, bit
-    if _Rope is None:
-        _Rope = python["setbit"].__globals__["Rope"]
-    values = _writable(db)
-    string = None if values is None or len(argv) != 4 else values.get(argv[1])
-    if type(string) is _Rope:
-        offset, bit = _natural(argv[2]), _natural(argv[3])
-        if offset >= 0 and 0 <= bit <= 1 and offset >> 3 < len(string):
-            chunk, place = string.chunk_to_edit(offset >> 3)
-            byte, mask = chunk[place], 0x80 >> (offset & 7)
-            was = 1 if byte & mask else 0
-            if was != bit:
-                chunk[place] = byte ^ mask
-            return was
-    return python["setbit"](db, argv)
+cdef bint _parse_integer(arg, int64_t *number) except -1:
+    """Like `parse_integer`. Set `number`, and return whether the argument is an integer."""
+    cdef char *text
+    cdef Py_ssize_t at, length
+    cdef uint64_t value = 0
+    PyBytes_AsStringAndSize(arg, &text, &length)
+    cdef bint is_negative = length > 0 and text[0] == c'-'
+    if not 0 < length - is_negative <= 19 or (text[is_negative] == c'0' and length > 1):
+        return False
+    for at in range(is_negative, length):
+        if not c'0' <= text[at] <= c'9':
+            return False
+        value = 10 * value + (text[at] - c'0')
+    if value > <uint64_t>INT64_MAX + is_negative:
+        return False
+    number[0] = -<int64_t>(value - 1) - 1 if is_negative else <int64_t>value
+    return True
 
 
-cdef object _Rope = None
+def integer(text, refusal=None):
+    cdef int64_t number
+    if type(text) is bytes and _parse_integer(text, &number):
+        return number
+    return python["integer"](text) if refusal is None else python["integer"](text, refusal)
+
+
+@cython.always_allow_keywords(False)
+def are_integers(list strings not None):
+    cdef int64_t unused
+    for string in strings:
+        if not _parse_integer(string, &unused):
+            return False
+    return True
+
+
+@cython.always_allow_keywords(False)
+def longest(list strings not None):
+    cdef Py_ssize_t most = 0
+    for string in strings:
+        most = max(most, PyBytes_Size(string))
+    return most
 
 
 cdef dict _readable(db):
@@ -532,19 +555,26 @@ cdef void _load_keys(values, list commands, Py_ssize_t first):
             load_ahead(found[at].value + 32)
 
 
+cdef object _xadd = None, _xadd_together = None  # the functions in handlers/streams.py
+
+
 def _run(dict handlers not None, keyspace, list commands not None, selected):
     """Most commands are GET and SET. They are executed in this loop. What `_readable` and `_writable` have said
-    holds until another function is called. XADDs to the same stream are executed together."""
-    cdef Py_ssize_t at, loaded = 0, length, last_length = -1, added = 0
+    holds until another function is called. XADDs to the same stream are offered to `xadd_together` first."""
+    cdef Py_ssize_t at, loaded = 0, length, last_length = -1, executed = 0
     cdef list replies = []
     cdef dict readable = None, writable = None, expires = None
     cdef bint is_known = False
+    global _xadd, _xadd_together
+    if _xadd is None:
+        names = python["entries_alike"].__globals__
+        _xadd, _xadd_together = names["xadd"], names["xadd_together"]
     databases, number, budget = keyspace.databases, 0, keyspace.budget
     defer_after = budget.defer_after
     database, name, handler = databases[0], None, None
     for argv in commands:
-        if added > 1:  # this XADD was executed together with the one before
-            added -= 1
+        if executed > 1:  # this XADD was executed together with the one before
+            executed -= 1
             continue
         at = len(replies)
         if selected:
@@ -579,9 +609,10 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
                     continue
         is_known = False
         try:
-            if handler is _xadd and not selected:
-                added = _add_entries(database, commands, len(replies), replies)
-                if added:
+            if handler is _xadd and not selected and at + 1 < len(commands) and _begin_alike(argv, commands[at + 1], 2):
+                replies += _xadd_together(database, commands, at)
+                executed = len(replies) - at
+                if executed:
                     continue
             replies.append(handler(database, argv))
         except Exception as error:
@@ -670,7 +701,7 @@ def decompress(packed, length):
 
 def common_places(first, second):
     """Only for texts of up to 64 bytes: then a row of the table is one machine word."""
-    cdef unsigned long long specs[65]
+    cdef unsigned long long rows[65]
     cdef unsigned long long common, full
     cdef Py_ssize_t i, j, height, width
     cdef const char *one
@@ -682,20 +713,20 @@ def common_places(first, second):
         return python["common_places"](first, second)
     one, other = PyBytes_AsString(first), PyBytes_AsString(second)
     full = 0xFFFFFFFFFFFFFFFFULL >> (64 - width)
-    specs[0] = full
+    rows[0] = full
     for i in range(height):
         common = 0
         for j in range(width):
             common |= <unsigned long long>(one[i] == other[j]) << j
-        common &= specs[i]
-        specs[i + 1] = (specs[i] + common | specs[i] - common) & full
+        common &= rows[i]
+        rows[i + 1] = (rows[i] + common | rows[i] - common) & full
     places = []
     i, j = height - 1, width - 1
     while i >= 0 and j >= 0:
         if one[i] == other[j]:
             places.append((i, j))
             i, j = i - 1, j - 1
-        elif specs[i + 1] >> j & 1:
+        elif rows[i + 1] >> j & 1:
             j -= 1
         else:
             i -= 1
@@ -705,12 +736,10 @@ def common_places(first, second):
 # ---- streams (redis/handlers/streams.py, redis/types/stream.py)
 
 cdef enum:
-    FRESH_MAX = 100  # as in types/stream.py
     SMALL = 127
     TEXT_BYTES_MAX = 4000
 
 cdef unsigned long long TIME_MAX = 1ULL << 62
-cdef object _Stream = None, _options_of_xadd = None, LAST_MAX = (1 << 128) - 1 - FRESH_MAX
 
 
 cdef char *_put_before(char *end, unsigned long long number) noexcept:
@@ -723,76 +752,28 @@ cdef char *_put_before(char *end, unsigned long long number) noexcept:
             return end
 
 
-cdef bytes _id_text(entry_id):
-    """Return an ID as clients see it."""
+def id_texts(list entries not None):
     cdef char text[48]
     cdef char *end = text + 48
-    cdef char *first = _put_before(end, PyLong_AsUnsignedLongLongMask(entry_id))
-    first -= 1
-    first[0] = c'-'
-    first = _put_before(first, entry_id >> 64)
-    return PyBytes_FromStringAndSize(first, end - first)
+    cdef char *first
+    cdef list texts = []
+    for entry_id, _ in entries:
+        first = _put_before(end, PyLong_AsUnsignedLongLongMask(entry_id)) - 1
+        first[0] = c'-'
+        first = _put_before(first, entry_id >> 64)
+        texts.append(PyBytes_FromStringAndSize(first, end - first))
+    return texts
 
 
-def xadd(db, list argv not None):
-    replies = []
-    return replies[0] if _add_entries(db, [argv], 0, replies) else python["xadd"](db, argv)
-
-
-cdef Py_ssize_t _add_entries(db, list commands, Py_ssize_t start, list replies) except -1:
-    """Execute the XADD at `start`, and those behind it that add to the same stream with the same options. Return how
-    many these were: 0 if the Python function has to do it. This is only for the ID ``*``, and for a stream that has
-    fresh entries."""
-    global _Stream, _options_of_xadd
-    cdef list argv = commands[start], fresh
-    cdef Py_ssize_t length = len(argv), at = 2, added = 0, most
-    if _Stream is None:
-        names = python["xadd"].__globals__
-        _Stream, _options_of_xadd = names["Stream"], names["_options_of_xadd"]
-    values, keyspace, trimming, wanted = _writable(db), db.keyspace, None, None
-    stream = None if values is None or length < 5 else (<dict>values).get(argv[1])
-    if type(stream) is not _Stream:
-        return 0
-    thresholds = keyspace.thresholds
-    if argv[2] != b"*":
-        _, trimming, wanted, at, sender = _options_of_xadd(
-            argv, thresholds.stream_node_max_entries, keyspace.entry.version
-        )
-        if sender is not None or (trimming is not None and trimming.references):
-            return 0
-    fresh, last = stream._fresh, stream.last_id
-    if wanted is not None or length < at + 3 or (length - at) & 1 == 0 or stream._thresholds is not thresholds:
-        return 0
-    if not 0 < len(fresh) < FRESH_MAX or last >= LAST_MAX:
-        return 0
-    most = FRESH_MAX - len(fresh)
-    if trimming is not None:
-        most = min(most, _spare(stream, trimming))
-        if most <= 0:
-            return 0
-    date = keyspace.entry.date_ms << 64
-    while True:
-        last = date if date > last else last + 1
-        fresh.append((last, PyList_GetSlice(argv, at + 1, length)))
-        replies.append(_id_text(last))
-        added += 1
-        if added == most or start + added == len(commands) or not _begin_alike(argv, commands[start + added], at + 1):
+def entries_alike(list commands not None, Py_ssize_t start, Py_ssize_t shared, ids):
+    cdef Py_ssize_t at = start
+    cdef list entries = [], first = commands[start]
+    for entry_id in ids:
+        if at == len(commands) or not _begin_alike(first, commands[at], shared):
             break
-        argv = commands[start + added]
-    stream.last_id = last
-    stream.entries_added += added
-    stream.length += added
-    return added
-
-
-cdef Py_ssize_t _spare(stream, trimming) except? -1:
-    """Return how many entries may be added before there is something to trim."""
-    cdef Py_ssize_t spare = min(max(trimming.length - stream.length, -INTEGER_MAX), INTEGER_MAX)
-    if trimming.first_id is not None:
-        return 0
-    if trimming.by_nodes and stream._nodes:
-        spare += stream._nodes[0].count - 1
-    return spare
+        entries.append((entry_id, PyList_GetSlice(commands[at], shared, len(first))))
+        at += 1
+    return entries
 
 
 cdef bint _begin_alike(list one, other, Py_ssize_t count) except -1:
@@ -800,7 +781,7 @@ cdef bint _begin_alike(list one, other, Py_ssize_t count) except -1:
     cdef Py_ssize_t at
     if type(other) is not list or len(<list>other) != len(one):
         return False
-    for at in range(count):
+    for at in range(min(count, len(one))):
         if (<list>other)[at] != one[at]:
             return False
     return True
@@ -819,10 +800,10 @@ cdef Py_ssize_t _integer_bytes(long long number) noexcept:
     return 6 if -0x80000000LL <= number < 0x80000000LL else 10
 
 
-cdef Py_ssize_t _text_bytes(bytes arg) except -1:
+cdef Py_ssize_t _text_bytes(bytes element) except -1:
     """Return the size of a text in a listpack, or 0 if it is none of the usual ones."""
-    cdef Py_ssize_t at, size = PyBytes_Size(arg), number = _natural(arg)
-    cdef const char *text = PyBytes_AsString(arg)
+    cdef Py_ssize_t at, size = PyBytes_Size(element), number = _natural(element)
+    cdef const char *text = PyBytes_AsString(element)
     if number >= 0:
         return _integer_bytes(number)
     if not 0 < size < TEXT_BYTES_MAX or text[0] == c'-':
@@ -946,7 +927,7 @@ def registers_of(data):
 
 
 def murmur64a(data):
-    cdef unsigned long long hashed, arg, multiplier = 0xC6A4A7935BD1E995
+    cdef unsigned long long hashed, word, multiplier = 0xC6A4A7935BD1E995
     cdef Py_ssize_t at = 0, place, size
     cdef const unsigned char *text
     if type(data) is not bytes:
@@ -954,14 +935,14 @@ def murmur64a(data):
     text, size = <const unsigned char *>PyBytes_AsString(data), PyBytes_Size(data)
     hashed = 0xADC83B19 ^ <unsigned long long>size * multiplier
     while at < size:
-        arg = 0
+        word = 0
         for place in range(min(8, size - at)):
-            arg |= <unsigned long long>text[at + place] << 8 * place
+            word |= <unsigned long long>text[at + place] << 8 * place
         at += 8
         if at <= size:
-            arg *= multiplier
-            arg = (arg ^ arg >> 47) * multiplier
-        hashed = (hashed ^ arg) * multiplier
+            word *= multiplier
+            word = (word ^ word >> 47) * multiplier
+        hashed = (hashed ^ word) * multiplier
     hashed = (hashed ^ hashed >> 47) * multiplier
     return hashed ^ hashed >> 47
 
@@ -985,36 +966,36 @@ cdef Py_ssize_t _element_bytes(bytes element):
 
 def pack(elements):
     cdef Py_ssize_t at, size, count, number, total = LISTPACK_HEADER_BYTES + 1
-    cdef list args = list(elements), others = []
-    cdef bytes arg
+    cdef list every = list(elements), others = []
+    cdef bytes element
     cdef char *out
     entry = python["pack"].__globals__["entry"]
-    for arg in args:
-        size = _element_bytes(arg)
+    for element in every:
+        size = _element_bytes(element)
         if size < 0:
-            encoded = entry(arg)
+            encoded = entry(element)
             others.append(encoded)
             size = PyBytes_Size(encoded)
         total += size
     if total > INTEGER_MAX:
-        return python["pack"](args)
+        return python["pack"](every)
     packed = PyBytes_FromStringAndSize(NULL, total)
     out = PyBytes_AsString(packed)
-    count = min(len(args), COUNT_MAX)
+    count = min(len(every), COUNT_MAX)
     for at in range(4):
         out[at] = <char>(total >> 8 * at)
     out[4], out[5] = <char>count, <char>(count >> 8)
     out += LISTPACK_HEADER_BYTES
     rest = iter(others)
-    for arg in args:
-        size = _element_bytes(arg)
+    for element in every:
+        size = _element_bytes(element)
         if size < 0:
-            arg = next(rest)
-            size = PyBytes_Size(arg)
-            memcpy(out, PyBytes_AsString(arg), size)
-        elif (number := _natural(arg)) < 0:
+            element = next(rest)
+            size = PyBytes_Size(element)
+            memcpy(out, PyBytes_AsString(element), size)
+        elif (number := _natural(element)) < 0:
             out[0], out[size - 1] = <char>(0x80 | size - 2), <char>(size - 1)
-            memcpy(out + 1, PyBytes_AsString(arg), size - 2)
+            memcpy(out + 1, PyBytes_AsString(element), size - 2)
         else:
             out[0], out[1] = <char>number, 1
         out += size
@@ -1280,7 +1261,7 @@ def places_within(shape, list pairs not None):
 
 
 # As the tables of handlers know them.
-cdef object _get = globals()["get"], _set = globals()["set_"], _xadd = globals()["xadd"]
+cdef object _get = globals()["get"], _set = globals()["set_"]
 
 
 # ---- statistics (machine/meter.py)
@@ -1332,42 +1313,32 @@ def move_elements(dict fields not None, start, end, way):
     return True
 
 
-# ---- scripts (redis/handlers/scripting.py, redis/scripting/library.py)
+# ---- scripts (redis/scripting/library.py)
 
-cdef enum:
-    BYTES_PER_STEP = 64  # as in lua/values.py
-    LONG_BYTES = 16 * 1024  # as in redis/scripting/conversions.py
-
-
-def evalsha(db, list argv not None):
-    """Only for a script that this member has translated already."""
-    cdef Py_ssize_t count = _natural(argv[2]), end = count + 3
-    keyspace, sha = db.keyspace, argv[1]
-    host, store = keyspace.host, keyspace.scripts
-    script = (<dict>host.scripts).get(sha)
-    if script is None or count < 0 or end > len(argv) or (sha not in <dict>store.loaded and store.use(sha) is None):
-        return python["evalsha"](db, argv)
-    return host.runner.run(db, script, argv[3:end], argv[end:])
+cdef Py_ssize_t COMMAND_STEPS = 0, BYTES_PER_STEP = 0, LONG_BYTES = 0  # those of the Python function
 
 
 def execute(caller, list argv not None, steps, bint is_seen):
     """Only for a few short strings."""
-    cdef Py_ssize_t length = len(argv), size = 0, taken = 0, expected
+    global COMMAND_STEPS, BYTES_PER_STEP, LONG_BYTES
+    cdef Py_ssize_t length = len(argv), size = 0, expected
+    if not BYTES_PER_STEP:
+        names = python["execute"].__globals__
+        COMMAND_STEPS = len(names["_COMMAND_STEPS"])
+        BYTES_PER_STEP, LONG_BYTES = names["BYTES_PER_STEP"], names["LONG_BYTES"]
     for arg in argv:
         if type(arg) is not bytes:
-            return python["carry_out"](caller, argv, steps, is_seen)
+            return python["execute"](caller, argv, steps, is_seen)
         size += PyBytes_Size(arg)
     found = (<dict>caller.allowed).get(argv[0]) if length and size < BYTES_PER_STEP else None
     if found is None:
-        return python["carry_out"](caller, argv, steps, is_seen)
+        return python["execute"](caller, argv, steps, is_seen)
     handler, arity, _ = <tuple>found
     expected = arity
     if length != expected and (expected > 0 or length < -expected):
-        return python["carry_out"](caller, argv, steps, is_seen)
-    for _ in steps:
-        taken += 1
-        if taken == 3:
-            break
+        return python["execute"](caller, argv, steps, is_seen)
+    for _ in range(COMMAND_STEPS):
+        next(steps, None)
     try:
         if handler is _get:
             reply = get(caller.database, argv)
@@ -1377,10 +1348,6 @@ def execute(caller, list argv not None, steps, bint is_seen):
             reply = handler(caller.database, argv)
     except Exception as error:
         reply = caller.reply_to_failed(argv, error)
-    if type(reply) is int:
-        return float(reply)
-    if reply is None and not caller.resp3:
-        return False
     if type(reply) is bytes and PyBytes_Size(reply) < LONG_BYTES:
         return reply
     return reply if reply is OK and not is_seen else caller.value_of(reply)

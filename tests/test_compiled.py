@@ -233,8 +233,7 @@ def a_machine(which: int) -> Callable[..., Any]:
     caller = machine.keyspace.host.runner.caller
     caller.execute = MethodType(compiled.NATIVE_VERSIONS["execute"][which], caller)
     tables = [
-        {name: (ours.get(handler, handler), arity) for name, (handler, arity) in table.items()}
-        | {b"BOOM": (boom, 1), b"EVALSHA": (compiled.NATIVE_VERSIONS["evalsha"][which], -3)}
+        {name: (ours.get(handler, handler), arity) for name, (handler, arity) in table.items()} | {b"BOOM": (boom, 1)}
         for table in (machine_module._READ_HANDLERS, machine_module._WRITE_HANDLERS)
     ]
 
@@ -306,7 +305,33 @@ def test_commands_on_streams(entries: list[tuple[list[list[bytes]], int, dict[in
         assert native(index, True, commands * times, databases) == python(index, True, commands * times, databases)
 
 
+@given(
+    st.lists(st.sampled_from(STREAM_COMMANDS), min_size=1, max_size=6), st.integers(0, 4), st.integers(0, 2**128 - 9)
+)
+def test_entries_of_streams(commands: list[list[bytes]], shared: int, first: int) -> None:
+    check("entries_alike", commands[:1] * 2 + commands, 1, shared, range(first, first + 4))
+    check("id_texts", [(first, []), (0, []), (2**128 - 1, [])])
+
+
 # Data types
+
+SIGNS, BITS = st.sampled_from([1, -1]), st.sampled_from([31, 32, 63, 64])
+INTEGERS = st.one_of(
+    NUMBERS,
+    st.binary(max_size=3),
+    st.sampled_from([b"-", b"-0", b"-01", b"1_0"]),
+    st.builds(lambda sign, bits, more: b"%d" % (sign * 2**bits + more), SIGNS, BITS, st.integers(-1, 1)),
+)
+
+
+@given(st.lists(INTEGERS, max_size=3))
+def test_integers_and_lengths(strings: list[bytes]) -> None:
+    check("are_integers", strings)
+    check("longest", strings)
+    for string in strings:
+        check("integer", string)
+        check("integer", string, Error("ERR no"))
+
 
 BLOCKS = st.one_of(st.binary(max_size=40), st.sampled_from([bytes(1024), b"\xff" * 1024, b"\x5a" * 1023]))
 

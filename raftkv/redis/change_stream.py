@@ -51,7 +51,7 @@ _WILDCARD: Final = re.compile(rb"[*?\[\\]")
 
 
 class Choice(NamedTuple):
-    """What the text of the setting says. name: of the stream. units: the work to compare a short key."""
+    """What the text of the setting says. name: of the stream. units: the cost to compare a short key."""
 
     name: bytes
     patterns: list[bytes]
@@ -130,7 +130,7 @@ def use_setting(keyspace: Keyspace, setting: StreamSetting) -> None:
 
 
 def count(keyspace: Keyspace, units: int) -> None:
-    """Count work for the stream. It can end a script, and deferred later commands. It must not count for a transaction,
+    """Count work for the stream. It can end a script, and defer later commands. It must not count for a transaction,
     whose last commands would then be refused after the first ones were executed."""
     (keyspace.budget if keyspace.is_scripting else keyspace.entry_budget).add(units)
 
@@ -176,7 +176,7 @@ def _add(keyspace: Keyspace, name: bytes, entries: list[list[bytes]]) -> None:
         keyspace.stream_setting = replace(setting, lost=setting.lost + len(entries))
         return
     for entry_id, fields in enumerate(entries, max(entry.date_ms << SEQUENCE_BITS, stream.last_id + 1)):
-        stream.add(entry_id, fields, keyspace.thresholds)
+        stream.add_all([(entry_id, fields)], keyspace.thresholds)
     if 0 < setting.length_max < stream.length:
         stream.trim(setting.length_max, None, by_nodes=False, limit=0)
     db.put(name, stream)

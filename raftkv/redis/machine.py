@@ -36,9 +36,8 @@ from raftkv.redis.engine.lazy_free import free_some
 from raftkv.redis.engine.limits import BATCH_COST_MAX, Budget
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay
-from raftkv.redis.engine.packed import unpacked
 from raftkv.redis.engine.thresholds import changed
-from raftkv.redis.engine.values import Packed, Stored, type_name
+from raftkv.redis.engine.values import Stored, type_name
 from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE, NEWEST, SECOND_RELEASE
 from raftkv.redis.eviction import KeyEvictor, evict
 from raftkv.redis.handlers import costs
@@ -156,16 +155,16 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if found is None or not fits(found[0].arity, len(argv)):
             return 0
         db = self.keyspace.databases[database]
-        steps = found[1](db, argv).units
+        units = found[1](db, argv).units
         name = found[0].name
         if name == "keys" and db.lists_keys_at_once:
-            steps += len(db.values) // _LISTED_PER_UNIT
+            units += len(db.values) // _LISTED_PER_UNIT
         elif name in ("xrange", "xrevrange"):
-            steps += costs.listing_cost(db, argv)
+            units += costs.listing_cost(db, argv)
         elif name == "restore":
-            steps = costs.restoring_cost(argv[3])
+            units = costs.restoring_cost(argv[3])
         # Members send this number to each other as 64 bits. A larger one would only mean "too much", too.
-        return max(0, min(steps, BATCH_COST_MAX)) if steps else 0
+        return max(0, min(units, BATCH_COST_MAX)) if units else 0
 
     def free_memory(self) -> bool:
         with self._meter.contained("use of keys"):
@@ -318,7 +317,7 @@ class KeyChanges(Changes):
 def _run(
     handlers: _Handlers, keyspace: Keyspace, commands: list[list[bytes]], selected: Mapping[int, int]
 ) -> list[Reply]:
-    """Execute commands, and return one reply for each that is not defer. `selected`: position of a command -> its
+    """Execute commands, and return one reply for each that is not deferred. `selected`: position of a command -> its
     database, if that is not 0."""
     databases, budget = keyspace.databases, keyspace.budget
     database = databases[0]
@@ -452,7 +451,7 @@ def _spend_ahead(all_databases: Sequence[Database], commands: list[list[bytes]],
 
 
 _LISTED_PER_UNIT: Final = 10
-"""How many keys KEYS lists in one step if it cannot make its reply a slice at a time."""
+"""How many keys KEYS lists in one cost unit if it cannot make its reply a slice at a time."""
 
 _LONG: Final = {name: (spec, spec.cost) for name, spec in COMMANDS.items() if spec.cost is not None}
 _EXACT: Final = {name: found for name, found in _LONG.items() if found[0].cost_use != "upper limit"}
@@ -521,7 +520,7 @@ def _value_parts(value: Stored) -> Iterator[bytes]:
     if isinstance(value, String):
         yield value[:]
     else:
-        yield from (unpacked(value) if isinstance(value, Packed) else value).digest_parts()
+        yield from value.digest_parts()
 
 
 def _sizes(database: Database) -> str:

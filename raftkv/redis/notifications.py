@@ -208,13 +208,13 @@ def _mset(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
 
 
 def _increx(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
-    [change], args = changes, {arg.upper() for arg in argv[2:]}
+    [change], options = changes, {arg.upper() for arg in argv[2:]}
     if not change.exists:  # its time was over already
         yield "g", "del", change
         return
-    yield from _changes("$", "incrbyfloat" if b"BYFLOAT" in args else "incrby")(argv, changes)
+    yield from _changes("$", "incrbyfloat" if b"BYFLOAT" in options else "incrby")(argv, changes)
     if change.times > 1:  # the second change is that of the deadline
-        yield "g", "persist" if b"PERSIST" in args else "expire", change
+        yield "g", "persist" if b"PERSIST" in options else "expire", change
 
 
 def _getex(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:

@@ -17,8 +17,7 @@ from raftkv.redis.lookups import counting
 from raftkv.redis.notifications import notifying
 
 _MEASURED_COST_MIN: Final = 250
-"""A command with fewer cost units takes less than a quarter of a millisecond, and is measured together with the
-others."""
+"""A command that costs less takes under a quarter of a millisecond, and is measured together with the others."""
 
 
 class Use(NamedTuple):

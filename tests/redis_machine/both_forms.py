@@ -44,6 +44,8 @@ type K; exists K K; mget K K; get K; set K V; del K; rename K K; copy K K replac
 scan 0 type hash; swapdb 0 1; hpexpire H 50 fields 1 N; hpersist H fields 1 N; hsetex H px 50 fields 1 N V
 hgetdel H fields 1 N; hgetex H px 50 fields 1 N; zrank Z N withscore; lmovem L L left right count C bulk
 sunioncard 2 S S; sdiffcard 2 S S; zinter 3 Z S Z; zdiff 3 Z Z S; set K V nx; msetnx K V K V; strlen K; xlen K
+zrangebylex Z - +; zlexcount Z [1 +; zcount Z F F; zmscore Z * N; smismember S * N; lpos L V; lpushx L V; sdiff S S
+georadius Z 0 0 20000 km; geopos Z N; zadd Z xx ch F N; zadd Z gt incr F N; srandmember S; zrandmember Z; sort Z
 """
 WAITING = "blpop L L 0; blmove L L left right 0; bzpopmin Z 0; blmovem L L left right 0 exactly 2 obo"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.replies import OK, Error, SetReply
-from raftkv.redis.engine.values import Collection
+from raftkv.redis.engine.values import Collection, Packed
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import fields
 from tests.redis_machine.casework import (
@@ -173,8 +173,8 @@ def test_a_restored_value_equals_the_dumped_one(client: MachineClient, fill: lis
     assert client.call(b"DUMP", b"b") == dumped
     values = client.machine.keyspace.databases[0].values
     a, b = values[b"a"], values[b"b"]
-    assert isinstance(a, Collection)
-    assert isinstance(b, Collection)
+    assert isinstance(a, Collection | Packed)
+    assert isinstance(b, Collection | Packed)
     assert list(a.pieces()) == list(b.pieces()) or expected == "skiplist"  # Redis writes a skiplist from its end
 
 

@@ -202,7 +202,7 @@ def test_spop_draws_by_the_order_of_the_members_whatever_the_history() -> None:
         if seed % 7 == 0:  # changes are kept aside for a while
             readers = [] if readers else [(used.frozen_copy(), used.listed())]
         for name in chance.sample(names, 400):
-            used.add(name, Thresholds())
+            used.add_all([name], Thresholds())
         for name in chance.sample(names, 20):
             used.discard(name)
         listed, count = used.listed(), chance.choice([2, 50, len(used) // 2])

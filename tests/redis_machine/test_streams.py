@@ -379,7 +379,7 @@ def test_xclaim_of_ids_with_the_same_hash_is_no_more_work(
     client.call(*b"XGROUP CREATE s g 0 MKSTREAM".split())
     stream: Any = client.machine.keyspace.databases[0].peek(b"s")
     for each in ids:  # one node has all of them, as RESTORE may bring it
-        stream.add(Counted(each), [b"f", b"v"], Thresholds(stream_node_max_bytes=0, stream_node_max_entries=0))
+        stream.add_all([(Counted(each), [b"f", b"v"])], Thresholds(stream_node_max_bytes=0, stream_node_max_entries=0))
     monkeypatch.setattr(stream_groups_type, "_PART_MAX", 4)
     monkeypatch.setattr(stream_groups, "parse_id", lambda text: Counted(parse_id(text)))
     monkeypatch.setattr(Counted, "times", 0)

@@ -12,16 +12,15 @@ million keys with the same deadline would stop the member. If some are left, `ov
 look-up compare times. Which keys are removed depends on deadlines and keys alone. It never depends on the state of the
 heap, which differs on a member that was restored from a snapshot.
 
-Fields of hashes end by the same rules. `hashes` finds the next ones (field_expiry.py), an entry removes
+Fields of hashes expire by the same rules. `hashes` finds the next ones (field_expiry.py), an entry removes
 SWEEP_FIELDS_MAX at most, and `overdue` is true if some are left. A key is gone, too, when all its fields have expired.
 
 Rules for command handlers:
 
 - A command that only reads uses `peek`. A command that writes uses `fetch`, which also removes an overdue key.
-- Only a collection from `fetch` may be changed in place. After the change, call `touch` or `touch_or_remove`. Keep the
-  collection in a variable until then: one that nobody refers to may be packed (packed.py).
-- `peek_stored` and `fetch_stored` do not unpack. They are quicker if only existence, type or length matter.
-- A hash from `fetch` may have expired fields. Call `remove_ended` with the fields that the command names.
+- Only a collection from `fetch` may be changed in place. After the change, call `touch` or a variant.
+- `peek` and `fetch` unpack a small collection (packed.py). `peek_stored` and `fetch_stored` do not, and are quicker.
+- A hash from `fetch` may have expired fields. Call `remove_expired` with the fields that the command names.
 
 Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py), watched keys
 (watches.py), awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
@@ -51,7 +50,7 @@ from raftkv.redis.engine.lazy_free import free_later, free_some
 from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, unlimited
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay
-from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, FirstReads, pack_oldest, packed, unpacked
+from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, packed, unpacked
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.thresholds import Thresholds
@@ -68,7 +67,7 @@ SWEEP_KEYS_MAX: Final = 1000
 """One entry removes at most this many overdue keys: about a millisecond of work."""
 
 SWEEP_FIELDS_MAX: Final = 1000
-"""The same for expired fields of hashes. A hash whose fields have all ended goes as a whole."""
+"""The same for expired fields of hashes. A hash whose fields have all expired goes as a whole."""
 
 MERGE_KEYS_MAX: Final = 1000
 """One entry merges at most this many changes from overlays into their dicts: less than a millisecond of work."""
@@ -86,6 +85,7 @@ class Keyspace:
     is_scripting: whether a script is running that all members run.
     has_field_deadlines: whether a field has ever had a deadline. Until then, entries do not look for expired fields.
     is_merging: whether a database has an overlay that may be merged into its dict.
+    is_packing: whether a database has too many unpacked collections.
     ready: (number of the database, key) for each awaited key that has got another value (`Database.awaited`), in order.
     tracked: keys whose changes are reported (`Changes.report_changes`), or None. Set it with `track`. It is not a
         part of the state.
@@ -118,6 +118,7 @@ class Keyspace:
         "has_field_deadlines",
         "host",
         "is_merging",
+        "is_packing",
         "is_scripting",
         "log_time_ms",
         "meter",
@@ -141,6 +142,7 @@ class Keyspace:
         self.date_ahead_ms = 0
         self.has_field_deadlines = False
         self.is_merging = False
+        self.is_packing = False
         self.ready: OrderedDict[tuple[int, bytes], None] = OrderedDict()
         self.tracked: Container[bytes] | None = None
         self.notifier: Notifier | None = None
@@ -175,7 +177,7 @@ class Keyspace:
 
     @property
     def has_new_options(self) -> bool:
-        """Whether the present entry knows the options that came after Redis 7.0. If not, they are wrong arguments."""
+        """Whether the present entry knows the options that came after Redis 7.0. If not, they are syntax errors."""
         return not self.is_before(NEW_OPTIONS_SINCE)
 
     def is_before(self, version: int) -> bool:
@@ -198,6 +200,8 @@ class Keyspace:
             free_some()
         if self.is_merging:
             self.merge()
+        if self.is_packing:
+            self.pack_oldest()
         if self._frozen:
             self._merge_frozen()
         if self.watches.count and self.watches.end(now_ms):
@@ -244,6 +248,16 @@ class Keyspace:
         for database in self.databases:
             budget = database.merge(budget)
         self.is_merging = any(isinstance(database.values, Overlay) for database in self.databases)
+
+    def pack_oldest(self) -> None:
+        """Pack the collections that have been unpacked for the longest time. Call this only between two commands: a
+        handler may be about to change a collection, and this change would be lost."""
+        self.is_packing = False
+        for database in self.databases:
+            while len(database.unpacked_keys) > UNPACKED_KEYS_MAX:
+                key, _ = database.unpacked_keys.popitem(last=False)
+                if (small := packed(database.values.get(key))) is not None:
+                    database.values[key] = small
 
     def frozen_copy(self, collection: C) -> C:
         """Return a copy for reading only. It stays the same while commands change `collection`.
@@ -330,7 +344,6 @@ class Database(Deadlines):
     one exception is the fast path of SET, which has its own copy of `replace`."""
 
     __slots__ = (
-        "_first_reads",
         "awaited",
         "has_observers",
         "hashes",
@@ -348,7 +361,6 @@ class Database(Deadlines):
         self.keyspace = keyspace
         self.number = number
         self.watched = keyspace.watches.tables[number]
-        self._first_reads = FirstReads()
         self.awaited: dict[bytes, bool] = {}
         """Keys that clients wait for. It has keys only while an entry is executed that may serve these clients
         (serving.py)."""
@@ -415,7 +427,7 @@ class Database(Deadlines):
     def peek(self, key: bytes) -> Value | None:
         """Return the value, or None. This does not change the state."""
         value = self._peek_at_overdue(key) if self.overdue else self.values.get(key)
-        return self._unpack_to_read(key, value) if type(value) is Packed else value
+        return unpacked(value) if isinstance(value, Packed) else value
 
     def peek_stored(self, key: bytes) -> Stored | None:
         """Like `peek`, but a packed value stays packed."""
@@ -427,14 +439,14 @@ class Database(Deadlines):
         if self.is_due(key):
             return None
         value, now_ms = self.values.get(key), self.keyspace.log_time_ms
-        if type(value) is ExpiringHash and (ended := value.count_ended(now_ms)):
-            return LivingHash(value, now_ms, ended, self.keyspace.spend_on_read)
+        if type(value) is ExpiringHash and (expired := value.count_expired(now_ms)):
+            return LivingHash(value, now_ms, expired, self.keyspace.spend_on_read)
         return value
 
     def fetch(self, key: bytes) -> Value | None:
         """Return the value, or None. For commands that write: an overdue key is removed."""
         value = self.fetch_stored(key) if self.has_observers else self.values.get(key)
-        return self._unpack(key, value) if type(value) is Packed else value
+        return self._unpack(key, value) if isinstance(value, Packed) else value
 
     def fetch_stored(self, key: bytes) -> Stored | None:
         """Like `fetch`, but a packed value stays packed."""
@@ -446,41 +458,46 @@ class Database(Deadlines):
         return self.values.get(key)
 
     def peek_as(self, key: bytes, kind: type[C]) -> C | None:
-        """Like `peek`, but raise Refused if the key holds another type."""
-        if not self.overdue and type(usual := self.values.get(key)) is kind:
-            return usual
-        value = self.peek_stored(key)
-        if type(value) is Packed and value.type_name == kind.type_name:
-            value = self._unpack_to_read(key, value)
+        """Like `peek_stored`, but raise Refused if the key holds another type. A packed value counts as a `kind`."""
+        value: Any = self._peek_at_overdue(key) if self.overdue else self.values.get(key)
+        if type(value) is kind or value is None or type(value) is kind.packed_form:
+            return value  # type: ignore[no-any-return]
         return _as(value, kind)
 
     def fetch_as(self, key: bytes, kind: type[C]) -> C | None:
         """Like `fetch`, but raise Refused if the key holds another type."""
-        if not self.has_observers and type(usual := self.values.get(key)) is kind:
-            return usual
-        value = self.fetch_stored(key)
-        if type(value) is Packed and value.type_name == kind.type_name:
-            value = self._unpack(key, value)
+        value: Any = self.fetch_stored(key) if self.has_observers else self.values.get(key)
+        if type(value) is kind or value is None:
+            return value
+        return _as(self._unpack(key, value) if type(value) is kind.packed_form else value, kind)
+
+    def fetch_to_remove(self, key: bytes, kind: type[C]) -> C | None:
+        """Like `fetch_as`, but a packed value stays packed. The command must not fetch the key again."""
+        value: Any = self.fetch_stored(key) if self.has_observers else self.values.get(key)
+        if type(value) is kind or value is None or type(value) is kind.packed_form:
+            return value  # type: ignore[no-any-return]
         return _as(value, kind)
+
+    def fetch_to_add(self, key: bytes, kind: type[C], added: list[bytes]) -> C:
+        """Like `fetch_to_remove`, but the result has room for the elements that may be `added`. For a sorted set, these
+        are only the names. A missing key gives an empty collection, which is not stored yet."""
+        value: Any = self.fetch_stored(key) if self.has_observers else self.values.get(key)
+        if value is None:
+            value = kind.packed_form and kind.packed_form()
+            return value if value is not None and value.has_room(added) else kind()
+        if type(value) is kind or (type(value) is kind.packed_form and value.has_room(added)):
+            return value  # type: ignore[no-any-return]
+        return _as(self._unpack(key, value) if type(value) is kind.packed_form else value, kind)
 
     def _unpack(self, key: bytes, value: Packed) -> Collection:
         collection = self.values[key] = unpacked(value)
         self._pack_later(key)
         return collection
 
-    def _unpack_to_read(self, key: bytes, value: Packed) -> Collection:
-        keyspace = self.keyspace
-        if keyspace.entry is None and self._first_reads.admits(key, keyspace.clock_ms):
-            return unpacked(value)
-        return self._unpack(key, value)
-
     def _pack_later(self, key: bytes) -> None:
-        keys = self.unpacked_keys
-        keys[key] = None
-        if len(keys) > UNPACKED_KEYS_MAX:
-            pack_oldest(self.values, keys)
-            if len(keys) > UNPACKED_KEYS_MAX:  # a command has used more collections than this at once
-                pack_oldest(self.values, keys)
+        self.unpacked_keys[key] = None
+        if len(self.unpacked_keys) > UNPACKED_KEYS_MAX:
+            self.keyspace.is_packing = True
 
     def size_bytes(self, key: bytes, samples: int) -> int:
         """Estimate the memory that a key and its value take. 0: the key does not exist. `samples`: how many members of
@@ -548,6 +565,13 @@ class Database(Deadlines):
         else:
             self.remove(key)
 
+    def put_or_touch(self, key: bytes, collection: Collection) -> None:
+        """Call this after a collection from `fetch_to_add` was changed. It stores a new one, or notes the change."""
+        if key not in self.values:
+            self.put(key, collection)
+        elif self.has_observers:
+            self.touch(key)
+
     def put(self, key: bytes, value: Stored) -> None:
         """Store a value and keep the key's deadline. Call `fetch` before, or set a deadline after."""
         if self.has_observers:
@@ -600,7 +624,7 @@ class Database(Deadlines):
             self.keyspace.meter.expired_keys += 1
             self.tell_removed("x", b"expired", key)
         else:
-            self._tell_ended(key, len(value))
+            self._tell_expired(key, len(value))
             self.tell_removed("g", b"del", key)
 
     def is_due(self, key: bytes) -> bool:
@@ -608,7 +632,7 @@ class Database(Deadlines):
         if self._has_expired(key):
             return True
         value = self.values.get(key)
-        return type(value) is ExpiringHash and value.has_ended(self.keyspace.log_time_ms)
+        return type(value) is ExpiringHash and value.all_expired(self.keyspace.log_time_ms)
 
     def _has_expired(self, key: bytes) -> bool:
         deadline_ms = self.expires.get(key)
@@ -744,7 +768,7 @@ class Database(Deadlines):
             return
         if type(value) is bytes:
             old_contents.held_bytes += block_bytes(value)
-        elif type(value) is Packed:
+        elif isinstance(value, Packed):
             value = value.copy()
         elif isinstance(value, Collection):
             value = self.keyspace.frozen_copy(value)
@@ -833,14 +857,14 @@ class Database(Deadlines):
             if first_ms <= self.keyspace.log_time_ms:
                 self.overdue = self.has_observers = True
 
-    def remove_ended(self, key: bytes, value: Hash, fields: Iterable[bytes]) -> None:
-        """Remove those of these fields that have ended. `value` is from `fetch`, so a field is left."""
+    def remove_expired(self, key: bytes, value: Hash, fields: Iterable[bytes]) -> None:
+        """Remove those of these fields that have expired. `value` is from `fetch`, so a field is left."""
         if self.overdue:
             now_ms = self.keyspace.log_time_ms
-            ended = sum(value.discard(each) for each in fields if value.deadlines.get(each, now_ms + 1) <= now_ms)
-            if ended:
+            expired = sum(value.discard(each) for each in fields if value.deadlines.get(each, now_ms + 1) <= now_ms)
+            if expired:
                 self.touch(key)
-                self._tell_ended(key, ended)
+                self._tell_expired(key, expired)
 
     def sweep_fields(self, budget: int) -> int:
         """Like `sweep`, for expired fields. The hash with the earliest deadline comes first."""
@@ -855,21 +879,21 @@ class Database(Deadlines):
                 self._remove_overdue(key)
             else:
                 self._preserve(key)
-                ended = value.remove_ended(now_ms, budget)
-                budget -= ended
+                expired = value.remove_expired(now_ms, budget)
+                budget -= expired
                 self.touch(key)
-                self._tell_ended(key, ended)
+                self._tell_expired(key, expired)
         if self.overdue:
             self.sweep(0)  # it stays true if keys are overdue
         return budget
 
-    def _tell_ended(self, key: bytes, fields: int) -> None:
+    def _tell_expired(self, key: bytes, fields: int) -> None:
         self.keyspace.meter.expired_fields += fields
         self.tell_removed("h", b"hexpired", key)
 
 
-def _as(value: Stored | None, kind: type[C]) -> C | None:
-    if value is None or type(value) is kind or isinstance(value, kind):
+def _as(value: Stored, kind: type[C]) -> C:
+    if type(value) is kind or isinstance(value, kind):
         return value
     raise Refused(WRONG_TYPE)
 

@@ -34,7 +34,7 @@ REPEATED_COST_MAX: Final = 2_000_000
 TRANSACTION_COST_MAX: Final = 2_000_000
 """The most cost units of one transaction."""
 SCRIPT_COST_MAX: Final = 1_000_000
-"""The most cost units of all commands of one script. The script itself has another limit (`ScriptStore.units_max`)."""
+"""The most cost units of all commands of one script. The script itself has another limit (`ScriptStore.steps_max`)."""
 BATCH_COST_MAX: Final = 16_000_000
 """The most cost units of one read round, and of one log entry that cannot defer commands."""
 ENTRY_COST_MAX: Final = 250_000
@@ -48,8 +48,7 @@ REFERRED_PER_UNIT: Final = 1000
 for this many members."""
 
 CHANGES_PER_UNIT: Final = 3
-"""Such a reply copies all changes that a hash or a set has kept aside for earlier replies: this many in one cost
-unit."""
+"""Such a reply copies all changes that a hash or a set has kept aside for earlier replies: this many per cost unit."""
 
 FIELDS_COPIED_PER_UNIT: Final = 8
 """The reply to HGETALL is a copy of the hash. This takes one cost unit for this many fields, most of it for memory."""
@@ -104,10 +103,9 @@ class Budget(msgspec.Struct, gc=False):
         self.units += max(0, units)  # a negative count must not give work back
 
     def add(self, units: int, repeated: int = 0) -> None:
-        """Count more cost units of a command that has begun. If these are too many, later commands are refused, and not
-        this
-        one: a single command may take as many cost units as its data needs. Raises Refused only for too many `repeated`
-        cost units, as `spend` does."""
+        """Count more work of a command that has begun. If it is too much, later commands are refused, but not this
+        one: a single command may do as much work as its data needs. Raises Refused only for too many `repeated` units,
+        as `spend` does."""
         if repeated > REPEATED_COST_MAX and self.refuses_repeated:
             raise Refused(REPEATED_TOO_OFTEN)
         self.units += units

@@ -1,24 +1,26 @@
 """Small hashes, sets, sorted sets and lists are stored packed: in one compiled object with one block of memory.
 
-A `Packed` has the pieces that a snapshot would have of its collection. So a collection that is unpacked is like one
-that is restored. The form is no part of the state: members pack at different times, and without the compiled module
-they never do.
+A packed collection has the methods of its type. Those that store and find elements come from a compiled container
+(`compiled_packed.pyx`). All others are the very functions of the type, so each rule stands once, in `redis/types/`.
 
-Handlers do not see this form. `Database.peek` and `fetch` unpack a value in its place. The collections that were
-unpacked or created last stay so, and each further one packs the oldest. So a key that is used all the time is rarely
-unpacked. The first read of a key gets a copy instead (`FirstReads`). The most frequent commands have native versions
-that work on the packed form directly (`compiled_packed.pyx`).
+Each read works on this form. So do the writes that use `Database.fetch_to_add` or `fetch_to_remove`: they may call
+`set_all`, `add_all`, `set_score` and `discard`, and extend or pop. For other writes, `Database.fetch` unpacks the value
+in its place. The collections that were unpacked or created last stay so. Older ones are packed between two commands.
+
+The form is no part of the state: members pack at different times, and without the compiled module they never do. A
+packed collection has the pieces that a snapshot would have, so one that is unpacked is like one that is restored.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
-from collections.abc import Mapping, MutableMapping
-from sys import getrefcount
+from functools import lru_cache
+from types import MemberDescriptorType
 from typing import Any, Final
 
 from raftkv import compiled
-from raftkv.redis.engine.values import Collection, Packed, Stored
+from raftkv.redis.engine.key_index import KeyIndex
+from raftkv.redis.engine.values import Collection, Packed
+from raftkv.redis.types.chunked_list import ChunkedList
 from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.list import List
 from raftkv.redis.types.set import Set
@@ -33,75 +35,77 @@ _TYPES: Final[dict[str, Any]] = {kind.type_name: kind for kind in (Hash, List, S
 
 PACKED_TYPES: Final = frozenset(_TYPES.values() if _module else ())
 
+_IS_COMPACT: Final = {
+    (kind.type_name, kind(is_compact=is_compact).encoding.encode()): is_compact
+    for kind in (Hash, Set, SortedSet)
+    for is_compact in (False, True)
+}
+"""(name of the type, first piece) -> is_compact."""
+
+_index_of: Final = lru_cache(16)(KeyIndex)
+
+
+class _PackedMembers:
+    """The methods in which a packed `DictCollection` differs."""
+
+    def pieces(self: Any) -> list[bytes]:
+        return [self.encoding.encode(), *self.dump()]
+
+    def _hash_order(self: Any) -> KeyIndex:
+        return _index_of(tuple(self))
+
+
+class _PackedElements:
+    """The same for a `List` and its `ChunkedList`."""
+
+    def pieces(self: Any) -> Any:
+        return self.dump()
+
+    def places_of(self: Any, element: bytes, most: int, *, from_right: bool = False) -> Any:
+        return ChunkedList(self.dump()).places_of(element, most, from_right=from_right)
+
+
+def _form(container: type, own: type, kind: type) -> type:
+    """Return a subclass of `container` that inherits from `own` and `kind`, too, but not their slots."""
+    form: type = _module.subclass(container)
+    for base in (own, *kind.__mro__):
+        for name, attribute in vars(base).items():
+            if not (hasattr(form, name) or name.startswith("__") or isinstance(attribute, MemberDescriptorType)):
+                setattr(form, name, attribute)
+    return form
+
+
+if _module:
+    Hash.packed_form = _form(_module.Fields, _PackedMembers, Hash)
+    Set.packed_form = _form(_module.Names, _PackedMembers, Set)
+    SortedSet.packed_form = _form(_module.Scores, _PackedMembers, SortedSet)
+    List.packed_form = _form(_module.Elements, _PackedElements, List)
+
 
 def packed_from(type_name: str, pieces: list[bytes]) -> Packed | None:
     """Return the packed form of the value with these pieces. None: it is too large, or has no such form."""
-    return _module.from_pieces(type_name, pieces) if _module else None
+    kind = _TYPES.get(type_name)
+    if kind is None or not _module or not 0 < len(pieces) <= 1 + _module.MEMBERS_MAX:
+        return None
+    small = kind.packed_form()
+    if kind is not List:
+        if (is_compact := _IS_COMPACT.get((type_name, pieces[0]))) is None:
+            return None
+        small.is_compact, pieces = is_compact, pieces[1:]
+    return small if small.load(pieces) else None
 
 
 def packed(value: Any) -> Packed | None:
     """Like `packed_from`, for any value."""
     if type(value) not in PACKED_TYPES or len(value) > _module.MEMBERS_MAX:
         return None
-    if type(value) is List:
-        return packed_from(value.type_name, list(value.elements))
-    small: Packed | None = _module.from_members(value.type_name, value.members, value.is_compact)
-    return small
+    return packed_from(value.type_name, list(value.pieces()))
 
 
-def unpacked(value: Packed) -> Collection:
-    """Like `Collection.from_pieces`, but quicker."""
+def unpacked(value: Any) -> Collection:
+    """Return an unpacked copy of a packed collection."""
     kind = _TYPES[value.type_name]
     if kind is List:
         return List.from_pieces(value.pieces())
-    collection: Collection = kind(value.members(), is_compact=bool(value.is_compact))
+    collection: Collection = kind(value.as_dict(), is_compact=value.is_compact)
     return collection
-
-
-def pack_oldest(values: MutableMapping[bytes, Stored], keys: OrderedDict[bytes, None]) -> None:
-    """Take the first of the `keys` out, and pack its value if possible.
-
-    A collection that somebody else refers to goes to the end instead. A handler may be about to change it, and this
-    change would be lost.
-    """
-    key, _ = keys.popitem(last=False)
-    if type(values.get(key)) not in PACKED_TYPES:
-        return
-    if _references(values, key) > _ALONE:
-        keys[key] = None
-    elif (small := packed(values[key])) is not None:
-        values[key] = small
-
-
-class FirstReads:
-    """Remembers which keys were read lately. The first read of a key gets an unpacked copy, and the value stays packed.
-    Most keys are not read again soon, and packing a value takes twice as long as unpacking it."""
-
-    __slots__ = ("_emptied_ms", "_keys")
-
-    def __init__(self) -> None:
-        self._keys: set[bytes] = set()
-        self._emptied_ms = 0
-
-    def admits(self, key: bytes, now_ms: int) -> bool:
-        """Return whether this read gets a copy. The keys are forgotten at most once for each `now_ms`. That limits the
-        copies of one command, even if it names the same keys again and again."""
-        keys = self._keys
-        if len(keys) >= UNPACKED_KEYS_MAX:
-            if now_ms == self._emptied_ms:
-                return False
-            keys.clear()
-            self._emptied_ms = now_ms
-        if key in keys:
-            return False
-        keys.add(key)
-        return True
-
-
-def _references(values: Mapping[bytes, object], key: bytes) -> int:
-    return getrefcount(values[key])
-
-
-_ALONE: Final = _references({b"": []}, b"")
-"""The reference count of a value that only its database has. It is measured, because it differs between versions of
-Python."""

@@ -2,7 +2,7 @@
 
 A string is a plain bytes object without a wrapper. So a small key needs only its slot in the dict and two bytes
 objects. A long string becomes a `Rope` at its first edit (rope.py). Every other type is a class that derives from
-`Collection`. Small collections may be stored in another form, which handlers do not see (packed.py).
+`Collection`. Small collections may be stored in a packed form, which has the same methods (packed.py).
 
 A handler gets a collection from `Database.peek_as` or `fetch_as`. It may change only a collection from `fetch_as`.
 After the change it calls `Database.touch`, or `Database.touch_or_remove` if members may have gone.
@@ -11,7 +11,7 @@ After the change it calls `Database.touch`, or `Database.touch_or_remove` if mem
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, final
 
 from raftkv import compiled
@@ -26,6 +26,9 @@ class Collection(ABC):
 
     type_name: ClassVar[str]
     """The reply of TYPE."""
+
+    packed_form: ClassVar[Any] = None
+    """The class of the packed form, if there is one (packed.py)."""
 
     ends_waiting: ClassVar[bool] = False
     """Whether clients that wait for something from this value get an error when it is removed."""
@@ -96,18 +99,17 @@ if TYPE_CHECKING:
 
     @final
     class Packed:
-        """A small collection in one block of memory (packed.py). All but `field` are as in the collection."""
+        """A small collection in one block of memory (packed.py). It has the methods of its type."""
 
         type_name: str
-        is_compact: int
+        encoding: str
+        members: Mapping[bytes, Any]
 
         def __len__(self) -> int: ...
         def pieces(self) -> list[bytes]: ...
-        def members(self) -> dict[bytes, Any]: ...
+        def digest_parts(self) -> Iterable[bytes]: ...
         def copy(self) -> Self: ...
         def size_bytes(self, samples: int) -> int: ...
-        def field(self, name: bytes) -> bytes | None:
-            """Return the value of a field. None: there is no such field, or this is no hash."""
 
 else:
     Packed = getattr(compiled.module("packed"), "Packed", type("Packed", (), {}))

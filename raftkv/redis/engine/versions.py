@@ -24,9 +24,8 @@ DATABASES_COUNT_SINCE: Final = 11
 COUNTED_STREAMS_SINCE: Final = 11
 """RESTORE counts the entries of a stream itself. Some versions of Redis have written wrong numbers."""
 
-MEASURED_COST_SINCE: Final = 11
-"""The cost units of a script follow the time that its operations take. Scripts have all of Lua
-(`Rules.is_complete`)."""
+MEASURED_STEPS_SINCE: Final = 11
+"""The steps of a script follow the time that its operations take. Scripts have all of Lua (`Rules.is_complete`)."""
 
 DRAWN_PLACES_SINCE: Final = 11
 """SPOP draws a place in the order in which the members were added, also in large sets."""

@@ -13,6 +13,7 @@ from raftkv.commands import refusals
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN, parse_integer
 from raftkv.commands.refusals import NOT_A_FLOAT, NOT_AN_INTEGER, NOT_POSITIVE, SYNTAX, Refused, invalid_expire_time
 from raftkv.commands.replies import Error
+from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.math.double import parse_double
 from raftkv.redis.math.long_double import LongDouble, parse_long_double
@@ -43,6 +44,7 @@ _EXCLUDED_BY: Final[dict[bytes, frozenset[bytes]]] = {
 """Option of SET or GETEX -> the options that cannot be used together with it."""
 
 
+@has_compiled
 def integer(text: bytes, refusal: Error = NOT_AN_INTEGER) -> int:
     """Return a 64-bit integer. Raises Refused(refusal) for anything else."""
     number = parse_integer(text)
@@ -100,8 +102,8 @@ def database_number(text: bytes, databases: int) -> int:
 def index_range(start: int, stop: int, length: int) -> tuple[int, int]:
     """Convert ``start stop`` of a command to (first, end). `stop` is part of the range, and `end` is not. Negative
     numbers count from the last element. An empty range is (0, 0)."""
-    first = max(0, start + length if start < 0 else start)
-    end = min(length, (stop + length if stop < 0 else stop) + 1)
+    first = start if start >= 0 else max(0, start + length)
+    end = stop + length + 1 if stop < 0 else stop + 1 if stop < length else length
     return (first, end) if first < end else (0, 0)
 
 
@@ -115,7 +117,7 @@ def option_pairs(args: list[bytes], *allowed: bytes) -> Iterator[tuple[bytes, by
 
 
 def asks_for_names(args: list[bytes]) -> bool:
-    """Whether the options of a scan have one of `NAMES_ONLY`. All options before it are pairs of arguments."""
+    """Whether the options of a scan have one of `NAMES_ONLY`. All options before it have one value."""
     return any(arg.upper() in NAMES_ONLY for arg in args[::2])
 
 

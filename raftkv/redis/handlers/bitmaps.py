@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
@@ -50,8 +49,8 @@ _ONLY_GET: Final = Error("ERR BITFIELD_RO only supports the GET subcommand")
 
 def _bit_offset(text: bytes, scale: int = 1) -> int:
     """Return the position of a bit. `scale`: the unit of the number, in bits. Raises Refused."""
-    number = parse_integer(text)
-    if number is None or not 0 <= number * scale < STRING_BYTES_MAX * 8:
+    number = integer(text, _BAD_OFFSET)
+    if not 0 <= number * scale < STRING_BYTES_MAX * 8:
         raise Refused(_BAD_OFFSET)
     return number * scale
 
@@ -60,7 +59,6 @@ def _bit_offset(text: bytes, scale: int = 1) -> int:
 
 
 @command("setbit", 4, "write denyoom", keys="RW access update", cost=costs.setbit, cost_use="spent by handler")
-@has_compiled
 def setbit(db: Database, argv: list[bytes]) -> Reply:
     offset = _bit_offset(argv[2])
     bit = argv[3] == b"1"

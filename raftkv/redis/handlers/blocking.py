@@ -3,8 +3,8 @@
 This file only says what a client wants: see `Wait`. The waiting itself is done elsewhere:
 
     frontend/parts/waiting/clients.py   the client's side: the time limit, CLIENT UNBLOCK, a closed connection
-    group/parts/waiting/queue.py     the leader knows who waits, and names clients in the entry that may serve them
-    redis/serving.py                 every member serves them while it executes that entry
+    group/parts/waiting/queue.py        the leader knows who waits, and names clients in the entry that may serve them
+    redis/serving.py                    every member serves them while it executes that entry
 
 The handlers of these commands never wait. They run inside MULTI and scripts, and when an element is there already.
 Without an element they reply null.
@@ -22,7 +22,7 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.values import Collection
+from raftkv.redis.engine.values import Collection, type_name
 from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.handlers import lists, zsets
 from raftkv.redis.handlers.arguments import remembering
@@ -78,7 +78,7 @@ class Wait(ABC):
 
     def is_ready(self, db: Database, name: bytes) -> bool:
         """Whether `take` can be called for this key."""
-        return type(db.peek(name)) is self.value_type
+        return type_name(db.peek_stored(name)) == self.value_type.type_name
 
     def may_be_answered(self, db: Database) -> bool:
         """Whether an ordinary write would have a reply other than `nothing`: an element, or the error for a key of
@@ -153,8 +153,7 @@ class _MoveBatch(Wait):
         return b"list of %d" % self._batch.least if self.needs_growth else super().kind
 
     def is_ready(self, db: Database, name: bytes) -> bool:
-        value = db.peek(name)
-        return type(value) is List and len(value) >= self._batch.least
+        return super().is_ready(db, name) and len(db.values[name]) >= self._batch.least
 
     def take(self, db: Database, name: bytes) -> Reply:
         return lists.move_batch(db, name, self._target, self._batch)
@@ -205,7 +204,7 @@ class _GroupEntries(Wait):
         return (b"stream " if claim_ms is None else b"claim %d " % claim_ms) + (self._options.group or b"")
 
     def is_ready(self, db: Database, name: bytes) -> bool:
-        stream = db.peek(name)
+        stream = db.peek_stored(name)
         group = stream.groups.get(self._options.group or b"") if isinstance(stream, Stream) else None
         if not isinstance(stream, Stream) or group is None or stream.has_news_for(group):
             return True

@@ -1,6 +1,6 @@
 """Commands that compare a string before they change it: DELEX, DELIFEQ, and the conditions of SET. Also DIGEST.
 
-A condition is an argument and a text. IFEQ and IFNE compare the string with the text. IFDEQ and IFDNE compare its
+A condition is an option and a text. IFEQ and IFNE compare the string with the text. IFDEQ and IFDNE compare its
 digest, so that a client need not send a long value again.
 """
 

@@ -137,7 +137,7 @@ def _number_at(args: list[bytes], position: int) -> int:
 
 
 def _count_option(argv: list[bytes], start: int, default: int) -> int:
-    """The number after the argument COUNT; the largest one if the option is repeated."""
+    """The number after the option COUNT; the largest one if the option is repeated."""
     found = [_number_at(argv, at + 1) for at in range(start, len(argv) - 1) if argv[at].upper() == b"COUNT"]
     return max(found, default=default)
 
@@ -150,8 +150,8 @@ def _counted_keys(argv: list[bytes], count_position: int) -> list[bytes]:
 # Small collections. A member may have to unpack them (engine/packed.py). All members count this work, whether they do
 # it or not.
 
-_ARGS_OF_MEMBER: Final = {"hash": 2, "zset": 2, "set": 1, "list": 1}
-_SMALL_ARGS_MAX: Final = 64
+_ELEMENTS_OF_MEMBER: Final = {"hash": 2, "zset": 2, "set": 1, "list": 1}
+_SMALL_ELEMENTS_MAX: Final = 64
 _FREE_KEYS: Final = 100
 _USED_KEYS_MAX: Final = 1024
 
@@ -161,27 +161,31 @@ _NEVER_UNPACKING: Final = frozenset(
     {"hget", "hmget", "hgetall", "hexists", "hlen", "hstrlen", "hkeys", "hvals", "hdel"}
     | {"srem", "sismember", "smembers", "scard", "zrem", "zscore", "zcard", "llen", "lrange"}
 )
-"""Their native versions do every case. Like a cost function, these sets must not change within a version of the
-machine."""
+"""Like a cost function, these sets must not change within a version of the machine."""
 
 
 def _unpacking_cost(db: Database, name: bytes) -> int:
     value = db.peek_stored(name)
-    width = _ARGS_OF_MEMBER.get(type_name(value))
+    width = _ELEMENTS_OF_MEMBER.get(type_name(value))
     if value is None or width is None or db.keyspace.is_before(SMALL_COLLECTIONS_SINCE):
         return 0
-    args = width * len(value)
-    return args // 2 if args <= _SMALL_ARGS_MAX else 0
+    elements = width * len(value)
+    return elements // 2 if elements <= _SMALL_ELEMENTS_MAX else 0
 
 
 def counting_small(spec: Command, handler: Handler) -> Handler:
     """Return a handler for scripts that first counts each small collection that the script has not used lately. A
-    script with few keys pays nothing. If a command has several keys, each of its arguments is taken for one."""
+    script with few keys pays nothing. If a command has several keys, each of its arguments is taken for one.
+
+    The handler also packs collections again. Otherwise one script could unpack a whole database.
+    """
     if spec.name in _NEVER_UNPACKING or not (spec.group in _UNPACKING_GROUPS or spec.name in _UNPACKING_OTHERS):
         return handler
     end = 2 if spec.keys == (1, 1, 1) and len(spec.key_specs) == 1 else None
 
     def count(db: Database, argv: list[bytes]) -> Reply:
+        if db.keyspace.is_packing:
+            db.keyspace.pack_oldest()
         used = db.keyspace.script_keys
         for name in argv[1:end]:
             if (key := (db.number, name)) not in used:
@@ -255,7 +259,7 @@ def copy(db: Database, argv: list[bytes]) -> Cost:
     if type(stored := db.values.get(argv[1])) is ExpiringHash:  # expired fields are copied, too
         return Cost(len(stored) // 5 + len(stored.deadlines))
     members = _members(db, argv[1])
-    if not isinstance(db.peek(argv[1]), List):
+    if type_name(db.peek_stored(argv[1])) != List.type_name:
         return Cost(members // 5)
     if db.keyspace.is_first_version:
         return Cost()
@@ -569,7 +573,7 @@ def _consumers(stream: Stream, argv: list[bytes]) -> int:
 
 
 _OPTION_ARGS: Final = {b"GROUP": 3, b"COUNT": 2, b"BLOCK": 2}
-"""The options of XREAD and XREADGROUP that have more than one argument, with their number of arguments."""
+"""The options of XREAD and XREADGROUP that have values, and how many arguments each takes, with its name."""
 
 _ENTRY_COST: Final = 2
 """The cost units to deliver an entry to a consumer."""

@@ -86,7 +86,7 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     # Redis also treats a deadline that does not fit into 64 bits as one that has passed.
     is_over = ttl_ms and (deadline_ms <= keyspace.log_time_ms or deadline_ms + keyspace.date_ahead_ms > INT64_MAX)
     if isinstance(value, ExpiringHash):
-        value.remove_ended(keyspace.log_time_ms, len(value))
+        value.remove_expired(keyspace.log_time_ms, len(value))
         is_over = is_over or not value
     if is_over:
         db.remove(name)

@@ -15,7 +15,7 @@ from raftkv.commands.refusals import WRONG_FOOTER, Refused, wrong_words
 from raftkv.commands.replies import OK, Error, Reply, SetReply, Simple, printable
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import MEASURED_COST_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import MEASURED_STEPS_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.costs import Cost
 from raftkv.redis.handlers.scripting import (
@@ -84,7 +84,7 @@ def _translated(db: Database, text: bytes) -> Library:
     db.keyspace.budget.spend(translation_steps(text))
     libraries = _libraries(db)
     try:
-        library = libraries.translate(text, inf if db.keyspace.is_before(MEASURED_COST_SINCE) else REGISTRATIONS_MAX)
+        library = libraries.translate(text, inf if db.keyspace.is_before(MEASURED_STEPS_SINCE) else REGISTRATIONS_MAX)
     finally:
         db.keyspace.budget.add(libraries.work)
     for name in library.functions:  # earlier functions with these names tell nothing about the new ones
@@ -173,7 +173,7 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
         # Nothing was counted yet. So `spend` refuses this command if those before it were too much work.
         on_unpacked = costs.counting_unpacked(db, db.keyspace.budget.spend)
         texts: Iterable[bytes] = libraries_in(argv[2], db.keyspace.version, on_unpacked)
-        if db.keyspace.is_before(MEASURED_COST_SINCE):
+        if db.keyspace.is_before(MEASURED_STEPS_SINCE):
             texts = [*texts]
         libraries = [(_translated(db, text), text) for text in texts]  # The first wrong library ends this.
     except WrongFooter:

@@ -242,8 +242,7 @@ command("georadiusbymember_ro", -5, "readonly", keys="RO access")(partial(_by_me
 
 
 def _polygon_option(start: int) -> tuple[int, Callable[[list[bytes]], bool]]:
-    """Return `new_options` for BYPOLYGON. `start`: where the options begin. With FROMMEMBER, the argument may be a
-    name."""
+    """Return `new_options` for BYPOLYGON. `start`: where the options begin. After FROMMEMBER, it may be a name."""
     return 11, lambda argv: {b"BYPOLYGON", b"FROMMEMBER"}.intersection(map(bytes.upper, argv[start:])) == {b"BYPOLYGON"}
 
 

@@ -14,7 +14,6 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import SYNTAX, Refused, invalid_expire_time
 from raftkv.commands.replies import Error, Reply, wrong_arity
 from raftkv.commands.specs import Specs
-from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS, at_least, integer
 from raftkv.redis.handlers.expiry import NO_DEADLINE, NOT_THERE, allow
@@ -67,7 +66,7 @@ def _expire(db: Database, argv: list[bytes], unit: bytes) -> Reply:
     fields, conditions = _fields_and_conditions(argv)
     if found is None:
         return [NOT_THERE] * len(fields)
-    db.remove_ended(name, found, fields)
+    db.remove_expired(name, found, fields)
     return _expire_fields(db, name, db.with_deadlines(name, found), fields, deadline_ms, conditions)
 
 
@@ -121,7 +120,7 @@ def hpersist(db: Database, argv: list[bytes]) -> Reply:
     fields = _only_fields(argv)
     if found is None:
         return [NOT_THERE] * len(fields)
-    db.remove_ended(argv[1], found, fields)
+    db.remove_expired(argv[1], found, fields)
     return _persist_fields(db, argv[1], found, fields)
 
 
@@ -141,7 +140,7 @@ def hgetdel(db: Database, argv: list[bytes]) -> Reply:
     fields = _only_fields(argv)
     if found is None:
         return [None] * len(fields)
-    db.remove_ended(argv[1], found, fields)
+    db.remove_expired(argv[1], found, fields)
     before, values = len(found), list[Reply]()
     for field in fields:
         values.append(found.members.get(field))
@@ -158,7 +157,7 @@ def hgetex(db: Database, argv: list[bytes]) -> Reply:
     fields, options, deadline_ms = _fields_and_options(db.keyspace, argv, _GET_OPTIONS, 1)
     if found is None:
         return [None] * len(fields)
-    db.remove_ended(name, found, fields)
+    db.remove_expired(name, found, fields)
     values: list[Reply] = [found.members.get(field) for field in fields]
     if deadline_ms is not None:
         results = _expire_fields(db, name, db.with_deadlines(name, found), fields, deadline_ms)
@@ -179,14 +178,13 @@ def hsetex(db: Database, argv: list[bytes]) -> Reply:
     fields = args[::2]
     target = db.fetch_as(name, Hash)
     if target is not None:
-        db.remove_ended(name, target, fields)
+        db.remove_expired(name, target, fields)
     if not _may_set(options, target, fields):
         return 0
     if target is None:
         target = Hash() if deadline_ms is None else ExpiringHash()
         db.put(name, target)
-    for at in range(0, len(args), 2):
-        target.set(args[at], args[at + 1], thresholds)
+    target.set_all(args, thresholds)
     _changed(db, name, target, b"hset")
     if deadline_ms is not None:
         _expire_fields(db, name, db.with_deadlines(name, target), fields, deadline_ms)
@@ -205,7 +203,7 @@ def _set_one_field(db: Database, argv: list[bytes]) -> bool:
     deadline_ms = _deadline(keyspace, argv, text, unit)
     if deadline_ms <= keyspace.log_time_ms:
         return False
-    target.set(field, value, keyspace.thresholds)
+    target.set_all([field, value], keyspace.thresholds)
     target.expire_at(field, deadline_ms)
     db.note_deadline(name, target, deadline_ms)
     return True
@@ -224,7 +222,6 @@ def _may_set(options: list[bytes], found: Hash | None, fields: list[bytes]) -> b
 # Read
 
 
-@has_compiled
 def _remaining(db: Database, argv: list[bytes], unit: bytes) -> Reply:
     """Seconds are rounded up."""
     found = db.peek_as(argv[1], Hash)
@@ -331,7 +328,7 @@ def _fields_and_options(
 
 
 def _counted(argv: list[bytes], at: int, width: int, bad_count: Error) -> list[bytes]:
-    """Return the arguments of the fields. `at`: where the argument FIELDS is."""
+    """Return the arguments of the fields. `at`: the position of FIELDS."""
     if at + 1 == len(argv):
         raise Refused(wrong_arity(argv[0].lower().decode()))
     count = parse_integer(argv[at + 1])

@@ -13,7 +13,6 @@ from raftkv.commands.numbers import INT64_MIN
 from raftkv.commands.refusals import INDEX_OUT_OF_RANGE, NO_SUCH_KEY, SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, LazyItems, Reply, as_replies, wrong_arity
 from raftkv.commands.specs import Specs
-from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_PER_UNIT
 from raftkv.redis.engine.values import LISTED_MAX
@@ -33,49 +32,39 @@ _ZERO_RANK: Final = Error(
 # The ends of a list
 
 
-def _push(db: Database, argv: list[bytes], *, left: bool, only_existing: bool = False) -> Reply:
-    name = argv[1]
-    found = db.fetch_as(name, List)
-    if found is None and only_existing:
-        return 0
-    target = List() if found is None else found
-    push = target.elements.push_left if left else target.elements.push_right
-    for element in argv[2:]:
-        push(element)
-    if found is None:
-        db.put(name, target)
-    else:
-        db.touch(name)
+@command("lpush", -3, "write denyoom fast", keys="RW insert")
+def lpush(db: Database, argv: list[bytes]) -> Reply:
+    name, elements = argv[1], argv[2:]
+    target = db.fetch_to_add(name, List, elements)
+    target.elements.extend_left(elements)
+    db.put_or_touch(name, target)
     return len(target)
 
 
-@command("lpush", -3, "write denyoom fast", keys="RW insert")
-@has_compiled
-def lpush(db: Database, argv: list[bytes]) -> Reply:
-    return _push(db, argv, left=True)
-
-
 @command("rpush", -3, "write denyoom fast", keys="RW insert")
-@has_compiled
 def rpush(db: Database, argv: list[bytes]) -> Reply:
-    return _push(db, argv, left=False)
+    name, elements = argv[1], argv[2:]
+    target = db.fetch_to_add(name, List, elements)
+    target.elements.extend_right(elements)
+    db.put_or_touch(name, target)
+    return len(target)
 
 
 @command("lpushx", -3, "write denyoom fast", keys="RW insert", event="lpush")
 def lpushx(db: Database, argv: list[bytes]) -> Reply:
-    return _push(db, argv, left=True, only_existing=True)
+    return 0 if db.fetch_stored(argv[1]) is None else lpush(db, argv)
 
 
 @command("rpushx", -3, "write denyoom fast", keys="RW insert", event="rpush")
 def rpushx(db: Database, argv: list[bytes]) -> Reply:
-    return _push(db, argv, left=False, only_existing=True)
+    return 0 if db.fetch_stored(argv[1]) is None else rpush(db, argv)
 
 
 def _pop(db: Database, argv: list[bytes], *, left: bool) -> Reply:
     if len(argv) > 3:
         return wrong_arity("lpop" if left else "rpop")
     count = at_least(0, argv[2]) if len(argv) == 3 else None
-    target = db.fetch_as(argv[1], List)
+    target = db.fetch_to_remove(argv[1], List)
     if target is None:
         return None if count is None else NULL_ARRAY
     if count is None:
@@ -110,13 +99,11 @@ def _remove_many(db: Database, name: bytes, target: List, count: int, *, left: b
 
 
 @command("lpop", -2, "write fast", keys="RW access delete")
-@has_compiled
 def lpop(db: Database, argv: list[bytes]) -> Reply:
     return _pop(db, argv, left=True)
 
 
 @command("rpop", -2, "write fast", keys="RW access delete")
-@has_compiled
 def rpop(db: Database, argv: list[bytes]) -> Reply:
     return _pop(db, argv, left=False)
 
@@ -223,9 +210,10 @@ def move_batch(db: Database, source_name: bytes, target_name: bytes, batch: Move
     if target is None:
         db.put(target_name, List(ChunkedList(moved)))
     else:
-        push = target.elements.push_left if batch.to_left else target.elements.push_right
-        for element in reversed(moved) if batch.to_left else moved:
-            push(element)
+        if batch.to_left:
+            target.elements.extend_left(moved[::-1])
+        else:
+            target.elements.extend_right(moved)
         db.touch(target_name)
     db.touch_or_remove(source_name, source)
     return LazyItems(count, lambda: moved) if count > LISTED_MAX else as_replies(moved)
@@ -235,7 +223,6 @@ def move_batch(db: Database, source_name: bytes, target_name: bytes, batch: Move
 
 
 @command("llen", 2, "readonly fast", keys="RO")
-@has_compiled
 def llen(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], List)
     return 0 if found is None else len(found)
@@ -250,7 +237,6 @@ def _read_index(text: bytes, length: int) -> int | None:
 
 
 @command("lindex", 3, "readonly", keys="RO access", script_walk=10_000)
-@has_compiled
 def lindex(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], List)
     if found is None:
@@ -273,7 +259,6 @@ def lset(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("lrange", 4, "readonly", keys="RO access", script_walk=10_000)
-@has_compiled
 def lrange(db: Database, argv: list[bytes]) -> Reply:
     start, stop = integer(argv[2]), integer(argv[3])
     found = db.peek_as(argv[1], List)

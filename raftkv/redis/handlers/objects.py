@@ -47,7 +47,7 @@ _IDLE_TIME_NOT_TRACKED: Final = Error(
 @command("object|encoding", 3, "readonly", keys="RO at 2")
 def encoding(db: Database, argv: list[bytes]) -> Reply:
     """The encoding of a string follows from its content. A collection remembers its own (`Collection.encoding`)."""
-    value = db.peek(argv[2])
+    value = db.peek_stored(argv[2])
     if value is None:
         return None
     if not isinstance(value, bytes):
@@ -59,7 +59,7 @@ def encoding(db: Database, argv: list[bytes]) -> Reply:
 
 @command("object|refcount", 3, "readonly", keys="RO at 2")
 def refcount(db: Database, argv: list[bytes]) -> Reply:
-    value = db.peek(argv[2])
+    value = db.peek_stored(argv[2])
     if value is None:
         return None
     number = parse_integer(value) if isinstance(value, bytes) else None

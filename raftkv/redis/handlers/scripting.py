@@ -12,7 +12,6 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, TOO_MANY_KEYS, Refused
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.specs import Specs
-from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.handlers.costs import Cost
@@ -99,7 +98,6 @@ def eval_ro(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("evalsha", -3, cost=_cost_of_evalsha, **RUNNING)
-@has_compiled
 def evalsha(db: Database, argv: list[bytes]) -> Reply:
     """Run a script that the cluster knows. Hot: applications call most of their scripts this way."""
     sha = argv[1].lower()

@@ -12,14 +12,13 @@ from functools import partial
 from itertools import chain, islice
 from typing import Any, Final
 
-from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NEGATIVE_LIMIT, NO_KEYS, SYNTAX, TOO_MANY_KEYS
 from raftkv.commands.replies import Reply, SetReply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least
-from raftkv.redis.types.set import Set
+from raftkv.redis.types.set import Set, are_integers
 
 command: Final = Specs("set", acl="set")
 
@@ -97,7 +96,7 @@ def _store(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[
         ever_added = dict.fromkeys(sets[0].members)
         members = dict.fromkeys([member for member in ever_added if member in members])
     is_small = len(ever_added) <= db.keyspace.thresholds.set_max_intset_entries
-    result = Set(members, is_compact=is_small and all(parse_integer(member) is not None for member in ever_added))
+    result = Set(members, is_compact=is_small and are_integers([*ever_added]))
     if result:
         db.replace(argv[1], result)
     elif db.fetch_stored(argv[1]) is not None:

@@ -12,7 +12,6 @@ from typing import Final
 from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import LazyItems, Reply, SetReply, as_replies
 from raftkv.commands.specs import Specs
-from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.engine.versions import DRAWN_PLACES_SINCE
@@ -28,28 +27,21 @@ command: Final = Specs("set", acl="set")
 
 
 @command("sadd", -3, "write denyoom fast", keys="RW insert")
-@has_compiled
 def sadd(db: Database, argv: list[bytes]) -> Reply:
-    name, thresholds = argv[1], db.keyspace.thresholds
-    found = db.fetch_as(name, Set)
-    target = Set() if found is None else found
-    added = 0
-    for member in argv[2:]:
-        added += target.add(member, thresholds)
-    if found is None:
-        db.put(name, target)
-    elif added:
-        db.touch(name)
+    name, members = argv[1], argv[2:]
+    target = db.fetch_to_add(name, Set, members)
+    added = target.add_all(members, db.keyspace.thresholds)
+    if added:
+        db.put_or_touch(name, target)
     return added
 
 
 @command("srem", -3, "write fast", keys="RW delete")
-@has_compiled
 def srem(db: Database, argv: list[bytes]) -> Reply:
-    target = db.fetch_as(argv[1], Set)
+    target = db.fetch_to_remove(argv[1], Set)
     if target is None:
         return 0
-    removed = sum(target.discard(member) for member in argv[2:])
+    removed = sum(map(target.discard, argv[2:]))
     if removed:
         db.touch_or_remove(argv[1], target)
     return removed
@@ -71,9 +63,9 @@ def smove(db: Database, argv: list[bytes]) -> Reply:
     db.touch_or_remove(source_name, source)
     if target is None:
         target = Set()
-        target.add(member, db.keyspace.thresholds)
+        target.add_all([member], db.keyspace.thresholds)
         db.put(target_name, target)
-    elif target.add(member, db.keyspace.thresholds):
+    elif target.add_all([member], db.keyspace.thresholds):
         db.touch(target_name)
     return 1
 
@@ -116,7 +108,6 @@ def spop(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("sismember", 3, "readonly fast", keys="RO")
-@has_compiled
 def sismember(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Set)
     return int(found is not None and argv[2] in found.members)
@@ -129,14 +120,12 @@ def smismember(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("scard", 2, "readonly fast", keys="RO")
-@has_compiled
 def scard(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Set)
     return 0 if found is None else len(found.members)
 
 
 @command("smembers", 2, "readonly", keys="RO access")
-@has_compiled
 def smembers(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Set)
     return SetReply([] if found is None else _members_reply(db, found))

@@ -235,9 +235,7 @@ def _look_up(db: Database, pattern: bytes, element: bytes) -> String | None:
         after += arrow
     found = db.peek_stored(before + element + after)
     if field:
-        if isinstance(found, Packed):
-            return found.field(field)
-        return found.members.get(field) if isinstance(found, Hash) else None
+        return found.members.get(field) if isinstance(found, (Hash, Packed)) and found.type_name == "hash" else None
     return found if isinstance(found, String) else None
 
 

@@ -1,6 +1,6 @@
 """Commands that delete entries of streams: XDEL, XDELEX, XACKDEL and XTRIM, and the trimming of XADD.
 
-A group *refers* to the entries that are pending in it. An argument says what becomes of these references:
+A group *refers* to the entries that are pending in it. An option says what becomes of these references:
 
     KEEPREF   they stay. This is the default
     DELREF    they go with the entry
@@ -78,8 +78,7 @@ def _pending_anywhere(db: Database, stream: Stream, ids: list[int]) -> list[int]
 
 
 def spend_on_groups(db: Database, stream: Stream, references: bytes) -> None:
-    """Count the work to look at each group, if this argument asks for that. Raises Refused, so call it before a
-    change."""
+    """Count the work to look at each group, if the option asks for that. Raises Refused, so call it before a change."""
     if references:
         db.keyspace.budget.spend(1 + len(stream.groups))
 
@@ -88,7 +87,7 @@ def spend_on_groups(db: Database, stream: Stream, references: bytes) -> None:
 
 
 class TrimOptions:
-    """Reads MAXLEN, MINID, LIMIT and the argument for references, with the error texts of Redis."""
+    """Reads MAXLEN, MINID, LIMIT and the option for references, with the error texts of Redis."""
 
     def __init__(self, *, has_new_options: bool) -> None:
         self.references = b""
@@ -137,7 +136,7 @@ class TrimOptions:
             limit = _LIMIT_NODES * node_entries_max
             limit = min(limit, 1_000_000) if limit > 0 else 10_000
         references = self.references.removeprefix(b"KEEPREF")
-        by_nodes = self._by_nodes and not references  # as in Redis, these two arguments also cut inside a node
+        by_nodes = self._by_nodes and not references  # as in Redis, these two options also cut inside a node
         if self.strategy == b"MINID":
             return Trimming(0, self._threshold, by_nodes, limit, references)
         return Trimming(self._threshold, None, by_nodes, limit, references)

@@ -146,12 +146,12 @@ def _header_bytes(length: int) -> int:
     return len(str(length)) + 3
 
 
-def _array_bytes(args: list[bytes] | None) -> int:
-    """Return the size of an array of arguments in RESP2. Each argument has its length, one sign and two line ends."""
-    if args is None:
+def _array_bytes(strings: list[bytes] | None) -> int:
+    """Return the size of an array of strings in RESP2. Each string has its length, one sign and two line ends."""
+    if strings is None:
         return _header_bytes(-1)
-    lengths = list(map(len, args))
-    return _header_bytes(len(args)) + sum(lengths) + len("".join(map(str, lengths))) + 5 * len(args)
+    lengths = list(map(len, strings))
+    return _header_bytes(len(strings)) + sum(lengths) + len("".join(map(str, lengths))) + 5 * len(strings)
 
 
 def read_options(argv: list[bytes], *, in_script: bool = False, has_new_options: bool = True) -> ReadOptions:

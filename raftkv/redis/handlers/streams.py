@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 from hashlib import blake2b
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 import msgspec
@@ -13,6 +14,7 @@ from raftkv.commands.replies import (
     OK,
     Error,
     Reply,
+    StreamEntry,
     stream_id_text,
     wrong_arity,
 )
@@ -28,20 +30,20 @@ from raftkv.redis.types.stream_producers import DURATION_S_MAX, SIZE_MAX, Produc
 
 command: Final = Specs("stream", acl="stream", version=SECOND_RELEASE)
 
-_SENDER_ARGS: Final = {b"IDMP": 3, b"IDMPAUTO": 2}
-"""Option -> its number of arguments."""
+_SENDER_OPTIONS: Final = {b"IDMP": 3, b"IDMPAUTO": 2}
+"""Option -> how many arguments it takes, with its name."""
 
-_NEW_ARGS: Final = frozenset({b"KEEPREF", b"DELREF", b"ACKED", *_SENDER_ARGS})
-_OLD_ARGS: Final = frozenset({b"NOMKSTREAM", b"MAXLEN", b"MINID", b"LIMIT", b"~", b"="})
+_NEW_OPTIONS: Final = frozenset({b"KEEPREF", b"DELREF", b"ACKED", *_SENDER_OPTIONS})
+_OLD_OPTIONS: Final = frozenset({b"NOMKSTREAM", b"MAXLEN", b"MINID", b"LIMIT", b"~", b"="})
 
 
 def _has_new_option(argv: list[bytes]) -> bool:
-    """Whether an XADD has a new argument before its ID. Behind the ID, it would be a field."""
+    """Whether an XADD has a new option before its ID. Behind the ID, it would be a field."""
     before = b""
     for arg in map(bytes.upper, argv[2:]):
-        is_number = before in _OLD_ARGS and before != b"NOMKSTREAM"
-        if arg not in _OLD_ARGS and not is_number:
-            return arg in _NEW_ARGS
+        is_number = before in _OLD_OPTIONS and before != b"NOMKSTREAM"
+        if arg not in _OLD_OPTIONS and not is_number:
+            return arg in _NEW_OPTIONS
         before = arg
     return False
 
@@ -53,17 +55,13 @@ def _has_new_option(argv: list[bytes]) -> bool:
     keys="RW update: UPDATE instead of INSERT because of the optional trimming feature",
     new_options=(NEW_OPTIONS_SINCE, _has_new_option),
 )
-@has_compiled
 def xadd(db: Database, argv: list[bytes]) -> Reply:
     keyspace = db.keyspace
     assert keyspace.entry is not None
-    if argv[2] == b"*":
-        options = _PLAIN
-    else:
-        options = _options_of_xadd(argv, keyspace.thresholds.stream_node_max_entries, keyspace.entry.version)
+    options = _options_of_xadd(argv, keyspace.thresholds.stream_node_max_entries, keyspace.entry.version)
     makes_stream, trimming, wanted, at, sender = options
     fields = argv[at + 1 :]
-    if not fields or len(fields) % 2:
+    if not _are_fields(fields):
         return wrong_arity("xadd")
     if wanted == (0, True):
         return Error("ERR The ID specified in XADD must be greater than 0-0")
@@ -84,7 +82,7 @@ def xadd(db: Database, argv: list[bytes]) -> Reply:
         if stream.last_id == ID_MAX:
             return Error("ERR The stream has exhausted the last possible ID, unable to add more items")
         return Error("ERR The ID specified in XADD is equal or smaller than the target stream top item")
-    stream.add(entry_id, fields, keyspace.thresholds)
+    stream.add_all([(entry_id, fields)], keyspace.thresholds)
     if sender is not None:
         if stream.producers is None:
             stream.producers = Producers()
@@ -93,6 +91,42 @@ def xadd(db: Database, argv: list[bytes]) -> Reply:
         db.tell(argv[1], b"xtrim")
     db.put(argv[1], stream)  # also if it is not new, because clients may wait for this entry
     return stream_id_text(entry_id)
+
+
+def xadd_together(db: Database, commands: list[list[bytes]], start: int) -> list[Reply]:
+    """Execute the XADD at `start`, and those behind it that differ only in their fields. Return their replies, or none
+    if `xadd` has to do more than add an entry with the next ID. Hot: the native `_run` calls this for pipelines."""
+    argv, keyspace = commands[start], db.keyspace
+    stream, thresholds = db.values.get(argv[1]), keyspace.thresholds
+    if type(stream) is not Stream or db.has_observers or keyspace.entry is None:
+        return []
+    _, trimming, wanted, at, sender = _options_of_xadd(argv, thresholds.stream_node_max_entries, keyspace.entry.version)
+    first = _new_id(stream.last_id, keyspace.entry.date_ms, wanted)
+    if first is None or wanted or sender or (trimming and trimming.references) or not _are_fields(argv[at + 1 :]):
+        return []
+    ids = range(first, min(first + stream.room(trimming, thresholds), ID_MAX))
+    entries = entries_alike(commands, start, at + 1, ids)
+    if entries:
+        stream.add_all(entries, thresholds)
+    return id_texts(entries)
+
+
+@has_compiled
+def entries_alike(commands: list[list[bytes]], start: int, shared: int, ids: range) -> list[StreamEntry]:
+    """Return (ID, other arguments) for the commands from `start` on, while their length and their first `shared`
+    arguments are the same."""
+    first = commands[start]
+    alike = takewhile(lambda argv: len(argv) == len(first) and argv[:shared] == first[:shared], commands[start:])
+    return [(entry_id, argv[shared:]) for entry_id, argv in zip(ids, alike, strict=False)]
+
+
+@has_compiled
+def id_texts(entries: list[StreamEntry]) -> list[Reply]:
+    return [stream_id_text(entry_id) for entry_id, _ in entries]
+
+
+def _are_fields(args: list[bytes]) -> bool:
+    return len(args) > 0 and len(args) % 2 == 0
 
 
 def _name_of(fields: list[bytes]) -> bytes:
@@ -116,6 +150,8 @@ _PLAIN: Final = _Options()
 
 
 def _options_of_xadd(argv: list[bytes], node_entries_max: int, version: int) -> _Options:
+    if argv[2] == b"*":
+        return _PLAIN
     if b"*" in argv[3:8]:
         at = argv.index(b"*", 3)
         try:
@@ -145,14 +181,14 @@ def _read_options_of_xadd(argv: list[bytes], node_entries_max: int, version: int
         elif arg == b"NOMKSTREAM":
             makes_stream = False
             at += 1
-        elif is_new and arg in _SENDER_ARGS and at + _SENDER_ARGS[arg] <= len(argv):
+        elif is_new and arg in _SENDER_OPTIONS and at + _SENDER_OPTIONS[arg] <= len(argv):
             if sender is not None:
                 raise Refused(Error("ERR syntax error, IDMP/IDMPAUTO specified multiple times"))
             sender = argv[at + 1], argv[at + 2] if arg == b"IDMP" else b""
             if not sender[0] or (arg == b"IDMP" and not sender[1]):
                 what = "idempotent" if sender[0] else "producer"
                 raise Refused(Error(f"ERR syntax error, {arg.decode()} requires a non-empty {what} ID"))
-            at += _SENDER_ARGS[arg]
+            at += _SENDER_OPTIONS[arg]
         else:
             break
     wanted = _wanted_id(argv[at]) if at < len(argv) else None

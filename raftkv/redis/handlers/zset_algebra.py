@@ -16,6 +16,7 @@ from raftkv.commands.refusals import NEGATIVE_LIMIT, SYNTAX, WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.values import Packed
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least, double, integer
 from raftkv.redis.handlers.set_algebra import within, without
@@ -105,10 +106,10 @@ def _read_request(db: Database, argv: list[bytes], at: int, allowed: frozenset[b
 
 
 def _scores(db: Database, name: bytes) -> Mapping[bytes, float | None]:
-    found = db.peek(name)
+    found = db.peek_stored(name)
     if found is None:
         return {}
-    if isinstance(found, SortedSet | Set):
+    if isinstance(found, (SortedSet, Set, Packed)) and found.type_name in ("zset", "set"):
         return found.members
     raise Refused(WRONG_TYPE)
 

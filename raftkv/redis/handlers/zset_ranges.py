@@ -15,7 +15,6 @@ from typing import Any, Final, NamedTuple
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, LazyItems, Pairs, Reply, as_replies
 from raftkv.commands.specs import Specs
-from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_PER_UNIT
 from raftkv.redis.engine.values import LISTED_MAX
@@ -151,25 +150,29 @@ def _limit(first: int, end: int, options: _RangeOptions) -> tuple[int, int]:
 
 
 @command("zrange", -4, "readonly", keys="RO access")
-@has_compiled
-def zrange(db: Database, argv: list[bytes]) -> Reply:
-    if len(argv) > 4:
-        return _list(db, argv)
+def zrange(db: Database, argv: list[bytes], reverse: bool = False) -> Reply:
+    """Hot: leaderboards. So the forms with no other option than WITHSCORES do without `_list`."""
+    with_scores = len(argv) > 4
+    if with_scores and (len(argv) > 5 or argv[4].upper() != b"WITHSCORES"):
+        return _list(db, argv, b"RANK", reverse) if reverse else _list(db, argv)
     start, stop = integer(argv[2]), integer(argv[3])
     found = db.peek_as(argv[1], SortedSet)
     if found is None:
         return []
-    first, end = index_range(start, stop, len(found))
+    length = len(found.members)
+    first, end = index_range(start, stop, length)
+    if reverse:
+        first, end = length - end, length - first
     if end - first > LISTED_MAX:
-        db.keyspace.spend_on_reply(len(found) // REFERRED_PER_UNIT)
-        return range_reply(found, first, end, reverse=False, with_scores=False)
-    return as_replies(found.names(first, end))
+        db.keyspace.spend_on_reply(length // REFERRED_PER_UNIT)
+    elif not (reverse or with_scores):
+        return found.names(first, end)  # type: ignore[return-value]
+    return range_reply(found, first, end, reverse=reverse, with_scores=with_scores)
 
 
 @command("zrevrange", -4, "readonly", keys="RO access")
-@has_compiled
 def zrevrange(db: Database, argv: list[bytes]) -> Reply:
-    return _list(db, argv, by=b"RANK", reverse=True)
+    return zrange(db, argv, reverse=True)
 
 
 def _list(db: Database, argv: list[bytes], by: bytes | None = None, reverse: bool | None = None) -> Reply:

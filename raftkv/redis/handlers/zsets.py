@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Pairs, Reply, as_replies, wrong_arity
 from raftkv.commands.specs import Specs
-from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least, double, multi_pop_options, random_options
@@ -46,97 +45,84 @@ def zadd(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) == 4 and argv[2].upper() not in _OPTIONS:
         return _add_one(db, argv[1], double(argv[2]), argv[3])
     at = 2
-    args = set()
-    while at < len(argv) and (arg := argv[at].upper()) in _OPTIONS:
-        args.add(arg)
+    options = set()
+    while at < len(argv) and (option := argv[at].upper()) in _OPTIONS:
+        options.add(option)
         at += 1
     pairs = argv[at:]
     if not pairs or len(pairs) % 2:
         return SYNTAX
-    if {b"NX", b"XX"} <= args:
+    if {b"NX", b"XX"} <= options:
         return _NOT_BOTH_XX_NX
-    if len(args & {b"GT", b"LT", b"NX"}) > 1:
+    if len(options & {b"GT", b"LT", b"NX"}) > 1:
         return _NOT_BOTH_GT_LT
-    if b"INCR" in args and len(pairs) > 2:
+    if b"INCR" in options and len(pairs) > 2:
         return _ONE_PAIR
     outcome = _add_all(
-        db, argv[1], [(double(text), name) for text, name in zip(pairs[::2], pairs[1::2], strict=True)], args
+        db, argv[1], [(double(text), name) for text, name in zip(pairs[::2], pairs[1::2], strict=True)], options
     )
-    if b"INCR" in args:
+    if b"INCR" in options:
         return outcome.score
-    return outcome.added + outcome.changed if b"CH" in args else outcome.added
+    return outcome.added + outcome.changed if b"CH" in options else outcome.added
 
 
-@has_compiled
 def _add_one(db: Database, key_name: bytes, score: float, name: bytes) -> int:
     """The most frequent form of ZADD: one member and no options."""
-    found = db.fetch_as(key_name, SortedSet)
-    if found is None:
-        return _add_all(db, key_name, [(score, name)], set()).added
+    found = db.fetch_to_add(key_name, SortedSet, [name])
     before = found.members.get(name)
     if before != score:
         found.set_score(name, score, db.keyspace.thresholds)
-        db.touch(key_name)
+        db.put_or_touch(key_name, found)
     return int(before is None)
 
 
 @command("zincrby", 4, "write denyoom fast", keys="RW access update", event="zincr")
-@has_compiled
 def zincrby(db: Database, argv: list[bytes]) -> Reply:
     _, key_name, text, name = argv
     number = double(text)
-    found = db.fetch_as(key_name, SortedSet)
-    if found is None:
-        return _add_all(db, key_name, [(number, name)], set()).score
+    found = db.fetch_to_add(key_name, SortedSet, [name])
     before = found.members.get(name)
     score = number if before is None else before + number
     if isnan(score):
         return _NOT_A_NUMBER
     if score != before:
         found.set_score(name, score, db.keyspace.thresholds)
-        db.touch(key_name)
+        db.put_or_touch(key_name, found)
     return score
 
 
-def _add_all(db: Database, key_name: bytes, pairs: list[tuple[float, bytes]], args: set[bytes]) -> _Outcome:
-    """Execute a ZADD with `args` as its options. Raises Refused."""
-    found = db.fetch_as(key_name, SortedSet)
-    if found is None and b"XX" in args:
-        return _Outcome()
+def _add_all(db: Database, key_name: bytes, pairs: list[tuple[float, bytes]], options: set[bytes]) -> _Outcome:
+    """Execute a ZADD with these options. Raises Refused."""
+    target = db.fetch_to_add(key_name, SortedSet, [name for _, name in pairs])
     thresholds = db.keyspace.thresholds
-    target = SortedSet() if found is None else found
-    if found is None and len(pairs[0][1]) > thresholds.zset_max_listpack_value:
-        target.make_large()
     added = changed = 0
     last: float | None = None
     for number, name in pairs:
         before = target.members.get(name)
-        last = _new_score(before, number, args)
+        last = _new_score(before, number, options)
         if last is not None and last != before:
             target.set_score(name, last, thresholds)
             added += before is None
             changed += before is not None
-    if found is None and target:
-        db.put(key_name, target)
-    elif added or changed:
-        db.touch(key_name)
+    if added or changed:
+        db.put_or_touch(key_name, target)
     return _Outcome(added, changed, last)
 
 
-def _new_score(before: float | None, number: float, args: set[bytes]) -> float | None:
+def _new_score(before: float | None, number: float, options: set[bytes]) -> float | None:
     """Return the score that the member gets; None to change nothing. Raises Refused.
 
     before: the old score; None if the member does not exist.
     number: what the client gives: the score, or with INCR the number to add.
     """
     if before is None:
-        return None if b"XX" in args else number
-    if b"NX" in args:
+        return None if b"XX" in options else number
+    if b"NX" in options:
         return None
-    score = before + number if b"INCR" in args else number
+    score = before + number if b"INCR" in options else number
     if isnan(score):
         raise Refused(_NOT_A_NUMBER)
-    if (b"GT" in args and score <= before) or (b"LT" in args and score >= before):
+    if (b"GT" in options and score <= before) or (b"LT" in options and score >= before):
         return None
     return score
 
@@ -145,19 +131,17 @@ def _new_score(before: float | None, number: float, args: set[bytes]) -> float |
 
 
 @command("zrem", -3, "write fast", keys="RW delete")
-@has_compiled
 def zrem(db: Database, argv: list[bytes]) -> Reply:
-    target = db.fetch_as(argv[1], SortedSet)
+    target = db.fetch_to_remove(argv[1], SortedSet)
     if target is None:
         return 0
-    removed = sum(target.discard(name) for name in argv[2:])
+    removed = sum(map(target.discard, argv[2:]))
     if removed:
         db.touch_or_remove(argv[1], target)
     return removed
 
 
 @command("zscore", 3, "readonly fast", keys="RO access")
-@has_compiled
 def zscore(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], SortedSet)
     return None if found is None else found.members.get(argv[2])
@@ -170,20 +154,17 @@ def zmscore(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("zcard", 2, "readonly fast", keys="RO")
-@has_compiled
 def zcard(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], SortedSet)
     return 0 if found is None else len(found)
 
 
 @command("zrank", -3, "readonly fast", keys="RO access", new_options=(11, lambda argv: len(argv) > 3))
-@has_compiled
 def zrank(db: Database, argv: list[bytes]) -> Reply:
     return _rank(db, argv, from_top=False)
 
 
 @command("zrevrank", -3, "readonly fast", keys="RO access", new_options=(11, lambda argv: len(argv) > 3))
-@has_compiled
 def zrevrank(db: Database, argv: list[bytes]) -> Reply:
     return _rank(db, argv, from_top=True)
 
@@ -209,7 +190,7 @@ def zscan(db: Database, argv: list[bytes]) -> Reply:
     cursor, found, names = scan_members(db, argv, SortedSet)
     if found is None:
         return [cursor, [*names]]
-    return [cursor, [arg for name in names for arg in (name, b"%.17g" % found.members[name])]]
+    return [cursor, [item for name in names for item in (name, b"%.17g" % found.members[name])]]
 
 
 @command("zrandmember", -2, "readonly", keys="RO access", cost=costs.random_members)

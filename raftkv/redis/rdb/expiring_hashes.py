@@ -21,7 +21,7 @@ from raftkv.redis.types.expiring_hash import DATE_MS_MAX
 from raftkv.redis.types.hash import Hash
 
 DatedField = tuple[bytes, bytes, int | None]
-"""(field, value, date of its end)"""
+"""(field, value, time at which it expires)"""
 
 _DATE_BYTES: Final = 8
 
@@ -39,11 +39,11 @@ def dated_fields(reader: FieldReader, type_number: int) -> Iterator[DatedField]:
             yield reader.string(), reader.string(), _checked(first_ms + time - 1) if time else None
     else:
         _date(reader)
-        args = reader.members(listpack.unpack)
-        if len(args) % 3:
+        elements = reader.members(listpack.unpack)
+        if len(elements) % 3:
             raise Malformed("the last field is incomplete")
-        for at in range(0, len(args), 3):
-            yield args[at], args[at + 1], _checked(parse_integer(args[at + 2]), none=0)
+        for at in range(0, len(elements), 3):
+            yield elements[at], elements[at + 1], _checked(parse_integer(elements[at + 2]), none=0)
 
 
 def _date(reader: FieldReader) -> int:
@@ -72,7 +72,9 @@ def write_expiring_hash(writer: FieldWriter, value: Hash) -> int | None:
     writer.put_date(first_ms - ahead_ms)
     if value.is_compact:
         pairs = sorted(value.members.items(), key=lambda pair: dates.get(pair[0], DATE_MS_MAX + 1))
-        writer.put_string(listpack.pack(arg for pair in pairs for arg in (*pair, b"%d" % dates.get(pair[0], 0))))
+        writer.put_string(
+            listpack.pack(element for pair in pairs for element in (*pair, b"%d" % dates.get(pair[0], 0)))
+        )
         return type_numbers.HASH_LISTPACK_WITH_DATES
     writer.put_length(len(value))
     for field, content in value.members.items():

@@ -121,7 +121,7 @@ def _hash_of(pairs: list[tuple[bytes, bytes]], thresholds: Thresholds, *, sees_l
     is_compact = len(members) <= thresholds.hash_max_listpack_entries
     if is_compact and sees_lengths:
         longest = thresholds.hash_max_listpack_value
-        is_compact = all(len(arg) <= longest for pair in pairs for arg in pair)
+        is_compact = all(len(element) <= longest for pair in pairs for element in pair)
     return Hash(members, is_compact=is_compact)
 
 
@@ -175,10 +175,10 @@ def _scores(pairs: list[tuple[bytes, float]]) -> dict[bytes, float]:
     return scores
 
 
-def _paired(args: list[bytes]) -> list[tuple[bytes, bytes]]:
-    if len(args) % 2:
+def _paired(elements: list[bytes]) -> list[tuple[bytes, bytes]]:
+    if len(elements) % 2:
         raise Malformed("the last pair is incomplete")
-    return list(zip(args[::2], args[1::2], strict=True))
+    return list(zip(elements[::2], elements[1::2], strict=True))
 
 
 def _check_count(members: Sized, count: int) -> None:

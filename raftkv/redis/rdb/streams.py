@@ -96,19 +96,19 @@ def _put_id(writer: FieldWriter, entry_id: int) -> None:
 
 
 def _listpack_of(first: int, names: list[bytes], entries: list[Entry]) -> bytes:
-    args = [b"%d" % len(entries), b"0", b"%d" % len(names), *names, b"0"]
+    elements = [b"%d" % len(entries), b"0", b"%d" % len(names), *names, b"0"]
     for entry_id, fields in entries:
         is_same = fields[::2] == names
-        args.append(b"%d" % (_SAME_FIELDS if is_same else 0))
-        args += [b"%d" % number for number in relative_id(first, entry_id)]
+        elements.append(b"%d" % (_SAME_FIELDS if is_same else 0))
+        elements += [b"%d" % number for number in relative_id(first, entry_id)]
         if is_same:
-            args += fields[1::2]
-            args.append(b"%d" % (len(names) + 3))
+            elements += fields[1::2]
+            elements.append(b"%d" % (len(names) + 3))
         else:
-            args.append(b"%d" % (len(fields) // 2))
-            args += fields
-            args.append(b"%d" % (len(fields) + 4))
-    return listpack.pack(args)
+            elements.append(b"%d" % (len(fields) // 2))
+            elements += fields
+            elements.append(b"%d" % (len(fields) + 4))
+    return listpack.pack(elements)
 
 
 def _write_group(writer: FieldWriter, group: ConsumerGroup, *, is_new: bool) -> None:
@@ -244,21 +244,21 @@ def _active_time(reader: FieldReader, seen_ms: int) -> int | None:
 
 
 def _node_from(first: int, packed: bytes, reader: FieldReader) -> StreamNode:
-    args = iter(reader.members_of(listpack.unpack, packed))
+    elements = iter(reader.members_of(listpack.unpack, packed))
 
-    def integer(arg: bytes) -> int:
-        found = parse_integer(arg)
+    def integer(element: bytes) -> int:
+        found = parse_integer(element)
         if found is None:
             raise Malformed("a node of a stream has a text where a number belongs")
         return found
 
     def number() -> int:
-        return integer(next(args))
+        return integer(next(elements))
 
     def take(count: int) -> list[bytes]:
         if count < 0 or count > len(packed):
             raise Malformed("a node of a stream has an impossible number of fields")
-        return [next(args) for _ in range(count)]
+        return [next(elements) for _ in range(count)]
 
     entries: list[Entry] = []
     last, deleted_found = first - 1, 0
@@ -267,8 +267,8 @@ def _node_from(first: int, packed: bytes, reader: FieldReader) -> StreamNode:
         names = take(number())
         if number() != 0:
             raise Malformed("the first entry of a node has a wrong end")
-        for arg in args:
-            flags, time_ms, sequence = integer(arg), number(), number()
+        for element in elements:
+            flags, time_ms, sequence = integer(element), number(), number()
             time_ms = (time_ms + (first >> SEQUENCE_BITS)) & SEQUENCE_MAX
             entry_id = time_ms << SEQUENCE_BITS | (sequence + (first & SEQUENCE_MAX)) & SEQUENCE_MAX
             if entry_id <= last:

@@ -78,7 +78,7 @@ def _set(writer: FieldWriter, value: Set) -> int:
 def _sorted_set(writer: FieldWriter, value: SortedSet) -> int:
     pairs = value.pairs(0, len(value))
     if value.is_compact:
-        writer.put_string(listpack.pack(arg for score, name in pairs for arg in (name, _score_text(score))))
+        writer.put_string(listpack.pack(element for score, name in pairs for element in (name, _score_text(score))))
         return type_numbers.ZSET_LISTPACK
     writer.put_length(len(value))
     for score, name in reversed(pairs):  # in reverse order, because Redis can read this faster

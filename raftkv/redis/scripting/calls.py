@@ -41,8 +41,8 @@ _DIFFERENT_ON_EACH_MEMBER: Final = "asking cluster command dirtyget info lastsav
 """Commands that Redis allows, but whose replies differ between members."""
 
 DRAWS: Final = frozenset({"srandmember", "hrandfield", "zrandmember", "spop"})
-_DRAW_STEPS: Final = 12
-"""How many steps it takes to draw a random member of a large collection. This is not counted outside of scripts."""
+_DRAW_COST: Final = 12
+"""The cost units to draw a random member of a large collection. This is not counted outside of scripts."""
 
 _RANDOM_TRIES_MAX: Final = 100
 
@@ -140,7 +140,7 @@ def _drawing(handler: Handler) -> Handler:
         count = parse_integer(argv[2]) if len(argv) > 2 else 1
         value = db.peek_stored(argv[1])
         if count and isinstance(value, (Collection, Packed)):
-            db.keyspace.budget.spend(_DRAW_STEPS * (-count if count < 0 else min(count, costs.length_of(value))))
+            db.keyspace.budget.spend(_DRAW_COST * (-count if count < 0 else min(count, costs.length_of(value))))
         return handler(db, argv)
 
     return draw
@@ -237,9 +237,9 @@ def _randomkey(db: Database, argv: list[bytes]) -> Reply:
     for tries, name in enumerate(_drawn(db)):
         if db.peek_stored(name) is not None:
             if tries:
-                budget.spend(tries * _DRAW_STEPS)
+                budget.spend(tries * _DRAW_COST)
             return name
-    budget.spend(_RANDOM_TRIES_MAX * _DRAW_STEPS + costs.random_key(db, argv).units)
+    budget.spend(_RANDOM_TRIES_MAX * _DRAW_COST + costs.random_key(db, argv).units)
     return min((name for name in db.values if db.peek_stored(name) is not None), default=None)
 
 

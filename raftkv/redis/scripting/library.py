@@ -190,6 +190,10 @@ class Caller:
         return None if was_unchecked(argv, denial.reason) else denial
 
 
+_COMMAND_STEPS: Final = (None,) * 3
+"""A command takes three steps more than other calls. If none are left, the script ends at its next loop or call."""
+
+
 @has_compiled
 def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: bool) -> Value:
     """Execute a command for the script, and return the reply as the script sees it. Raises LuaError and OutOfSteps.
@@ -205,10 +209,8 @@ def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: b
     except TypeError:  # some of them are not strings
         argv = [_as_arg(value) for value in argv]
         size = sum(map(len, argv))
-    # A command takes three steps more than other calls. If none are left, the script ends at its next loop or call.
-    next(steps, None)
-    next(steps, None)
-    next(steps, None)
+    for _ in _COMMAND_STEPS:
+        next(steps, None)
     if size >= BYTES_PER_STEP:
         caller.runtime.spend_bytes(size)
     handler, arity, _ = caller.allowed.get(argv[0]) or caller.permitted(argv)
@@ -265,7 +267,7 @@ def failure(message: str) -> LuaError:
 
 
 def _as_arg(value: Value) -> bytes:
-    """Return an argument of `redis.call` as an argument of a command."""
+    """Convert a Lua value to an argument of a command."""
     if isinstance(value, bytes):
         return value
     if isinstance(value, float):

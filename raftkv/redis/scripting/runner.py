@@ -33,7 +33,7 @@ from raftkv.lua.values import (
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import SCRIPT_COST_MAX, Budget
 from raftkv.redis.engine.script_store import SCRIPT_BYTES_MAX
-from raftkv.redis.engine.versions import MEASURED_COST_SINCE
+from raftkv.redis.engine.versions import MEASURED_STEPS_SINCE
 from raftkv.redis.scripting.calls import ScriptCommand
 from raftkv.redis.scripting.conversions import NestedTooDeep, reply_of
 from raftkv.redis.scripting.library import Caller, TooMuchWork
@@ -112,7 +112,7 @@ class Runner:
             else:
                 keyspace.is_scripting = True
                 seed = keyspace.script_seed = keyspace.script_seed + _SEED_STEP
-            runtime.begin(steps_max, seed, RULES_OF_VERSION_10 if version < MEASURED_COST_SINCE else RULES)
+            runtime.begin(steps_max, seed, RULES_OF_VERSION_10 if version < MEASURED_STEPS_SINCE else RULES)
             result = script.program(arguments, keys)
             if result.__class__ is list:
                 result = first(result)
@@ -154,7 +154,7 @@ def _ended(script: Script, end: OutOfSteps, steps_max: int, version: int) -> Err
     else:
         reason = f"after {steps_max} steps (script-steps-max)"
         advice = " Do less in one script, or raise the limit with CONFIG SET."
-    if version < MEASURED_COST_SINCE:
+    if version < MEASURED_STEPS_SINCE:
         advice = ""  # sessions keep replies, so this text is a part of the state
     kept = "What it had written is kept."
     return Error(f"ERR the script was ended {reason}. {kept}{advice} Script: {script.name.decode()}")

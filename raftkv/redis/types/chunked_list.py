@@ -103,6 +103,14 @@ class ChunkedList:
             chunks.append([element])
         self._length += 1
 
+    def extend_left(self, elements: list[bytes]) -> None:
+        for element in elements:
+            self.push_left(element)
+
+    def extend_right(self, elements: list[bytes]) -> None:
+        for element in elements:
+            self.push_right(element)
+
     def pop_left(self) -> bytes:
         return self._pop(0)
 
@@ -217,5 +225,5 @@ class ChunkedList:
         each = sum(map(block_bytes, islice(self, looked_at))) / max(1, looked_at)
         chunks = self._chunks
         lists = len(chunks) * block_bytes(chunks[len(chunks) // 2]) if chunks else 0
-        as_replies = block_bytes(self) + block_bytes(chunks) + block_bytes(self._shared)
-        return as_replies + lists + int(each * self._length)
+        own = block_bytes(self) + block_bytes(chunks) + block_bytes(self._shared)
+        return own + lists + int(each * self._length)

@@ -115,11 +115,19 @@ class DictCollection(Collection, Generic[V]):
             self.members = members.base
         return True
 
+    def as_dict(self) -> dict[bytes, V]:
+        """Return a copy of `members`."""
+        return dict(self.members)
+
+    def listed(self) -> list[bytes]:
+        """Return all names in the order in which clients see them."""
+        return list(self.members)
+
     def page(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Return the next cursor and about `count` names, starting at `cursor`. The cursor 0 means that nothing is
         left. A compact collection returns all names at once."""
         if self.is_compact:
-            return 0, list(self.members)
+            return 0, self.listed()
         return self._hash_order().page(cursor, count)
 
     def draw(self, generator: Random) -> bytes:

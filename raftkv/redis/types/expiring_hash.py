@@ -1,6 +1,6 @@
 """A hash whose fields may have deadlines. A `Hash` becomes one with its first deadline, so other hashes pay nothing.
 
-Deadlines are running times, like those of keys. A field has *ended* if its deadline <= the time of the last applied
+Deadlines are running times, like those of keys. A field has *expired* if its deadline <= the time of the last applied
 entry. It is a part of the state until an entry removes it (engine/field_expiry.py). Meanwhile, reads get a
 `LivingHash`, which hides it.
 """
@@ -34,7 +34,7 @@ _PASSED_PER_UNIT: Final = 3
 
 _DRAW_COST: Final = 8
 _DRAWS_MAX: Final = 100
-"""How often a field is drawn, if the drawn ones have ended. Then the others are listed."""
+"""How often a field is drawn, if the drawn ones have expired. Then the others are listed."""
 
 
 class Queue(Protocol):
@@ -126,22 +126,22 @@ class ExpiringHash(Hash):
         """Return the earliest deadline. There must be one."""
         return min(self.deadlines.values()) if self._order is None else int(self._order.pairs(0, 1)[0][0])
 
-    def count_ended(self, now_ms: int) -> int:
+    def count_expired(self, now_ms: int) -> int:
         if self._order is None:
             return len([each for each in self.deadlines.values() if each <= now_ms])
         return self._order.place(now_ms + 1, b"")
 
-    def has_ended(self, now_ms: int) -> bool:
+    def all_expired(self, now_ms: int) -> bool:
         """Whether all fields have expired."""
-        return len(self.deadlines) == len(self.members) == self.count_ended(now_ms)
+        return len(self.deadlines) == len(self.members) == self.count_expired(now_ms)
 
-    def remove_ended(self, now_ms: int, most: int) -> int:
+    def remove_expired(self, now_ms: int, most: int) -> int:
         """Remove at most `most` expired fields, in the order of (deadline, field). Return how many."""
         if self._order is None:
             pairs = sorted([(each, field) for field, each in self.deadlines.items() if each <= now_ms])
             fields = [field for _, field in pairs[:most]]
         else:
-            fields = self._order.names(0, min(most, self.count_ended(now_ms)))
+            fields = self._order.names(0, min(most, self.count_expired(now_ms)))
             self._order.cut(0, len(fields))
         deadlines, discard = self.deadlines, super().discard
         for field in fields:
@@ -223,18 +223,18 @@ class _SameName:
 
 
 class LivingHash(Hash):
-    """The fields of a hash that have not ended at `now_ms`, for one command that reads.
+    """The fields of a hash that have not expired at `now_ms`, for one command that reads.
 
-    ended: how many fields have expired.
+    expired: how many fields have expired.
     spend: counts cost units of work. A short reply may have to pass over a million expired fields.
     """
 
     __slots__ = ("_listed", "_living", "_whole", "deadlines")
 
-    def __init__(self, whole: ExpiringHash, now_ms: int, ended: int, spend: Callable[[int], None]) -> None:
+    def __init__(self, whole: ExpiringHash, now_ms: int, expired: int, spend: Callable[[int], None]) -> None:
         super().__init__(is_compact=whole.is_compact)
         self._whole = whole
-        self._living = _LivingFields(whole, now_ms, ended, spend)
+        self._living = _LivingFields(whole, now_ms, expired, spend)
         self._listed: list[bytes] = []
         self.members = cast(MutableMapping[bytes, bytes], self._living)
         self.deadlines = whole.deadlines
@@ -264,8 +264,8 @@ class LivingHash(Hash):
 
     def frozen_copy(self) -> Self:
         living = self._living
-        living.spend(living.ended // _PASSED_PER_UNIT)  # now, because the copy is read when the command is over
-        return type(self)(self._whole.frozen_copy(), living.now_ms, living.ended, lambda _: None)
+        living.spend(living.expired // _PASSED_PER_UNIT)  # now, because the copy is read when the command is over
+        return type(self)(self._whole.frozen_copy(), living.now_ms, living.expired, lambda _: None)
 
     def merge_changes(self, budget: int) -> bool:
         return self._whole.merge_changes(budget)
@@ -274,10 +274,10 @@ class LivingHash(Hash):
 class _LivingFields(Mapping[bytes, bytes]):
     """The `members` of a `LivingHash`."""
 
-    __slots__ = ("_whole", "ended", "now_ms", "spend")
+    __slots__ = ("_whole", "expired", "now_ms", "spend")
 
-    def __init__(self, whole: ExpiringHash, now_ms: int, ended: int, spend: Callable[[int], None]) -> None:
-        self._whole, self.now_ms, self.ended, self.spend = whole, now_ms, ended, spend
+    def __init__(self, whole: ExpiringHash, now_ms: int, expired: int, spend: Callable[[int], None]) -> None:
+        self._whole, self.now_ms, self.expired, self.spend = whole, now_ms, expired, spend
 
     def __getitem__(self, field: bytes) -> bytes:
         if self._whole.deadlines.get(field, self.now_ms + 1) <= self.now_ms:
@@ -285,9 +285,9 @@ class _LivingFields(Mapping[bytes, bytes]):
         return self._whole.members[field]
 
     def __len__(self) -> int:
-        return len(self._whole) - self.ended
+        return len(self._whole) - self.expired
 
     def __iter__(self) -> Iterator[bytes]:
-        self.spend(self.ended // _PASSED_PER_UNIT)
+        self.spend(self.expired // _PASSED_PER_UNIT)
         deadline_of, now_ms = self._whole.deadlines.get, self.now_ms
         return (field for field in self._whole.members if deadline_of(field, now_ms + 1) > now_ms)

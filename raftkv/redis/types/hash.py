@@ -7,11 +7,18 @@ from itertools import chain
 from types import MappingProxyType
 from typing import Final, Self
 
+from raftkv.compiled import has_compiled
 from raftkv.redis.engine.sizes import block_bytes
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.types.dict_collection import DictCollection
 
 _COMPACT: Final = b"listpack"
+
+
+@has_compiled
+def longest(strings: list[bytes]) -> int:
+    """Return the length of the longest string."""
+    return max(map(len, strings), default=0)
 
 
 class Hash(DictCollection[bytes]):
@@ -27,16 +34,21 @@ class Hash(DictCollection[bytes]):
     def encoding(self) -> str:
         return "listpack" if self.is_compact else "hashtable"
 
-    def set(self, field: bytes, value: bytes, thresholds: Thresholds) -> bool:
-        """Set a field. Return whether it is new."""
+    def set_all(self, pairs: list[bytes], thresholds: Thresholds) -> int:
+        """Set fields. `pairs` has field and value in turn. Return how many fields are new."""
+        added = self.put_all(pairs)
+        if self.is_compact and (
+            len(self) > thresholds.hash_max_listpack_entries or longest(pairs) > thresholds.hash_max_listpack_value
+        ):
+            self.is_compact = False
+        return added
+
+    def put_all(self, pairs: list[bytes]) -> int:
+        """Like `set_all`, but the encoding stays."""
         before = len(self.members)
-        self.put(field, value)
-        is_new = len(self.members) > before
-        if self.is_compact:
-            longest = thresholds.hash_max_listpack_value
-            is_full = before + is_new > thresholds.hash_max_listpack_entries
-            self.is_compact = not is_full and len(field) <= longest and len(value) <= longest
-        return is_new
+        for at in range(0, len(pairs), 2):
+            self.put(pairs[at], pairs[at + 1])
+        return len(self.members) - before
 
     def persist(self, field: bytes) -> bool:  # noqa: ARG002
         """Remove the deadline of a field. Return whether it had one."""

@@ -13,6 +13,7 @@ from random import Random
 from typing import Any, Final, Self
 
 from raftkv.commands.numbers import parse_integer
+from raftkv.compiled import has_compiled
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.types.dict_collection import LISTED_FOR_EACH, WALK_MEMBERS_MAX, DictCollection
 from raftkv.redis.types.order import PAIR_BYTES, Order
@@ -22,6 +23,11 @@ _NUMBER_BYTES: Final = 32
 
 _REBUILT_FOR_EACH: Final = 5
 """To remove a member from the order takes as long as to build a new one for this many members."""
+
+
+@has_compiled
+def are_integers(strings: list[bytes]) -> bool:
+    return None not in map(parse_integer, strings)
 
 
 class Set(DictCollection[Any]):
@@ -39,20 +45,27 @@ class Set(DictCollection[Any]):
     def encoding(self) -> str:
         return "intset" if self.is_compact else "hashtable"
 
-    def add(self, member: bytes, thresholds: Thresholds) -> bool:
-        """Add a member. Return whether it is new."""
-        if member in self.members:
-            return False
-        if self._order is None:
-            self.put(member, None)
-        else:
-            self._last_number += 1
-            self._order.put(self._last_number, member)
-            self.put(member, self._last_number)
-        if self.is_compact:
-            has_room = len(self.members) <= thresholds.set_max_intset_entries
-            self.is_compact = has_room and parse_integer(member) is not None
-        return True
+    def add_all(self, names: list[bytes], thresholds: Thresholds) -> int:
+        """Add members. Return how many are new."""
+        added = self.put_all(names)
+        if added and self.is_compact:
+            self.is_compact = len(self) <= thresholds.set_max_intset_entries and are_integers(names)
+        return added
+
+    def put_all(self, names: list[bytes]) -> int:
+        """Like `add_all`, but the encoding stays."""
+        added = 0
+        for name in names:
+            if name in self.members:
+                continue
+            added += 1
+            if self._order is None:
+                self.put(name, None)
+            else:
+                self._last_number += 1
+                self._order.put(self._last_number, name)
+                self.put(name, self._last_number)
+        return added
 
     def discard(self, name: bytes) -> bool:
         if self._order is not None and name in self.members:
@@ -86,11 +99,7 @@ class Set(DictCollection[Any]):
         return names
 
     def listed(self) -> list[bytes]:
-        """Return all members in the order in which clients see them."""
         return sorted(self.members, key=int) if self.is_compact else list(self.members)
-
-    def page(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        return (0, self.listed()) if self.is_compact else super().page(cursor, count)
 
     def digest_parts(self) -> Iterator[bytes]:
         yield self.encoding.encode()

@@ -79,21 +79,25 @@ class SortedSet(DictCollection[float]):
 
     def set_score(self, name: bytes, score: float, thresholds: Thresholds) -> None:
         """Add a member, or give it another score."""
-        before = self.members.get(name)
-        if before is None and self.is_compact:
-            has_room = len(self.members) < thresholds.zset_max_listpack_entries
-            if not has_room or len(name) > thresholds.zset_max_listpack_value:
+        if self.is_compact:
+            has_room = len(self) < thresholds.zset_max_listpack_entries
+            if (has_room and len(name) <= thresholds.zset_max_listpack_value) or name in self.members:
+                score += 0.0  # Redis stores -0 as the integer 0 in a listpack
+            else:
                 self.make_large()
+        self.put(name, score)
+
+    def put(self, name: bytes, value: float) -> None:
+        before = self.members.get(name)
         if self.is_compact:
             if before is not None:
                 del self._order[bisect_left(self._order, (before, name))]
-            score += 0.0  # Redis stores -0 as the integer 0 in a listpack
-            insort(self._order, (score, name))
+            insort(self._order, (value, name))
         elif before is None:
-            self._order.put(score, name)
+            self._order.put(value, name)
         else:
-            self._order.move(before, score, name)
-        self.put(name, score)
+            self._order.move(before, value, name)
+        DictCollection.put(self, name, value)
 
     def make_large(self) -> None:
         """Change to the large encoding."""
@@ -194,8 +198,8 @@ class SortedSet(DictCollection[float]):
             behind = place(wanted.high if wanted.excludes_high else wanted.high + b"\0")
         return (first, behind) if first < behind else (0, 0)
 
-    def page(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        return (0, self.names(0, len(self))) if self.is_compact else super().page(cursor, count)
+    def listed(self) -> list[bytes]:
+        return self.names(0, len(self))
 
     # As a collection
 

@@ -422,18 +422,29 @@ class Stream(Collection):
             group.owner = self._owner
         return group
 
-    def add(self, entry_id: int, fields: list[bytes], thresholds: Thresholds) -> None:
-        """Add an entry. Its ID must be above `last_id`. Hot: XADD does little else."""
-        fresh = self._fresh
-        if thresholds is not self._thresholds or len(fresh) == FRESH_MAX:
+    def add_all(self, entries: list[Entry], thresholds: Thresholds) -> None:
+        """Add one entry, or as many as there is `room` for. The IDs must rise from above `last_id`. Hot: XADD does
+        little else."""
+        if thresholds is not self._thresholds or len(self._fresh) == FRESH_MAX:
             self._settle()
-            fresh, self._thresholds = self._fresh, thresholds
-        fresh.append((entry_id, fields))
-        self.last_id = entry_id
-        self.entries_added += 1
-        self.length += 1
-        if self.length == 1:
-            self.first_id = entry_id
+            self._thresholds = thresholds
+        if not self.length:
+            self.first_id = entries[0][0]
+        self._fresh += entries
+        self.last_id = entries[-1][0]
+        self.entries_added += len(entries)
+        self.length += len(entries)
+
+    def room(self, trimming: Trimming | None, thresholds: Thresholds) -> int:
+        """Return how many entries may be added together, while `trimming` has nothing to delete."""
+        room = FRESH_MAX - len(self._fresh) if thresholds is self._thresholds else 0
+        return room if trimming is None else min(room, self._spare(*trimming[:3]))
+
+    def _spare(self, length: int, first_id: int | None, by_nodes: bool) -> int:
+        """Return how many more entries `trim` would certainly leave. Negative: it may delete some already."""
+        if first_id is not None:
+            return -1
+        return length - self.length + (self._nodes[0].count - 1 if by_nodes and self._nodes else 0)
 
     def _settle(self) -> None:
         """Put the fresh entries into nodes. Each node gets the entries that it would get in Redis, so it does not
@@ -531,11 +542,11 @@ class Stream(Collection):
 
     def trim(self, length: int, first_id: int | None, by_nodes: bool, limit: int) -> int:
         """Delete entries, as a `Trimming` says. Return how many were deleted."""
+        if self._spare(length, first_id, by_nodes) >= 0:
+            return 0
         before, surplus = self.length, self.length - length
-        if first_id is None and (surplus <= 0 or (self._nodes and surplus < self._nodes[0].count)):
+        if first_id is None and self._nodes and surplus < self._nodes[0].count:
             # Hot: many clients let each XADD trim the stream. The fresh entries can stay as they are.
-            if surplus <= 0 or by_nodes:
-                return 0
             self._put_node(0, self._nodes[0].without_first(surplus))
             self._find_first_id()
             return surplus
