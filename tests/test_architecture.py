@@ -48,18 +48,38 @@ LAYERS = {
     "server": 8,
     "cli": 9,
 }
-INTERFACE = {
-    "raftkv.group",
-    "raftkv.group.replica",
-    "raftkv.group.request",
-    "raftkv.group.status",
-    "raftkv.group.events",
+INTERFACE = "replica request status events views"
+GROUP_MODULES = {
+    "frontend": INTERFACE,
+    "web": "",
+    "server": "replica events settings",
+    "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs",
+    "cli": "snapshots.slices system.commands",
+    "migration": "snapshots.slices",
+    "replay": "callbacks log_time state snapshots.slices system.commands system.machine",
+    "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
+    " system.sessions",
 }
-INTERFACE_NAMES = {
-    "applied", "commands", "leader_id", "leads", "machine", "memory_is_full", "meter", "read_dirty", "snapshots",
-    "status", "steps_of", "submit", "trigger_election", "waiting"
-}  # fmt: skip
-"""What frontend/ may use of a `Replica`."""
+"""Folder -> the modules of group/ that it may import. Other folders import none."""
+
+DRIVING = (
+    "needs_turn can_answer turn apply take_events on_clock on_wall_clock on_tick on_disk_measured effects snapshots"
+)
+LINKING = "on_link_up on_link_down on_message on_synced"
+REPLICA_NAMES = {
+    "frontend": "submit waiting keys machine_view status commands applied leads leader_id memory_is_full snapshots"
+    " trigger_election",
+    "web": "status snapshots",
+    "server": f"{LINKING} on_wall_clock apply close applied leads leader_id machine_view meter node snapshots"
+    " trigger_election",
+    "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings submit applied leads leader_id"
+    " meter node machine system_machine state admission backups eviction health users",
+    "testing": f"{DRIVING} {LINKING} submit waiting keys applied leader_id trigger_election node machine system_machine"
+    " state",
+}
+"""Folder -> what it may use of a `Replica`. Other folders use nothing."""
+
+MACHINE_NAMES = {"StateMachine", "RedisMachine", "Database", "Keyspace", "waiting_of", "changes_of"}
 
 FILE_MODULES = {"fcntl", "io", "mmap", "shutil", "tempfile"}
 FILE_CALLS = {
@@ -112,7 +132,7 @@ def part_of(path: str) -> str:
 
 
 def layers(path: str, tree: ast.Module) -> Iterator[Finding]:
-    """A folder imports only from lower layers (ARCHITECTURE, "The floors"). Folders on one layer do not know each
+    """A folder imports only from lower layers (ARCHITECTURE, "The folders"). Folders on one layer do not know each
     other: raft/ orders bytes without knowing what they mean, and commands/ gives them a meaning without knowing who
     orders them. Something that two of them need belongs on a layer below both, or above, where they are put
     together."""
@@ -122,29 +142,45 @@ def layers(path: str, tree: ast.Module) -> Iterator[Finding]:
         if not name.startswith("raftkv.") or part in ("", other):
             continue
         if other not in LAYERS or part not in LAYERS:
-            yield line, f"{part} imports {other}, and one of them has no floor: add it to FLOORS"
+            yield line, f"{part} imports {other}, and one of them has no layer: add it to LAYERS"
         elif LAYERS[other] >= LAYERS[part] > 0:
-            yield line, f"{part}/ (floor {LAYERS[part]}) imports {name} (floor {LAYERS[other]})"
+            yield line, f"{part}/ (layer {LAYERS[part]}) imports {name} (layer {LAYERS[other]})"
 
 
 def one_interface(path: str, tree: ast.Module) -> Iterator[Finding]:
-    """frontend/ uses a Raft group only through its interface: the modules in DOOR, and the names of `Replica` in
-    DOOR_NAMES. The inside of a group can then change without a change to any command, and a process can serve several
-    groups."""
-    if part_of(path) != "frontend":
+    """Each folder uses a Raft group only through its own lists: the modules in GROUP_MODULES, and the names of
+    `Replica` in REPLICA_NAMES. The inside of a group can then change without a change to any command. Before you make a
+    list longer, see whether a method of `Replica` or an event would do."""
+    part = part_of(path)
+    if part in ("", "group"):
         return
+    modules = {f"raftkv.group.{module}" for module in GROUP_MODULES.get(part, "").split()}
     for line, name in imports(tree):
-        module = name.rpartition(".")[0]
-        if module.startswith("raftkv.group") and module not in INTERFACE:
+        if name.startswith("raftkv.group") and modules.isdisjoint((name, name.rpartition(".")[0])):
             yield line, name
-        if module.startswith("raftkv.raft") and name != "raftkv.raft.membership.Membership":
+        if part == "frontend" and name.startswith("raftkv.raft") and name != "raftkv.raft.membership.Membership":
             yield line, name
     for node in ast.walk(tree):
-        if (
-            isinstance(node, ast.Attribute)
-            and ast.unparse(node.value).endswith("replica")
-            and node.attr not in INTERFACE_NAMES
-        ):
+        if not isinstance(node, ast.Attribute):
+            continue
+        owner = ast.unparse(node.value)
+        if owner.endswith("replica") and not owner.endswith("scenario.replica"):  # a scenario has its settings there
+            if node.attr not in REPLICA_NAMES.get(part, "").split():
+                yield node.lineno, ast.unparse(node)
+        elif re.search(r"replica\.\w+$", owner) and (node.attr == "group" or node.attr.startswith("_")):
+            yield node.lineno, ast.unparse(node)
+
+
+def no_machine_in_front(path: str, tree: ast.Module) -> Iterator[Finding]:
+    """frontend/ and web/ never see the state machine, because a key may be in another group. Ask `Replica.keys`, which
+    may answer "not here", or `Replica.machine_view` (group/views.py)."""
+    if part_of(path) not in ("frontend", "web"):
+        return
+    yield from ((line, name) for line, name in imports(tree) if name.rpartition(".")[2] in MACHINE_NAMES)
+    for node in ast.walk(tree):
+        is_machine = isinstance(node, ast.Attribute) and node.attr in ("machine", "_machine", "keyspace")
+        # These two are a section of the settings, and a field of uname.
+        if is_machine and not ast.unparse(node).endswith(("settings.machine", "system.machine")):
             yield node.lineno, ast.unparse(node)
 
 
@@ -255,6 +291,7 @@ def told(path: str, tree: ast.Module) -> Iterator[Finding]:
 PRODUCT_RULES: list[Rule] = [
     layers,
     one_interface,
+    no_machine_in_front,
     trio_above,
     sans_io,
     files_in_one_place,
@@ -274,6 +311,13 @@ BREAKING = [
     (one_interface, "raftkv/frontend/x.py", "from raftkv.group.proposer import Proposer"),
     (one_interface, "raftkv/frontend/x.py", "from raftkv.raft.node import Node"),
     (one_interface, "raftkv/frontend/handlers/x.py", "def f(server):\n    return server.replica.node.term"),
+    (one_interface, "raftkv/frontend/x.py", "replica.waiting.group"),
+    (one_interface, "raftkv/server/x.py", "self.replica.consistency.majority"),
+    (one_interface, "raftkv/runtime/x.py", "from raftkv.group import proposer"),
+    (one_interface, "raftkv/cli/x.py", "import raftkv.group.replica"),
+    (one_interface, "raftkv/replay/x.py", "replica.status()"),
+    (no_machine_in_front, "raftkv/frontend/x.py", "from raftkv.redis.machine import RedisMachine"),
+    (no_machine_in_front, "raftkv/web/x.py", "frontend.effects._machine"),
     (trio_above, "raftkv/group/x.py", "def f():\n    import trio.lowlevel"),
     (sans_io, "raftkv/raft/x.py", "import threading"),
     (sans_io, "raftkv/redis/x.py", "from os import environ"),
@@ -321,6 +365,27 @@ def test_a_circle_is_found() -> None:
     }
     with pytest.raises(graphlib.CycleError):
         graphlib.TopologicalSorter(import_graph({name: ast.parse(text) for name, text in sources.items()})).prepare()
+
+
+def test_no_class_name_has_two_meanings() -> None:
+    """Whoever reads or searches for the name of a class must find one class. Names that begin with an underscore belong
+    to their file."""
+    assert not classes_defined_twice({dotted(path): parsed(path) for path in PRODUCT})
+
+
+def test_a_class_name_with_two_meanings_is_found() -> None:
+    tree = ast.parse("class Users: ...\nclass _Client: ...")
+    assert classes_defined_twice({"raftkv.a": tree, "raftkv.b": tree}) == {"Users": ["raftkv.a", "raftkv.b"]}
+
+
+def classes_defined_twice(sources: dict[str, ast.Module]) -> dict[str, list[str]]:
+    """Name of a public class -> the modules that define it, if there are several."""
+    found: dict[str, list[str]] = {}
+    for module, tree in sources.items():
+        for node in ast.walk(tree):
+            if isinstance(node, ast.ClassDef) and not node.name.startswith("_"):
+                found.setdefault(node.name, []).append(module)
+    return {name: modules for name, modules in found.items() if len(modules) > 1}
 
 
 def dotted(path: Path) -> str:
@@ -377,7 +442,7 @@ def check(rule: Rule, files: list[Path]) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["group/replica.py:Replica", "frontend/frontend.py:ServingMember", "frontend/frontend.py:ClientState",
+    "name", ["group/replica.py:Replica", "frontend/frontend.py:Frontend", "frontend/frontend.py:ClientState",
              "frontend/connection.py:ClientConnection", "machine/interface.py:StateMachine"]
 )  # fmt: skip
 def test_the_central_classes_stay_small(name: str) -> None:

@@ -172,7 +172,7 @@ def moved(frontend: Frontend, argv: list[bytes], leader_id: int) -> Error:
 
 def _slot(frontend: Frontend, argv: list[bytes]) -> int:
     """The Redis Cluster hash slot of the first key in `argv`; 0 without a key. EXEC has the keys of its transaction."""
-    for part in frontend.replica.machine.commands_in(argv):
+    for part in frontend.replica.machine_view.commands_in(argv):
         spec = frontend.commands.lookup(part[0])
         first = spec.meant(part).keys[0] if spec is not None else 0
         if 0 < first < len(part):
@@ -205,8 +205,8 @@ def is_open(settings: Settings) -> bool:
 def is_denied(settings: Settings, address: str) -> bool:
     """Whether a client at `address` is refused if no password is needed.
 
-    Unauthenticated clients find a port that was opened to a network by mistake within hours. They get an error that
-    says what to set, and so does an operator who meant to open it.
+    Scanners find a port that was opened to a network by mistake within hours. They get an error that says what to set,
+    and so does an operator who meant to open it.
     """
     return is_open(settings) and protects_from(settings, address)
 

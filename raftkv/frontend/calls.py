@@ -35,7 +35,7 @@ from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.parts.staleness import max_lag_ms
 from raftkv.frontend.parts.waiting.clients import WaitingClient
 from raftkv.group.request import NO_LEADER
-from raftkv.machine.interface import IN_DATABASE_0, waiting_of
+from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import Waker
 from raftkv.wire.arguments import NOTHING_YET
 from raftkv.wire.limits import command_bytes
@@ -89,7 +89,7 @@ class EmbeddedCall:
 
 
 class WaitingCall(EmbeddedCall):
-    """A call whose command waits for a key, such as BLPOP. For `Waiting` it is a client like any other."""
+    """A call whose command waits for a key, such as BLPOP. For `BlockedClients` it is a client like any other."""
 
     may_wait = True
     ending = False
@@ -150,7 +150,7 @@ class Calls:
             timeout_ms = wait_ms(argv)
         except Refused as refused:
             return [CommandError(refused.reply.text)]
-        if timeout_ms is None or waiting_of(frontend.replica.machine).can_answer(argv, 0):
+        if timeout_ms is None or frontend.replica.keys.can_answer(argv, 0) is not False:
             outcome = await self._execute(Kind.WRITE, [argv])
             if timeout_ms is None or outcome != [None]:
                 return outcome
@@ -196,22 +196,25 @@ class Calls:
             on_end()
         return call.outcome
 
-    def read_dirty(self, argv: list[bytes]) -> Value | RaftkvError:
+    async def read_dirty(self, argv: list[bytes]) -> Value | RaftkvError:
         """Answer from this member's memory. With MAXLAG, returns NotDone if this member does not know that its state is
-        new enough. It then asks the leader, and the next call finds the answer."""
+        new enough. It then asks the leader, and the next call finds the answer. If the key is not here, this is
+        an ordinary read."""
         frontend = self._frontend
         if not frontend.settings.client.dirty_reads:
             raise DirtyReadDisabled("dirty reads are disabled on this member (client.dirty_reads)")
         spec = frontend.commands.lookup(argv[0])
         lag_ms = max_lag_ms(spec, argv) if spec is not None else None
-        if lag_ms is not None:
+        if lag_ms is not None and frontend.replica.keys.are_here(argv, 0):
             frontend.staleness.want()
             self._waker.wake()
             if not frontend.staleness.is_within(lag_ms):
                 return NotDone(frontend.staleness.refusal(lag_ms).text)
+        replies = frontend.replica.keys.read_dirty([argv], IN_DATABASE_0, frontend.now_ms())
+        if replies is None:
+            return (await self._execute(Kind.READ, [argv]))[0]
         frontend.stats.commands += 1
-        [reply] = frontend.replica.read_dirty([argv], IN_DATABASE_0, frontend.now_ms())
-        return decode([encode(reply, True)])[0]
+        return decode([encode(replies[0], True)])[0]
 
     def kind_of(self, argv: list[bytes]) -> Kind:
         """The kind of the machine's command `argv`. Raises CommandError if there is no such command, or if it is

@@ -142,7 +142,7 @@ class ClientPort:
     # ---- from one incarnation of the member to the next
 
     def release_clients(self) -> list[ClientConnection]:
-        """Give all clients away, to the `adopt` of the next incarnation. This life forgets them."""
+        """Give all clients away, to the `adopt` of the next incarnation. This one forgets them."""
         frontend = self._frontend
         frontend.pause.end()
         frontend.event_loop.send_all()

@@ -96,7 +96,7 @@ def when_led(client: ClientState, answer: Callable[[int], Reply], *, otherwise: 
     """Return `answer(leader's id)`. Without a leader, wait for one as long as a command does, and then return
     `otherwise`.
 
-    Return the result from a handler. A client that asks during an election would take a quick answer for the last word.
+    Return the result from a handler. A client that asks during an election would take a quick answer for final.
     """
     frontend = client.frontend
     due_ms = frontend.now_ms() + frontend.settings.raft.no_leader_wait_ms

@@ -1,7 +1,7 @@
 """The table of all commands that clients may send.
 
 The connection's own commands are answered by the member that the client is connected to, and are never replicated. Each
-group has a file in `commands/`, which is found by itself.
+group has a file in `handlers/`, which is found by itself.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def commands_of(replica: Replica, *, has_cluster: bool) -> Mapping[bytes, Comman
     """All commands that clients may send to a member: the group's, and the connection's own. A member without a cluster
     knows the same commands, but executes only those that need no data."""
     own = LOCAL_COMMANDS
-    if not replica.machine.has_transactions:
+    if not replica.machine_view.has_transactions:
         own = {name: spec for name, spec in own.items() if spec.group != "transactions"}
     table = {**replica.commands, **own}
     for name in own.keys() & replica.commands.keys():

@@ -26,7 +26,7 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from raftkv.commands.command import DIRTY, KINDS, Kind
+from raftkv.commands.command import DIRTY, KINDS, READ, Kind
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.errors import ProtocolError
 from raftkv.frontend.access import ADDRESS_UNKNOWN, moved
@@ -36,7 +36,6 @@ from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
 from raftkv.frontend.parts.audit import AuditedCommand
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import outcome_unknown
-from raftkv.group.request import STEP_BYTES
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import DATA, ROOM
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
@@ -225,7 +224,12 @@ class ClientConnection(FastPathClient):
     def _run(self, commands: list[list[bytes]]) -> None:
         """Execute one pipeline. Hot: when all its commands are the machine's, this loop is the only look at them."""
         frontend = self.frontend
-        lowest = None if frontend.watching else lowest_kind(commands, frontend.commands.kinds)
+        if frontend.watching:
+            return self._dispatch(commands)
+        lowest = lowest_kind(commands, frontend.commands.short_kinds)
+        may_be_long = lowest is None
+        if may_be_long:
+            lowest = lowest_kind(commands, frontend.commands.kinds)
         if (
             lowest is not None  # no command needs the dispatcher
             and self.special in ("", "tracking")  # nor does the client
@@ -235,13 +239,13 @@ class ClientConnection(FastPathClient):
             and (self.tracking is None or self.tracking.on_pipeline(commands, frontend.commands))
         ):
             self._slots = None
-            units = 0
-            if lowest < 0:
-                count, lowest, units = cut_pipeline(self, commands)
+            cost = 0
+            if may_be_long:
+                count, lowest, cost = cut_pipeline(self, commands)
                 commands, self.queued = commands[:count], commands[count:] + self.queued
             self.last_command = commands[-1][0]
             databases = dict.fromkeys(range(len(commands)), self.db) if self.db else IN_DATABASE_0
-            return self._submit(KINDS[lowest], commands, databases, units=units)
+            return self._submit(KINDS[lowest], commands, databases, cost=cost)
         return self._dispatch(commands)
 
     def _dispatch(self, commands: list[list[bytes]]) -> None:
@@ -262,7 +266,12 @@ class ClientConnection(FastPathClient):
         elif dispatcher.commands:
             self._slots = dispatcher.slots
             self._submit(
-                dispatcher.kind, dispatcher.commands, dispatcher.databases, dispatcher.system, dispatcher.units
+                dispatcher.kind,
+                dispatcher.commands,
+                dispatcher.databases,
+                dispatcher.system,
+                dispatcher.cost,
+                dispatcher.added_bytes,
             )
         else:
             self.show(dispatcher.slots, self.resp3)
@@ -273,18 +282,23 @@ class ClientConnection(FastPathClient):
         commands: list[list[bytes]],
         databases: Mapping[int, int],
         system: bool = False,
-        units: int = 0,
+        cost: int = 0,
+        added_bytes: int = 0,
     ) -> None:
+        """`added_bytes`: the room that the commands need beyond that of the pipeline."""
         frontend = self.frontend
         frontend.stats.commands += len(commands)
         self.pipeline = commands
         if kind is DIRTY:
-            return self.on_replies(frontend.read_dirty(commands, databases), 0, len(commands))
+            replies = frontend.read_dirty(commands, databases)
+            if replies is not None:
+                return self.on_replies(replies, 0, len(commands))
+            kind = READ
         self.busy = True
         if self.pipeline_bytes >= HEAVY_BYTES:
             self.weigh()
         return frontend.replica.submit(
-            kind, commands, databases, self.pipeline_bytes + units * STEP_BYTES, self, system
+            kind, commands, databases, self.pipeline_bytes + added_bytes, self, system, cost=cost
         )
 
     # ---- replies back, from the Raft group (`Responder`)

@@ -9,13 +9,24 @@ commands::
 
 Most of the connection's own commands need to find all commands before them finished. The pipeline ends before such a
 command, and the next pipeline begins with it. The pipeline also ends after a command that is answered later.
+
+Each command meets these checks, in this order. The first one that applies deals with it (`Dispatcher.take`)::
+
+    1. CLIENT PAUSE stops it          the pipeline ends before it
+    2. it is refused (`access.py`)    the error is its reply
+    3. a transaction is open          it is queued for EXEC
+    4. it begins a whole transaction  the transaction is collected for the machine, as one command
+    5. it is the connection's own     its handler is executed
+    6. it is a read with MAXLAG       it is answered when this member's state is new enough
+    7. it may wait for a key          see `first_try.py`
+    8. otherwise                      it is collected for the machine
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import islice, repeat
+from itertools import repeat
 from typing import Any, Final
 
 import msgspec
@@ -28,14 +39,13 @@ from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, ForMachine, NoReply
 from raftkv.frontend.parts.audit import AuditedCommand
 from raftkv.frontend.parts.staleness import max_lag_ms
-from raftkv.frontend.table import LONG_KIND
 from raftkv.frontend.transaction import QUEUED, exec_abort, must_go_alone, queue, whole_transaction
-from raftkv.group.request import STEP_BYTES
+from raftkv.group.request import BYTES_PER_COST
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.settings import HttpSettings, join_address
 
 WEB_REQUEST_ARGS: Final = frozenset({b"post", b"host:"})
-"""The first arguments of an HTTP request. A web page can make its reader's browser send one here. Its lines would be
+"""How lines of an HTTP request begin. A web page can make its reader's browser send one here. Its lines would be
 taken for inline commands, those of the body too, so the connection ends at such a line, as in Redis."""
 
 WEB_METHODS: Final = frozenset({b"GET", b"HEAD", b"POST", b"PUT", b"DELETE", b"OPTIONS"})
@@ -60,6 +70,8 @@ AWAITED: Final[Any] = object()
 
 HIDDEN: Final[Any] = object()
 """The same, if the client does not want to see the reply."""
+
+Handler = Callable[[Command, list[bytes]], Reply | NoReply]
 
 
 class ReplySlots(list[Reply]):
@@ -101,9 +113,12 @@ class Dispatcher(msgspec.Struct, eq=False):
 
     slots: the replies that are known, and places for the machine's.
     commands, kind, databases, system: the commands for the machine, as `Replica.submit` takes them.
-    units: see `StateMachine.steps_of`.
+    cost: that of the commands so far (`KeyView.cost_of`).
+    added_bytes: the room that the commands need in the log beyond that of the pipeline, in multiples of BYTES_PER_COST.
     own_commands, own_replies: what the connection has answered itself, for the `Meter`.
     may_have_transactions: whether the other transactions of this pipeline may be taken as a whole, too.
+    position: that of the next command.
+    is_over: whether the pipeline ends at `position`.
     """
 
     client: ClientState
@@ -112,98 +127,165 @@ class Dispatcher(msgspec.Struct, eq=False):
     kind: Kind = DIRTY
     databases: dict[int, int] = {}
     system: bool = False
-    units: int = 0
+    cost: int = 0
+    added_bytes: int = 0
     own_commands: list[list[bytes]] = []
     own_replies: list[Reply] = []
     may_have_transactions: bool = True
+    position: int = 0
+    is_over: bool = False
 
     def take(self, commands: list[list[bytes]]) -> int:
         """Deal with `commands`, as far as they can go together. Returns how many are dealt with; the rest belongs to
         the next pipeline. Afterwards the client may be closed, or busy: then its last command is answered later."""
         client = self.client
-        frontend = client.frontend
-        pause, watching, find = frontend.pause, frontend.watching, frontend.commands.get
-        remaining = iter(enumerate(commands))
-        for position, argv in remaining:
-            spec = find(argv[0])
+        pause, table = client.frontend.pause, client.frontend.commands
+        while self.position < len(commands) and not self.is_over:
+            argv = commands[self.position]
+            spec = table.get(argv[0])
             if spec is None or spec.is_divided:
-                spec = frontend.commands.spec_of(argv)
+                spec = table.spec_of(argv)
             if pause.until_ms and pause.stops(spec, argv, self._queued):
-                if not position:
-                    pause.add(client)
-                return position
-
-            # Refuse it?
+                self._pause()
+                break
             if spec is not None:
                 client.last_command = argv[0]
-            refused = refusal(client, spec, argv)
-            if refused is not None:
-                if _is_web_request(spec, argv):
-                    if position:
-                        return position
-                    frontend.complain("web_request", client.address, reason="its body could carry commands")
-                    self.slots.append(Encoded(web_answer(frontend.settings.http if client.authenticated else None)))
-                    client.close_when_sent = True
-                    break
+            if (refused := refusal(client, spec, argv)) is not None:
                 self._refuse(spec, argv, refused)
                 continue
             assert spec is not None  # otherwise the command is unknown, and refused
-
-            # Queue it for EXEC?
             if client.transaction is not None and spec.in_transaction != "at once":
                 self._answer(queue(client, client.transaction, spec, argv))
-                continue
-
-            # Does the whole transaction go at once?
-            if spec.name == "multi" and self.may_have_transactions:
-                count = self._take_transaction(commands, position)
-                if count:
-                    if self.units > PIPELINE_COST_MAX:
-                        return position + count
-                    next(islice(remaining, count - 2, None))
-                    continue
-
-            # Does it have to wait: for the commands before it, or for a key?
-            lag_ms, wait_ms, is_own = None, None, True
-            if spec.kind is not LOCAL:
-                lag_ms = max_lag_ms(spec, argv) if spec.kind is DIRTY else None
-                wait_ms = (
-                    first_try.wait_ms_of(client, spec, argv) if spec.wait_ms is not None or spec.is_system else None
-                )
-                is_own = lag_ms is not None or wait_ms is not None
-            if position and is_own and self._must_find_all_done(spec, argv, lag_ms):
-                return position
-
-            # Execute it, or collect it for the machine.
-            if watching and spec.name == "exec":
-                for queued in self._queued:
-                    self._show(*queued)
-            noted = None if frontend.audit is None else self._audited(spec, argv)
-            if is_own:
-                if client.tracking is not None:
-                    client.tracking.on_command(spec, argv, self._queued)
-                if not self._execute(spec, argv, lag_ms, wait_ms, noted):
-                    return position
-                if watching:
-                    self._show(spec, argv)
-                if client.closed or client.close_when_sent:
-                    break
-                if client.busy or self.units > PIPELINE_COST_MAX:
-                    return position + 1
+                self.position += 1
+            elif spec.name == "multi" and self.may_have_transactions:
+                self._take_transaction(commands)
+            elif spec.kind is LOCAL:
+                must_wait = self.position > 0 and self._must_find_all_done(spec, argv)
+                self._execute(client.execute, spec, argv, must_wait=must_wait)
+            elif spec.kind is DIRTY and (lag_ms := _lag_ms_of(client, spec, argv)) is not None:
+                self._execute(partial(read_within, client, lag_ms), spec, argv, must_wait=bool(self.commands))
+            elif (spec.wait_ms or spec.is_system) and (wait_ms := first_try.wait_ms_of(client, spec, argv)) is not None:
+                self._execute(partial(first_try.execute, client, wait_ms), spec, argv, must_wait=self.position > 0)
             else:
-                units = frontend.replica.steps_of(argv, client.db)
-                if self.units and self.units + units > PIPELINE_COST_MAX:
-                    return position
-                self.units += units
-                if client.tracking is not None:
-                    client.tracking.on_command(spec, argv, self._queued)
-                if watching:
-                    self._show(spec, argv)
-                    self._measure_reply(argv)
-                if noted is not None:
-                    self.slots.translations[len(self.commands)] = noted
-                self._collect(spec.kind, argv, system=spec.is_system)
-        return len(commands)
+                self._take_for_machine(spec, argv)
+        return len(commands) if client.closed or client.close_when_sent else self.position
+
+    # ---- what becomes of a command
+
+    def _pause(self) -> None:
+        if not self.position:
+            self.client.frontend.pause.add(self.client)
+
+    def _refuse(self, spec: Command | None, argv: list[bytes], refused: Error) -> None:
+        """Answer a refused command. Refusing a command breaks the transaction; refusing EXEC ends it."""
+        if _is_web_request(spec, argv):
+            return self._refuse_web_request()
+        client = self.client
+        client.frontend.meter.reject(argv, refused)
+        if client.tracking is not None:
+            client.tracking.on_command(None, argv, self._queued)
+        if spec is not None and spec.name == "exec":
+            client.end_transaction()
+            refused = exec_abort(refused)
+        elif client.transaction is not None:
+            client.transaction.is_broken = True
+        self.position += 1
+        return self._answer(refused)
+
+    def _refuse_web_request(self) -> None:
+        """End the connection, once the commands before this line are answered."""
+        client, frontend = self.client, self.client.frontend
+        self.is_over = True
+        if not self.position:
+            frontend.complain("web_request", client.address, reason="its body could carry commands")
+            self.slots.append(Encoded(web_answer(frontend.settings.http if client.authenticated else None)))
+            client.close_when_sent = True
+
+    def _take_transaction(self, commands: list[list[bytes]]) -> None:
+        """Deal with a whole transaction at once. If that is not possible, the MULTI stays the next command."""
+        whole = whole_transaction(self.client, commands, self.position)
+        if whole is None:  # looking for an EXEC again at each MULTI could take long
+            self.may_have_transactions = False
+            return
+        count, request = whole
+        self.own_commands.append(commands[self.position])
+        self.own_replies.append(OK)
+        self.slots += [OK, *repeat(QUEUED, count)]
+        self._hand_over(request)
+        self.position += count + 2
+        self.is_over = self._load > PIPELINE_COST_MAX
+
+    def _execute(self, handler: Handler, spec: Command, argv: list[bytes], *, must_wait: bool) -> None:
+        """Execute a command on this member. `must_wait`: the commands before it have to be answered first."""
+        client, frontend = self.client, self.client.frontend
+        if must_wait:
+            self.is_over = True
+            return
+        if frontend.watching and spec.name == "exec":
+            for queued in self._queued:
+                self._show(*queued)
+        noted = None if frontend.audit is None else self._audited(spec, argv)
+        if client.tracking is not None:
+            client.tracking.on_command(spec, argv, self._queued)
+        if spec.subcommands:
+            self.cost += SUBCOMMAND_COST
+        reply = handler(spec, argv)
+        self._take_reply(argv, reply, noted)
+        if reply is UNFINISHED:  # the rest of the command is left for the next pass
+            self.is_over = True
+            return
+        if frontend.watching:
+            self._show(spec, argv)
+        self.position += 1
+        self.is_over = client.closed or client.close_when_sent or client.busy or self._load > PIPELINE_COST_MAX
+
+    def _take_reply(self, argv: list[bytes], reply: Reply | NoReply, noted: AuditedCommand | None) -> None:
+        client, usage = self.client, self.client.frontend.usage
+        if isinstance(reply, NoReply):
+            if isinstance(reply, ForMachine):
+                self._measure_reply(argv)
+                self._hand_over(reply)
+                return
+            self.own_commands.append(argv)
+            self.own_replies.append(None)
+            client.audited = noted
+            if usage.is_on and client.busy:
+                usage.awaited[client] = argv
+            return
+        self.own_commands.append(argv)
+        self.own_replies.append(reply)
+        if noted is not None:
+            noted(reply)
+        if usage.is_on:
+            usage.on_reply(client, argv, reply)
+        if not client.closed and client.shows_next_reply():
+            self.slots.append(reply)
+
+    def _take_for_machine(self, spec: Command, argv: list[bytes]) -> None:
+        """Collect a command, unless the pipeline would take too long with it."""
+        client, frontend = self.client, self.client.frontend
+        noted = None if frontend.audit is None else self._audited(spec, argv)
+        cost = frontend.replica.keys.cost_of(argv[3:] if spec.name == "raft.once" else argv, client.db) or 0
+        if (self.cost or self.added_bytes) and self._load + cost > PIPELINE_COST_MAX:
+            self.is_over = True
+            return
+        self.cost += cost
+        if client.tracking is not None:
+            client.tracking.on_command(spec, argv, self._queued)
+        if frontend.watching:
+            self._show(spec, argv)
+            self._measure_reply(argv)
+        if noted is not None:
+            self.slots.translations[len(self.commands)] = noted
+        self._collect(spec.kind, argv, system=spec.is_system)
+        self.position += 1
+
+    # ---- helpers
+
+    @property
+    def _load(self) -> int:
+        """What counts against PIPELINE_COST_MAX."""
+        return self.cost + self.added_bytes // BYTES_PER_COST
 
     def _audited(self, spec: Command, argv: list[bytes]) -> AuditedCommand | None:
         """Return what notes the outcome of a command, if the audit trail shows it. The commands of a transaction are
@@ -239,10 +321,9 @@ class Dispatcher(msgspec.Struct, eq=False):
         if usage.is_on:
             self.slots.measures[len(self.commands)] = partial(usage.on_reply, self.client, argv)
 
-    def _must_find_all_done(self, spec: Command, argv: list[bytes], lag_ms: int | None) -> bool:
-        """Whether the pipeline must end before this command, because those before it have to be answered first."""
-        if spec.kind is not LOCAL:
-            return lag_ms is None or bool(self.commands)
+    def _must_find_all_done(self, spec: Command, argv: list[bytes]) -> bool:
+        """Whether the pipeline must end before this command of the connection, because those before it have to be
+        answered first."""
         if spec.name not in _WAITING_SOMETIMES:
             return not is_quick(spec, argv) and not (len(argv) == 2 and argv[1] in spec.quick_with)
         if spec.name == "exec":
@@ -252,79 +333,13 @@ class Dispatcher(msgspec.Struct, eq=False):
         # A subscriber that gets the message must find what was written before.
         return bool(self.commands) or self.client.subscriptions is not None
 
-    def _refuse(self, spec: Command | None, argv: list[bytes], refused: Error) -> None:
-        """Answer a refused command. Refusing a command breaks the transaction; refusing EXEC ends it."""
-        client = self.client
-        client.frontend.meter.reject(argv, refused)
-        if client.tracking is not None:
-            client.tracking.on_command(None, argv, self._queued)
-        if spec is not None and spec.name == "exec":
-            client.end_transaction()
-            refused = exec_abort(refused)
-        elif client.transaction is not None:
-            client.transaction.is_broken = True
-        self._answer(refused)
-
-    def _execute(
-        self,
-        spec: Command,
-        argv: list[bytes],
-        lag_ms: int | None,
-        wait_ms: int | Error | None,
-        noted: AuditedCommand | None,
-    ) -> bool:
-        """Returns False if a part of the command is left for the next pass."""
-        client, usage = self.client, self.client.frontend.usage
-        if spec.subcommands:
-            self.units += SUBCOMMAND_COST
-        if lag_ms is not None:
-            reply = read_within(client, lag_ms, argv)
-        elif isinstance(wait_ms, Error):
-            reply = wait_ms
-        elif wait_ms is not None:
-            reply = first_try.execute(client, spec, argv, wait_ms)
-        else:
-            reply = client.execute(spec, argv)
-        if isinstance(reply, NoReply):
-            if isinstance(reply, ForMachine):
-                self._measure_reply(argv)
-                self._hand_over(reply)
-                return True
-            self.own_commands.append(argv)
-            self.own_replies.append(None)
-            client.audited = noted
-            if usage.is_on and client.busy:
-                usage.awaited[client] = argv
-            return reply is not UNFINISHED
-        self.own_commands.append(argv)
-        self.own_replies.append(reply)
-        if noted is not None:
-            noted(reply)
-        if usage.is_on:
-            usage.on_reply(client, argv, reply)
-        if not client.closed:
-            self._answer(reply)
-        return True
-
     def _hand_over(self, request: ForMachine) -> None:
         """Add a request that a handler has made for the machine. Its arguments may be of earlier pipelines, so their
         size is not counted yet."""
-        self.units += request.units + sum(map(len, request.argv)) // STEP_BYTES
+        self.cost += request.cost
+        self.added_bytes += sum(map(len, request.argv)) // BYTES_PER_COST * BYTES_PER_COST
         self.slots.translations[len(self.commands)] = request.translate
         self._collect(request.kind, request.argv, system=False)
-
-    def _take_transaction(self, commands: list[list[bytes]], position: int) -> int:
-        """Deal with a whole transaction at once, if possible. Returns how many commands it has, or 0."""
-        whole = whole_transaction(self.client, commands, position)
-        if whole is None:  # looking for an EXEC again at each MULTI could take long
-            self.may_have_transactions = False
-            return 0
-        count, request = whole
-        self.own_commands.append(commands[position])
-        self.own_replies.append(OK)
-        self.slots += [OK, *repeat(QUEUED, count)]
-        self._hand_over(request)
-        return count + 2
 
     def _answer(self, reply: Reply) -> None:
         if self.client.shows_next_reply():
@@ -342,7 +357,7 @@ class Dispatcher(msgspec.Struct, eq=False):
         elif account.rights is not None:
             entry = account.limited(argv)
         if entry is not argv:  # the rights that a script takes along need room in the log, too
-            self.units += len(account.limits) // STEP_BYTES
+            self.added_bytes += len(account.limits) // BYTES_PER_COST * BYTES_PER_COST
         self.commands.append(entry)
         if kind < self.kind:
             self.kind = kind
@@ -352,19 +367,17 @@ class Dispatcher(msgspec.Struct, eq=False):
 
 def cut_pipeline(client: ClientState, commands: list[list[bytes]]) -> tuple[int, int, int]:
     """End a pipeline of the machine's commands after `PIPELINE_COST_MAX`. Returns how many commands may go together,
-    their lowest kind, and their cost units."""
-    kinds, steps_of = client.frontend.commands.kinds, client.frontend.replica.machine.steps_of
-    lowest, units = int(DIRTY), 0
+    their lowest kind, and their cost."""
+    table, cost_of = client.frontend.commands, client.frontend.replica.keys.cost_of
+    lowest, cost = int(DIRTY), 0
     for position, argv in enumerate(commands):
-        kind = kinds[argv[0]][1]
-        if kind < 0:
-            kind += LONG_KIND
-            more = steps_of(argv, client.db)
-            if units and units + more > PIPELINE_COST_MAX:
-                return position, lowest, units
-            units += more
-        lowest = min(lowest, kind)
-    return len(commands), lowest, units
+        if argv[0] not in table.short_kinds:
+            more = cost_of(argv, client.db) or 0
+            if cost and cost + more > PIPELINE_COST_MAX:
+                return position, lowest, cost
+            cost += more
+        lowest = min(lowest, table.kinds[argv[0]][1])
+    return len(commands), lowest, cost
 
 
 def _is_web_request(spec: Command | None, argv: list[bytes]) -> bool:
@@ -384,7 +397,13 @@ def web_answer(http: HttpSettings | None) -> bytes:
     return head % (len(text), text)
 
 
-def read_within(client: ClientState, lag_ms: int, argv: list[bytes]) -> Reply | NoReply:
+def _lag_ms_of(client: ClientState, spec: Command, argv: list[bytes]) -> int | None:
+    """The MAXLAG of a dirty read. None: it has none, or its keys are not here. An ordinary read is never too old."""
+    lag_ms = max_lag_ms(spec, argv)
+    return lag_ms if lag_ms is not None and client.frontend.replica.keys.are_here(argv, client.db) else None
+
+
+def read_within(client: ClientState, lag_ms: int, _spec: Command, argv: list[bytes]) -> Reply | NoReply:
     """Answer a dirty read from a state that is at most `lag_ms` old. If this member does not know how old its state is,
     it asks the leader, but waits no longer than `lag_ms`."""
     frontend = client.frontend
@@ -394,10 +413,10 @@ def read_within(client: ClientState, lag_ms: int, argv: list[bytes]) -> Reply | 
 
     def poll() -> Reply | NoReply:
         if frontend.staleness.is_within(lag_ms):
-            return (
-                client.account.refusal(argv, client.db)
-                or frontend.replica.read_dirty([argv], databases, frontend.now_ms())[0]
-            )
+            if (refused := client.account.refusal(argv, client.db)) is not None:
+                return refused
+            replies = frontend.replica.keys.read_dirty([argv], databases, frontend.now_ms())
+            return frontend.staleness.refusal(lag_ms) if replies is None else replies[0]  # the key has left meanwhile
         is_late = frontend.is_stopping or frontend.now_ms() >= due_ms
         return frontend.staleness.refusal(lag_ms) if is_late else NO_REPLY
 

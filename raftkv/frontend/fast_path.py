@@ -20,18 +20,19 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Iterator, Sequence
+from operator import attrgetter
 from typing import Final, TypeVar
 
 import msgspec
 
-from raftkv.commands.command import DIRTY, KINDS, LOCAL
+from raftkv.commands.command import DIRTY, KINDS, LOCAL, READ
 from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.dispatcher import PIPELINE_COST_MAX
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.parts.publishing.subscriptions import CHANNEL
 from raftkv.frontend.parts.users import Account
-from raftkv.frontend.table import LONG_KIND, lowest_kind
-from raftkv.group.request import STEP_BYTES, Responder
+from raftkv.frontend.table import lowest_kind
+from raftkv.group.request import Responder
 from raftkv.net.event_loop import End, EventLoop, receive_each, send_each
 from raftkv.wire.resp_encode import encode_separately, encode_shares
 from raftkv.wire.resp_parse import whole_commands
@@ -41,11 +42,13 @@ T = TypeVar("T")
 RECEIVE_BYTES: Final = 16 * 1024
 """The most that is received from a client at a time, until it has sent this much at once."""
 
-STEPS_MAX: Final = 1000
-"""A command of more cost units goes alone, so that other clients need not wait for it."""
+COST_MAX: Final = 1000
+"""A command of a higher cost goes alone, so that other clients need not wait for it."""
 
 BATCH_BYTES_MAX: Final = 128 * 1024
 """A larger batch is submitted, and the next one begins. A batch must fit into one message between members."""
+
+_end_of: Final = attrgetter("end")
 
 
 class FastPathClient(ClientState, Responder):
@@ -80,14 +83,14 @@ class FastPath:
         clients, self.clients = self.clients, []
         frontend = self._frontend
         parse = whole_commands if self._account is None else self._permitted_commands
-        steps_of = frontend.replica.machine.steps_of
+        cost_of = frontend.replica.keys.cost_of
         batches: dict[int, ClientBatch] = {}
         batch: ClientBatch | None = None
         may_be_long = False
         long_cost = 0
         name: bytes | None = None  # of the previous command: most commands are like the one before
         count = 0
-        requests = receive_each([client.end for client in clients], RECEIVE_BYTES)
+        requests = receive_each(list(map(_end_of, clients)), RECEIVE_BYTES)
         for client, request in zip(clients, requests, strict=True):
             commands = parse(request) if request and len(request) < RECEIVE_BYTES else None
             if commands is None or request is None:
@@ -104,12 +107,12 @@ class FastPath:
                 client.on_request(request)
                 continue
             if may_be_long:
-                units = steps_of(argv, client.db)
-                long_cost += units
-                if units > STEPS_MAX or long_cost > PIPELINE_COST_MAX:  # ten thousand clients may have sent one each
+                cost = cost_of(argv, client.db) or 0
+                long_cost += cost
+                if cost > COST_MAX or long_cost > PIPELINE_COST_MAX:  # ten thousand clients may have sent one each
                     client.on_request(request)
                     continue
-                batch.units += units
+                batch.cost += cost
             batch.add(client, commands)
             batch.size_bytes += len(request)
             if batch.size_bytes > BATCH_BYTES_MAX:
@@ -124,14 +127,13 @@ class FastPath:
         if frontend.watching:
             return None, False
         if len(commands) > 1:
-            lowest = lowest_kind(commands, frontend.commands.kinds)
-            return None if lowest is None or lowest < 0 else lowest, False
+            return lowest_kind(commands, frontend.commands.short_kinds), False
         arity, kind = frontend.commands.kinds.get(argv[0], (0, 0))
         length = len(argv)
         if length != arity and (arity >= 0 or length < -arity):
             is_publish = length == 3 and argv[0] in (b"PUBLISH", b"publish")
             return LOCAL if is_publish and frontend.publishing.takes_many else None, False
-        return (kind + LONG_KIND, True) if kind < 0 else (kind, False)
+        return kind, argv[0] not in frontend.commands.short_kinds
 
     def _permitted_commands(self, request: bytes) -> list[list[bytes]] | None:
         """Like `whole_commands`, for a user with restrictions. Commands that are not certainly allowed take the usual
@@ -152,16 +154,18 @@ class FastPath:
             stats.commands += len(commands)
             stats.reads += clients
             stats.traffic.received_bytes += batch.size_bytes
-            if kind == DIRTY:
-                batch.on_replies(frontend.read_dirty(commands, batch.databases), 0, len(commands))
+            if kind == DIRTY and (read := frontend.read_dirty(commands, batch.databases)) is not None:
+                batch.on_replies(read, 0, len(commands))
             elif kind == LOCAL:
                 mark = frontend.meter.begin()
                 replies: list[Reply] = [frontend.publishing.publish(CHANNEL, argv) for argv in commands]
                 frontend.meter.end(mark, commands)
                 batch.on_replies(replies, 0, len(commands))
             else:
-                size_bytes = batch.size_bytes + batch.units * STEP_BYTES
-                frontend.replica.submit(KINDS[kind], commands, batch.databases, size_bytes, batch, clients=clients)
+                way = READ if kind == DIRTY else KINDS[kind]
+                frontend.replica.submit(
+                    way, commands, batch.databases, batch.size_bytes, batch, clients=clients, cost=batch.cost
+                )
 
 
 class ClientBatch(msgspec.Struct, eq=False):
@@ -183,7 +187,7 @@ class ClientBatch(msgspec.Struct, eq=False):
     commands: list[list[bytes]] = []
     databases: dict[int, int] = {}
     size_bytes: int = 0
-    units: int = 0
+    cost: int = 0
     counts: list[int] = []
     encoded: list[bytes | None] = []
     prepared: list[Reply] | None = None

@@ -1,6 +1,7 @@
 """What happens to a command that may wait for a key, such as BLPOP, outside of MULTI.
 
     BLPOP q 5 ──> an element is there    an ordinary write takes it (`_FirstTry`)
+              ├─> the key is not here    the same: the write finds out
               └─> otherwise              the client waits (parts/waiting/clients.py)
 
 This member's state may be behind. So it may see an element that is gone already. Then the write finds nothing, and the
@@ -20,7 +21,6 @@ from raftkv.frontend.access import redirection
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import NoReply
-from raftkv.machine.interface import waiting_of
 
 _NULLS: Final = frozenset({b"$-1\r\n", b"*-1\r\n", b"_\r\n"})
 
@@ -43,15 +43,16 @@ def wait_ms_of(client: ClientState, spec: Command, argv: list[bytes]) -> int | E
         return refused.reply
 
 
-def execute(client: ClientState, spec: Command, argv: list[bytes], timeout_ms: int) -> Reply | NoReply:
-    """Execute a command whose client wants to wait."""
-    replica = client.frontend.replica
-    if spec.kind is READ or waiting_of(replica.machine).can_answer(argv, client.db):
+def execute(client: ClientState, wait_ms: int | Error, spec: Command, argv: list[bytes]) -> Reply | NoReply:
+    """Execute a command whose client wants to wait. `wait_ms`: see `wait_ms_of`."""
+    if isinstance(wait_ms, Error):
+        return wait_ms
+    if spec.kind is READ or client.frontend.replica.keys.can_answer(argv, client.db) is not False:
         # The client waits for what is new to this member. If the leader answered, this member could still be behind,
         # and take an older entry for one that came after the `$` of XREAD.
-        first_try = _FirstTry(client, spec, argv, timeout_ms)
+        first_try = _FirstTry(client, spec, argv, wait_ms)
         return first_try.submit(spec.kind, argv, sum(map(len, argv)))
-    return redirection(client, spec, argv) or _wait(client, spec, argv, timeout_ms)
+    return redirection(client, spec, argv) or _wait(client, spec, argv, wait_ms)
 
 
 def _wait(client: ClientState, spec: Command, argv: list[bytes], timeout_ms: int) -> NoReply:

@@ -106,7 +106,7 @@ class Frontend(Member):
         """Like `Account.fast_paths`, for all users without restrictions together."""
 
         self.key_walker: ClientState | None = None
-        """The client for which a walk over all keys is in flight (`cluster_keys.py`)."""
+        """The client for which a walk over all keys is in progress (`cluster_keys.py`)."""
 
         self.unused_settings: dict[str, str] = {}
         """Redis's settings that are no settings of raftkv (`unused_names.py`), as clients have set them."""
@@ -155,11 +155,11 @@ class Frontend(Member):
         self._logged: defaultdict[str, RateLimit] = defaultdict(RateLimit)
         """Event of the log -> how often it is written."""
 
-    def read_dirty(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Reply]:
-        """Answer reads from this member's present state."""
+    def read_dirty(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Reply] | None:
+        """Answer reads from this member's present state. None: a key is not here, so submit them as READ."""
         if not self.settings.client.dirty_reads:
             return [DIRTY_READS_DISABLED] * len(commands)
-        return self.replica.read_dirty(commands, databases, self.now_ms())
+        return self.replica.keys.read_dirty(commands, databases, self.now_ms())
 
     def on_event(self, event: Event) -> None:
         """Pass an event of the Raft group on to the parts that it concerns."""

@@ -20,13 +20,13 @@ class ForMachine(NoReply, eq=False):
     """Have the machine execute `argv` instead, in its place among the client's other commands.
 
     translate: makes the client's reply from the machine's reply, which may be encoded already.
-    units: see `StateMachine.steps_of`.
+    cost: see `KeyView.cost_of`.
     """
 
     kind: Kind
     argv: list[bytes]
     translate: Callable[[Reply], Reply]
-    units: int = 0
+    cost: int = 0
 
 
 NO_REPLY: Final = NoReply()

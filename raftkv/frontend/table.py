@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
 
 from raftkv.commands.command import DIRTY, LOCAL, Command
 from raftkv.compiled import has_compiled
 from raftkv.frontend.parts.audit import is_audited
 from raftkv.runtime.member import Member
 from raftkv.settings import FRAME_SLACK_BYTES, Settings
-
-LONG_KIND: Final = 10
-"""See `CommandTable.kinds`."""
 
 
 def command_bytes_max(settings: Settings) -> int:
@@ -28,22 +24,20 @@ class CommandTable(dict[bytes, Command]):
         self._of_group = member.replica.commands
         self.specs = tuple({spec.name: spec for spec in commands.values()}.values())
         self.bytes_max = command_bytes_max(member.settings)
-        machine = member.replica.machine
+        machine = member.replica.machine_view
         self.kinds = {
-            name: (
-                abs(spec.arity) if spec.kind is DIRTY else spec.arity,
-                int(spec.kind) - LONG_KIND * (name.lower() in machine.long_commands),
-            )
+            name: (abs(spec.arity) if spec.kind is DIRTY else spec.arity, int(spec.kind))
             for name, spec in commands.items()
             if spec.kind is not LOCAL
             and spec.wait_ms is None
             and name in machine.commands
             and not (member.audit is not None and is_audited(spec))
         }
-        """The index for the hot loops: name -> (arity, kind), for the commands that need no dispatcher.
+        """The index for the hot loops: name -> (arity, kind), for the commands that need no dispatcher. A dirty read
+        with more arguments than it must have, as with MAXLAG, does not fit its arity here."""
 
-        The kind of a command that may take long is lower by LONG_KIND, and so negative. The pipeline is then examined
-        again. A dirty read with more arguments than it must have, as by MAXLAG, does not fit its arity here."""
+        self.short_kinds = {name: self.kinds[name] for name in self.kinds if name.lower() not in machine.long_commands}
+        """The same without the commands that may take long. Nobody has to ask for the cost of these."""
 
         self.checked_in_multi = frozenset(
             name
@@ -57,7 +51,7 @@ class CommandTable(dict[bytes, Command]):
         return self.get(name) or self.get(name.lower())
 
     def find(self, argv: list[bytes]) -> Command | None:
-        """The spec that [name] or [container, subcommand, ...] means. Further arguments are arguments."""
+        """The spec that [name] or [container, subcommand, ...] means. The rest of `argv` does not count."""
         spec = self.lookup(argv[0])
         return spec.subcommand(argv[1]) if spec is not None and spec.subcommands and len(argv) > 1 else spec
 

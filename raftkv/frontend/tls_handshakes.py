@@ -89,7 +89,7 @@ class TlsHandshakes:
         on_failed: Callable[[Newcomer, Exception], None],
         clients_max: int,
     ) -> None:
-        self._in_flight_max = max(1, min(HANDSHAKES_MAX, clients_max // 2))
+        self._in_progress_max = max(1, min(HANDSHAKES_MAX, clients_max // 2))
         self._waiting_max = min(WAITING_MAX, (clients_max + 1) // 2)
         self._on_done, self._on_failed = on_done, on_failed
         self._new: SimpleQueue[Newcomer | None] = SimpleQueue()
@@ -101,7 +101,7 @@ class TlsHandshakes:
 
         self._epoll.register(self._bell, select.EPOLLIN)
         self._thread: threading.Thread | None = None
-        self._in_flight: dict[int, Newcomer] = {}
+        self._in_progress: dict[int, Newcomer] = {}
         """Descriptor -> client, the oldest first. Only the thread uses it."""
 
     def begin(self, newcomer: Newcomer) -> None:
@@ -123,12 +123,12 @@ class TlsHandshakes:
                 self._on_failed(newcomer, error)
 
     def close(self) -> None:
-        """End the thread, and close the sockets of all handshakes that are in flight."""
+        """End the thread, and close the sockets of all handshakes that are in progress."""
         if self._thread is not None:
             self._new.put(None)
             os.eventfd_write(self._bell, 1)
             self._thread.join()
-        for newcomer in (*self._in_flight.values(), *(newcomer for newcomer, _ in self._ended)):
+        for newcomer in (*self._in_progress.values(), *(newcomer for newcomer, _ in self._ended)):
             newcomer.sock.close()
         self._waker.close()
         self._epoll.close()
@@ -150,8 +150,8 @@ class TlsHandshakes:
                 if fd == self._bell:
                     if not self._take_new(now_ms):
                         return
-                elif fd in self._in_flight:  # a new client may have needed its place just now
-                    self._go_on(self._in_flight[fd])
+                elif fd in self._in_progress:  # a new client may have needed its place just now
+                    self._go_on(self._in_progress[fd])
             self._end_late(now_ms)
             worked_ms = clock.computed_ms() - rested_ms
             if worked_ms >= REST_MS_MIN:
@@ -164,13 +164,13 @@ class TlsHandshakes:
         with contextlib.suppress(Empty):
             while (newcomer := self._new.get_nowait()) is not None:
                 newcomer.due_ms = now_ms + HANDSHAKE_MS_MAX
-                self._in_flight[newcomer.sock.fileno()] = newcomer
+                self._in_progress[newcomer.sock.fileno()] = newcomer
                 self._epoll.register(newcomer.sock, select.EPOLLIN)
                 if newcomer.received:
                     self._go_on(newcomer)
-                if len(self._in_flight) > self._in_flight_max:
+                if len(self._in_progress) > self._in_progress_max:
                     self._end(
-                        next(iter(self._in_flight.values())), TimeoutError(None, "newer clients needed its place")
+                        next(iter(self._in_progress.values())), TimeoutError(None, "newer clients needed its place")
                     )
             return False
         return True
@@ -187,14 +187,14 @@ class TlsHandshakes:
                 self._end(newcomer, None)
 
     def _end_late(self, now_ms: int) -> None:
-        while self._in_flight:
-            oldest = next(iter(self._in_flight.values()))
+        while self._in_progress:
+            oldest = next(iter(self._in_progress.values()))
             if oldest.due_ms > now_ms:
                 return
             self._end(oldest, TimeoutError(None, "the handshake took too long"))
 
     def _end(self, newcomer: Newcomer, error: Exception | None) -> None:
-        del self._in_flight[newcomer.sock.fileno()]
+        del self._in_progress[newcomer.sock.fileno()]
         self._epoll.unregister(newcomer.sock)
         self._ended.append((newcomer, error))
         self._waker.wake()

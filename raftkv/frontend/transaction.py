@@ -94,10 +94,9 @@ def whole_transaction(client: ClientState, commands: list[list[bytes]], start: i
         queued = commands[start + 1 : commands.index(_ENDS[commands[start][0]], start)]
     except (KeyError, ValueError):
         return None
-    lowest = None if frontend.watching or client.special else lowest_kind(queued, frontend.commands.kinds)
+    lowest = None if frontend.watching or client.special else lowest_kind(queued, frontend.commands.short_kinds)
     if (
-        lowest is None  # the client is special, or the dispatcher has to see a command
-        or lowest < 0  # a command may take long
+        lowest is None  # the client is special, or a command needs the dispatcher or may take long
         or not frontend.commands.checked_in_multi.isdisjoint(map(itemgetter(0), queued))  # MULTI may refuse one
         or not 0 < len(queued) <= settings.transaction_commands_max  # nothing for the machine, or too much
         or client.watched  # EXEC needs the stamps
@@ -146,9 +145,9 @@ def outcome_unknown(argv: list[bytes], error: Error) -> Error:
 
 def _plan(client: ClientState, transaction: Transaction) -> tuple[Kind, list[list[bytes]], dict[int, int], int]:
     """The part of a transaction that goes to the machine: kind, commands, and databases as in `Batch`. The last item is
-    how much work the commands are (`StateMachine.steps_of`)."""
-    db, steps_of = client.db, client.frontend.replica.machine.steps_of
-    kind, units = READ, 0
+    their cost."""
+    db, cost_of = client.db, client.frontend.replica.keys.cost_of
+    kind, cost = READ, 0
     commands: list[list[bytes]] = []
     databases: dict[int, int] = {}
     for spec, argv in transaction.queue:
@@ -158,10 +157,10 @@ def _plan(client: ClientState, transaction: Transaction) -> tuple[Kind, list[lis
             if db:
                 databases[len(commands)] = db
             commands.append(argv)
-            units += steps_of(argv, db)
+            cost += cost_of(argv, db) or 0
             if spec.kind is WRITE:
                 kind = WRITE
-    return kind, commands, databases, units
+    return kind, commands, databases, cost
 
 
 def must_go_alone(client: ClientState) -> bool:
@@ -175,7 +174,7 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
     """Execute the queued commands."""
     frontend = client.frontend
     frontend.stats.commands += len(transaction.queue)
-    kind, commands, databases, units = _plan(client, transaction)
+    kind, commands, databases, cost = _plan(client, transaction)
     watched = [(database, key, stamp) for (database, key), stamp in client.watched.items() if stamp is not None]
     if not commands and not watched:
         replies: list[Reply] = []
@@ -191,7 +190,7 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
     if transaction.own_commands:
         return TransactionRequest(client, transaction).submit(kind, argv, len(argv[1]))
     client.end_transaction()
-    return ForMachine(kind, argv, _exec_reply, units)
+    return ForMachine(kind, argv, _exec_reply, cost)
 
 
 def exec_abort(refusal: Error) -> Error:

@@ -1,8 +1,8 @@
 """The leader refuses commands that must not enter the log.
 
-A committed entry cannot be refused any more, and every member has to execute it. So everything that
-can be known to be wrong is refused before: a malformed command, a command that some members do not know yet, a write
-while memory is full. Only that command is refused; the rest of its pipeline goes on::
+A committed entry cannot be refused any more, and every member has to execute it. So everything that can be known to be
+wrong is refused before: a malformed command, a command that some members do not know yet, a write while memory is full.
+Only that command is refused; the rest of its pipeline goes on::
 
     admit(requests)    sets `Request.refusals`, and answers requests of which nothing is left
     join(requests)     leaves the refused commands out

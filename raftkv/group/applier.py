@@ -9,10 +9,10 @@ from raftkv.group.deferral import Submit, continued
 from raftkv.group.events import KeysChanged, Published
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.part import Applied, Part, ReplicaContext
-from raftkv.group.parts.timeouts import STALL_MS_MIN
 from raftkv.group.proposer import Proposals
 from raftkv.group.request import Request, answer
 from raftkv.group.state import Share, commands_of
+from raftkv.group.timeouts import STALL_MS_MIN
 from raftkv.machine.interface import DEFERRED
 from raftkv.machine.meter import COMMIT
 from raftkv.raft.messages import Entry
@@ -114,9 +114,7 @@ class Applier:
             applied = Applied(context, replies, requests, batch.system, is_own=proposal is not None)
             self._tell_parts(applied)
             requests = applied.requests
-        if (
-            context.published and entry.index > group.stored_index
-        ):  # clients have heard the older ones in another incarnation
+        if context.published and entry.index > group.stored_index:  # an earlier incarnation has sent the older ones
             group.events.append(Published(context.published))
         if context.changed:
             group.events.append(KeysChanged(context.changed))

@@ -5,36 +5,70 @@ be endless, and a pipeline may make a value large before it copies the value twe
 real work, and all members stop at the same command (`machine.interface.DEFERRED`). The member that has the client then
 submits the rest again, and other clients come in between::
 
-    entry 7    EVAL  EVAL  EVAL  INCR of another client       reply  PUT_OFF  PUT_OFF  PUT_OFF
+    entry 7    EVAL  EVAL  EVAL  INCR of another client       reply  DEFERRED  DEFERRED  DEFERRED
     entry 8    INCR of the other client
-    entry 9    EVAL  EVAL                                     reply  PUT_OFF
-    entry 10   EVAL                                           reply            the client gets all three replies
+    entry 9    EVAL  EVAL                                     reply  DEFERRED
+    entry 10   EVAL                                           reply             the client gets all three replies
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Protocol
 
 import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Encoded, Error, Reply
-from raftkv.group.request import LEADERSHIP_LOST, LONG_BYTES, STEP_BYTES, Request, Responder, apart, between
+from raftkv.group.request import (
+    BYTES_PER_COST,
+    LEADERSHIP_LOST,
+    LONG_WEIGHT,
+    Request,
+    Responder,
+    apart,
+    between,
+    split_weight,
+)
+from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import DEFERRED
 from raftkv.wire.resp_encode import encode
 
-Submit = Callable[[Kind, list[list[bytes]], Mapping[int, int], int, Responder, bool], None]
-"""See `Replica.submit`."""
+
+class Submit(Protocol):
+    """See `Replica.submit`."""
+
+    def __call__(
+        self,
+        kind: Kind,
+        commands: list[list[bytes]],
+        databases: Mapping[int, int],
+        size_bytes: int,
+        responder: Responder,
+        system: bool,
+        *,
+        cost: int,
+    ) -> None: ...
 
 
-def estimating(submit: Submit, steps_of: Callable[[list[bytes], int], int]) -> Submit:
-    """Return a `submit` that first estimates the work anew: the member knows more about these commands by now."""
+def estimating(submit: Submit, state: ReplicatedState) -> Submit:
+    """Return a `submit` that first estimates the cost anew: the member knows more about these commands by now. A
+    RAFT.ONCE costs what the command in it costs."""
 
     def submit_again(
-        kind: Kind, commands: list[list[bytes]], databases: Mapping[int, int], size: int, to: Responder, system: bool
+        kind: Kind,
+        commands: list[list[bytes]],
+        databases: Mapping[int, int],
+        size_bytes: int,
+        responder: Responder,
+        system: bool,
+        *,
+        cost: int,
     ) -> None:
-        units = sum(steps_of(argv, databases.get(position, 0)) for position, argv in enumerate(commands))
-        submit(kind, commands, databases, max(size, units * STEP_BYTES), to, system)
+        inner, cost_of = state.system_machine.inner, state.machine.steps_of
+        estimate = sum(cost_of(inner(argv) or argv, databases.get(at, 0)) for at, argv in enumerate(commands))
+        size_bytes, more = split_weight((estimate - cost) * BYTES_PER_COST, size_bytes)
+        submit(kind, commands, databases, size_bytes, responder, system, cost=cost + more)
 
     return submit_again
 
@@ -51,7 +85,7 @@ def continued(requests: Iterable[Request], submit: Submit) -> list[Request]:
 
 
 class _Continuation:
-    """Collects the replies to one client's commands from several entries. `clients`: see `Users` in `frontend/`."""
+    """Collects the replies to one client's commands from several entries. `clients`: see `Accounts` in `frontend/`."""
 
     remote = False
 
@@ -77,8 +111,9 @@ class _Continuation:
         commands = request.commands[start : start + count]
         if commands:
             databases = between(start, start + len(commands), request.databases)
-            size_bytes = max(request.size_bytes, (2 * LONG_BYTES + 1) * is_long)
-            self._submit(request.kind, commands, databases, size_bytes, self, request.system)
+            weight = max(request.weight, (2 * LONG_WEIGHT + 1) * is_long)
+            size_bytes, cost = split_weight(weight, request.size_bytes)
+            self._submit(request.kind, commands, databases, size_bytes, self, request.system, cost=cost)
         elif any(isinstance(reply, Encoded) for reply in self._replies):
             request.responder.on_encoded([encode(reply, self.resp3) for reply in self._replies])
         else:

@@ -1,4 +1,4 @@
-"""What happens in a Raft group without anybody asking: the third part of the group's interface (`Replica.take_events`).
+"""What happens in a Raft group without anybody asking: a part of the group's interface (`Replica.take_events`).
 
 A member takes the events after each turn, and passes them on to those that they concern. Every member applies every
 entry, so each member gets the events of its own clients, in the order of the log.
@@ -79,6 +79,73 @@ class WaitLost(msgspec.Struct, frozen=True, gc=False):
     error: Error
 
 
+class WrongClock(msgspec.Struct, frozen=True):
+    """The clocks differ too much.
+
+    offset_ms: how far this member's clock is ahead of the median of all clocks (negative: behind). None: only two
+        clocks are known, and either may be wrong.
+    offsets_ms: the same for each member whose clock is known.
+    successor: the member to which this one hands over leadership because of its clock.
+    """
+
+    offset_ms: int | None
+    offsets_ms: dict[int, int]
+    successor: int | None
+
+
+class ConsistencyVerdict(msgspec.Struct, frozen=True):
+    """The result of a consistency check.
+
+    index: the entry at which the states were compared. time_ms: when, as Unix time.
+    digests: member -> its hash. b"": the member was busy, or has another version. None: it gave no answer.
+    own_id: the member that has compared. majority: the hash of a quorum, if there is one.
+    """
+
+    index: int
+    time_ms: int
+    digests: dict[int, bytes | None]
+    own_id: int
+    majority: bytes | None
+
+    @property
+    def differing(self) -> list[int]:
+        """The members whose state differs from the majority's. Without a majority, from the leader's; and if the leader
+        was busy, from the first member's."""
+        known = {member: digest for member, digest in sorted(self.digests.items()) if digest}
+        expected = self.majority or known.get(self.own_id) or next(iter(known.values()), None)
+        return [member for member, digest in known.items() if digest != expected]
+
+    def reply(self) -> Reply:
+        """The reply to RAFT.VERIFY."""
+        members: list[Reply] = [
+            {b"id": member, b"digest": (digest or b"").hex(), b"verdict": self._verdict_on(member, digest)}
+            for member, digest in sorted(self.digests.items())
+        ]
+        return {
+            b"index": self.index,
+            b"time_ms": self.time_ms,
+            b"equal": int(not self.differing),
+            b"members": members,
+        }
+
+    def _verdict_on(self, member: int, digest: bytes | None) -> str:
+        if not digest:
+            return "no answer" if digest is None else "busy"
+        return "differs" if member in self.differing else "equal"
+
+
+class StateDifference(msgspec.Struct, frozen=True):
+    """This member's hash at entry `index` differs from the majority's. The member must stop."""
+
+    index: int
+    own: bytes
+    majority: bytes
+
+
+class ChosenForBackups(msgspec.Struct, frozen=True, gc=False):
+    """This member writes the archive from now on (`parts/backups.py`)."""
+
+
 Event = (
     RoleChanged
     | MembersChanged
@@ -89,4 +156,8 @@ Event = (
     | WaitLost
     | Published
     | KeysChanged
+    | WrongClock
+    | ConsistencyVerdict
+    | StateDifference
+    | ChosenForBackups
 )

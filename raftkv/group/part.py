@@ -1,7 +1,9 @@
 """What a capability of the group looks like: a *part*, such as eviction or the clients that wait.
 
-`Replica` keeps all parts in one list, and tells them what happens, in the order of this list. Writes and reads pass
-through no part. A part costs them nothing while it sleeps::
+`parts/` has the parts that a group could do without. Those that it needs, such as `Proposer`, are beside this file.
+
+`Replica` keeps all parts in one list, and tells them what happens, in the order of this list. Writes and reads do not
+pass through the list. A part costs them nothing while it sleeps::
 
     asleep  -- wake() -->  awake: `poll` in each turn, `work` after each apply, a tick every few milliseconds
        ^------------------ `poll` returns False
@@ -40,6 +42,8 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     events: the events since the last `Replica.take_events`.
     awake: the parts that are awake, as keys.
     bootstrap_index: the entry in which this leader sets the version of a new cluster. 0: there is none.
+    gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
+        answers them.
     """
 
     node: Node
@@ -57,6 +61,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     awake: dict[Part, None] = {}
     handlers: dict[type, Callable[[int, Any], None]] = {}
     bootstrap_index: int = 0
+    gets_entries: bool = True
 
     @property
     def may_propose(self) -> bool:
@@ -69,6 +74,11 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
             and self.state.applied >= self.bootstrap_index
             and node.transferring is None
         )
+
+    @property
+    def is_current(self) -> bool:
+        """Whether this member knows a leader, and has applied all entries that it knows to be committed."""
+        return self.node.leader_id is not None and self.state.applied >= self.node.log.commit
 
     def send(self, member: int, message: PeerMessage) -> None:
         """Send a message to a member, which may be this one. So the leader's clients take the same way as all."""

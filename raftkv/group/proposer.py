@@ -49,7 +49,6 @@ class Proposer(Part):
         self._admission = group.admission
         self._eviction = eviction
         self._waiting = waiting
-        waiting.serve = self._serve_waiting
 
     def on_lead(self) -> None:
         self._tell_deadline()
@@ -123,8 +122,8 @@ class Proposer(Part):
         the requests fill one."""
         deletion = self._eviction.next_deletion
         assert deletion is not None
-        size_bytes = sum(map(len, deletion.argv)) + sum([request.size_bytes for request in requests])
-        if size_bytes < self.group.settings.entry_bytes_max:
+        weight = sum(map(len, deletion.argv)) + sum([request.weight for request in requests])
+        if weight < self.group.settings.entry_bytes_max:
             return [self._eviction.take(self._node.now_ms), *requests]
         self._propose_deletions()
         return requests
@@ -135,12 +134,12 @@ class Proposer(Part):
 
     def index_after(self, deadline_ms: int) -> int:
         """The entry that must be applied before reads, because the machine has a deadline that has passed. This entry
-        tells the machine the time, so that a read does not find a key that should be gone."""
+        tells the machine the time, so that a read does not find a key that has expired."""
         if self.proposals.waiting and self._time.proposed_ms >= deadline_ms:
             return self._node.log.last_index  # an entry in flight carries a time that is late enough
         return self._propose_time()
 
-    def _serve_waiting(self) -> None:
+    def serve_waiting(self) -> None:
         """Propose an entry without commands if it can serve waiting clients, unless writes are about to do that."""
         writes = self._pending.writes
         if not (self.group.may_propose and self.has_room) or writes.clients >= writes.expected:

@@ -40,8 +40,8 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
 from raftkv.group.admission import read_one_by_one
+from raftkv.group.callbacks import internal_error
 from raftkv.group.part import ReplicaContext
-from raftkv.group.parts.callbacks import internal_error
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import Request, RequestBatch, answer, by_age, join, prepare
 from raftkv.group.state import ReplicatedState
@@ -49,9 +49,9 @@ from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.machine.meter import READ_ROUND
 from raftkv.raft.state import Role
 
-ROUND_BYTES_MAX: Final = 4 * 1024 * 1024
-"""The size of the reads of one round, if it has several. Long commands count as many bytes (`STEP_BYTES` in
-`request.py`). All reads of a round are answered together, and nobody else is served meanwhile."""
+ROUND_WEIGHT_MAX: Final = 4 * 1024 * 1024
+"""The weight of the reads of one round, if it has several (`Request.weight`). All reads of a round are answered
+together, and nobody else is served meanwhile."""
 
 
 class LeaderReads:
@@ -91,7 +91,7 @@ class LeaderReads:
     def begin(self) -> None:
         """Begin a round for the waiting reads. Call this only if `may_begin`."""
         node = self._node
-        self.requests = self._pending.reads.take(ROUND_BYTES_MAX)
+        self.requests = self._pending.reads.take(ROUND_WEIGHT_MAX)
         if not self.requests:
             return
         self._read_index = node.log.commit
@@ -160,7 +160,7 @@ class ReadExecutor:
     def read_requests(self, requests: Sequence[Request]) -> list[Reply]:
         """Answer the reads of one round. They share one limit of work, so a very long one is answered alone. Otherwise
         the others would get an error."""
-        if requests and requests[0].size_bytes > ROUND_BYTES_MAX:
+        if len(requests) > 1 and requests[0].weight > ROUND_WEIGHT_MAX:
             return self.read(*join(requests[:1])) + self.read(*join(requests[1:]))
         return self.read(*join(requests))
 
@@ -217,7 +217,7 @@ class FollowerReads:
 
     def ask(self, now_ms: int, questions: RequestBatch) -> None:
         """Add the question for the waiting reads to `questions`. It goes to the leader."""
-        requests = self.waiting.take(ROUND_BYTES_MAX)
+        requests = self.waiting.take(ROUND_WEIGHT_MAX)
         if requests:
             self.asked = _Question(self, requests)
             questions.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked, now_ms))
@@ -242,7 +242,8 @@ class FollowerReads:
             return []
         _, requests = self.confirmed.popleft()
         self.waiting.on_answered(requests)
-        self.answered += sum(request.clients for request in requests)
+        for request in requests:
+            self.answered += request.clients
         return requests
 
     def give_up_older_than(self, since_ms: int) -> list[Request]:

@@ -1,11 +1,13 @@
 """One member's replica of a Raft group: consensus, state machine and log. No sockets, no clock, no awaits.
 
-This class is the interface of the group. `tests/test_architecture.py` lists what clients may use of it, mainly these:
+This class is the interface of the group. `tests/test_architecture.py` lists what each folder may use of it, mainly:
 
-    submit       commands go in, and their `Responder` gets the replies
-    waiting      a client waits until its command can be executed, and an event brings the reply
-    status       everything that commands such as INFO show (`status.py`)
-    take_events  what happens without anybody asking (`events.py`)
+    submit        commands go in, and their `Responder` gets the replies
+    waiting       a client waits until its command can be executed, and an event brings the reply
+    keys          questions about keys. Each answer may be "not here" (`views.py`)
+    machine_view  what the state machine can do, and its figures (`views.py`)
+    status        everything that commands such as INFO show about the group (`status.py`)
+    take_events   what happens without anybody asking (`events.py`)
 
 Inputs are only noted. A turn then deals with everything that has gathered, not with one command at a time::
 
@@ -24,7 +26,7 @@ A command meets these files, in this order. Every other capability is a part (`p
     admission.py     the leader refuses what must not enter the log
     proposer.py      writes enter the log
     reads.py         reads are answered, here and on the other members
-    forwarder.py    the other members ask the leader
+    forwarding/      the other members ask the leader
     applier.py       committed entries are applied to the replicated state (state.py)
 """
 
@@ -38,34 +40,32 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import ADMIN, WRITE, Command, Kind
-from raftkv.commands.replies import Reply
 from raftkv.errors import ProtocolError, StorageCorrupt
 from raftkv.group.admission import Admission
 from raftkv.group.applier import Applier
+from raftkv.group.callbacks import Callbacks, initialise
 from raftkv.group.deferral import estimating
 from raftkv.group.events import Event, MembersChanged, PeerConnected, RoleChanged
-from raftkv.group.forwarding.forwarder import Router
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
 from raftkv.group.forwarding.receiver import ForwardReceiver
+from raftkv.group.forwarding.router import Router
+from raftkv.group.health import HealthExchange
+from raftkv.group.housekeeping import Housekeeping
 from raftkv.group.log_time import LogTime, Report
 from raftkv.group.part import ReplicaContext, Tick
 from raftkv.group.parts.backups import Backups
-from raftkv.group.parts.callbacks import Callbacks, initialise
 from raftkv.group.parts.consistency_check import ConsistencyChecker, is_verify
 from raftkv.group.parts.contained_exceptions import ContainedExceptions
 from raftkv.group.parts.disk_room import DiskRoom
 from raftkv.group.parts.effects import Effects
 from raftkv.group.parts.eviction import Eviction
-from raftkv.group.parts.health import HealthExchange
-from raftkv.group.parts.housekeeping import Housekeeping
 from raftkv.group.parts.members import Members
-from raftkv.group.parts.timeouts import BUSY_NS_MIN, Timeouts
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.parts.waiting.clients import WaitingClients
 from raftkv.group.parts.waiting.queue import WaitingQueue
 from raftkv.group.proposer import Proposer
 from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor
-from raftkv.group.request import LONG_BYTES, Request, Responder, answer
+from raftkv.group.request import LONG_WEIGHT, Request, Responder, answer
 from raftkv.group.settings import GroupSettings
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.group.snapshots.manager import Snapshots
@@ -73,6 +73,8 @@ from raftkv.group.state import ReplicatedState, recover_node
 from raftkv.group.status import GroupStatus, PeerStatus
 from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.versions import Versions
+from raftkv.group.timeouts import BUSY_NS_MIN, Timeouts
+from raftkv.group.views import KeyView, MachineView
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership
@@ -156,6 +158,9 @@ class Replica:
         self.can_answer = False
         """Whether `apply` has something to do: entries are committed, or a read round may be confirmed."""
 
+        self.events: list[Event] = []
+        """The events that `take_events` has not returned yet."""
+
         self.group = group = ReplicaContext(
             node=node,
             state=state,
@@ -165,6 +170,7 @@ class Replica:
             report=report,
             stored_index=node.log.last_index,
             ask_turn=partial(setattr, self, "needs_turn", True),
+            events=self.events,
         )
         self._look_due_ms = now_ms
         self._told: tuple[object, ...] = (Role.FOLLOWER, -1, None, node.members)
@@ -172,23 +178,26 @@ class Replica:
         self._leads_in_term = 0
         """The newest term in which this member has led with all earlier entries applied."""
 
-        sync_sender, sync_receiver = LeaderSyncSender(group), LeaderSyncReceiver(group)
+        sync_sender, sync_receiver = LeaderSyncSender(group), LeaderSyncReceiver(group, node, state)
         self._sync_receiver = sync_receiver
-        self._queue = WaitingQueue(group, sync_sender)
+        self._queue = WaitingQueue(group, sync_sender, serve=lambda: self._proposer.serve_waiting())
         self.eviction = Eviction(group)
-        self._proposer = proposer = Proposer(group, self.eviction, self._queue)
+        proposer = Proposer(group, self.eviction, self._queue)
+        self._proposer: Proposer = proposer
         self._reader = ReadExecutor(group)
+        self.keys, self.machine_view = KeyView(state, self._reader), MachineView(state)
         self.reads, self.follower_reads = LeaderReads(group, proposer, self._reader), FollowerReads(state)
         self._timeouts = Timeouts(group, self.reads, self.follower_reads)
         self.users = UserChanges(group, self._timeouts)
-        submit_again = estimating(self.submit, self.steps_of)
+        submit_again = estimating(self.submit, state)
         self._router = Router(group, self.follower_reads, sync_receiver, self.users, submit_again)
-        self.waiting = WaitingClients(group, sync_receiver)
+        self.waiting = WaitingClients(group, node, sync_receiver)
         self.snapshots = Snapshots(group, snapshots, cluster_id)
         self.health = HealthExchange(group)
-        self.disk_room = DiskRoom(group, self.health, self.snapshots, self._router)
+        self.disk_room = DiskRoom(group, self.health, self.snapshots)
         self.backups = Backups(group, self.snapshots)
-        self.effects = Effects(group)
+        self.effects = Effects(group, on_done=lambda: self._housekeeping.wake())
+        self._housekeeping: Housekeeping = Housekeeping(group, proposer, self.effects)
         self.consistency = ConsistencyChecker(group, proposer, self.snapshots)
         self.members = Members(group, self.snapshots.sender.offset_of)
         group.parts += (
@@ -200,7 +209,7 @@ class Replica:
             self.snapshots,
             self.eviction,
             self.effects,
-            Housekeeping(group, proposer, self.effects),
+            self._housekeeping,
             ContainedExceptions(group),
             self.consistency,
             self.members,
@@ -246,10 +255,6 @@ class Replica:
         """All commands that go through the group: the machine's, and raftkv's own replicated ones."""
         return {**self.machine.commands, **self.system_machine.commands}
 
-    def steps_of(self, argv: list[bytes], database: int) -> int:
-        """See `StateMachine.steps_of`. A RAFT.ONCE costs what the command in it costs."""
-        return self.machine.steps_of(self.system_machine.inner(argv) or argv, database)
-
     def status(self) -> GroupStatus:
         node, log = self.node, self.node.log
         peers = {}
@@ -259,6 +264,7 @@ class Replica:
             version = self.admission.versions.known.get(peer)
             peers[peer] = PeerStatus(match, next_, self.health.matches.get(peer, 0), version)
         newest = self.snapshots.newest
+        has_applied = self._sync_receiver.is_current and self._sync_receiver.is_settled
         return GroupStatus(
             member_id=node.id,
             role=node.role.value,
@@ -286,18 +292,14 @@ class Replica:
             uncounted_bytes=self.eviction.uncounted_bytes,
             follower_reads=self.follower_reads.answered,
             has_disk_room=self.disk_room.is_enough,
-            has_caught_up=self._has_caught_up,
+            has_caught_up=has_applied and self.snapshots.receiver.reception is None and not node.has_forgotten,
             backups=self.backups.status,
         )
 
-    @property
-    def _has_caught_up(self) -> bool:
-        has_applied = self._sync_receiver.is_current and self._sync_receiver.is_settled
-        return has_applied and self.snapshots.receiver.reception is None and not self.node.has_forgotten
-
     def take_events(self) -> list[Event]:
         """The events since the last call, in order."""
-        events, self.group.events = self.group.events, []
+        events = self.events.copy()
+        self.events.clear()
         return events
 
     def submit(
@@ -309,6 +311,7 @@ class Replica:
         responder: Responder,
         system: bool = False,
         clients: int = 1,
+        cost: int = 0,
     ) -> None:
         """Take in commands of one client, or of several `clients`.
 
@@ -317,13 +320,14 @@ class Replica:
         size_bytes: about how much room the commands take in an entry.
         responder: gets the result of all commands, once.
         system: whether any command is for raftkv's own state.
+        cost: that of all commands (`KeyView.cost_of`).
 
         A READ without commands asks for the read index. On the leader, the responder gets no replies, and `applied` is
         the index. On other members, `on_encoded` brings the leader's index.
         """
         now_ms, pending = self.node.now_ms, self.group.pending
-        request = Request(kind, commands, databases, size_bytes, responder, now_ms, system, None, clients)
-        if size_bytes <= LONG_BYTES:
+        request = Request(kind, commands, databases, size_bytes, responder, now_ms, system, None, clients, cost)
+        if (request.weight if cost else size_bytes) <= LONG_WEIGHT:
             self._timeouts.short_ms = now_ms
         if system:
             self.admission.has_system = True
@@ -335,11 +339,6 @@ class Replica:
         batch.add(request)
         if batch.clients >= batch.expected or self.node.role is not Role.LEADER:
             self.needs_turn = True
-
-    def read_dirty(self, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int) -> list[Reply]:
-        """Answer reads from this member's present state, which may be behind."""
-        self.state.time.on_clock(now_ms)
-        return self._reader.read(commands, databases)
 
     def trigger_election(self) -> None:
         """Stand for election now, whoever leads. Raises LeaseInForce."""
@@ -438,6 +437,14 @@ class Replica:
         self.node.on_clock(now_ms)
         self.state.time.on_clock(now_ms)
 
+    def on_wall_clock(self, now_ms: int, date_ms: int) -> None:
+        """See `HealthExchange.on_date`."""
+        self.health.on_date(now_ms, date_ms)
+
+    def on_disk_measured(self, *, has_room: bool) -> None:
+        """Whether this member's disk has room for entries (`parts/disk_room.py`)."""
+        self.disk_room.on_measured(is_enough=has_room)
+
     def on_quiet(self) -> None:
         """Nothing has arrived for a moment. Waiting requests should go now."""
         self.group.pending.on_quiet()
@@ -483,6 +490,11 @@ class Replica:
             return 0
         return node.heartbeat_due_ms if node.role is Role.LEADER else node.election_due_ms
 
+    def close(self) -> None:
+        """The member stops. Send the replies that wait for effects, and close the snapshots that are being sent."""
+        self.effects.release_all()
+        self.snapshots.sender.close()
+
     # ---- the turn
 
     def turn(self) -> Turn:
@@ -497,7 +509,8 @@ class Replica:
         self.needs_turn = False
         pending = group.pending
         if node.role is not Role.LEADER:
-            if (pending or self.follower_reads.waiting.clients) and not self.users.have_changed:
+            waits = pending.writes.clients or pending.reads.clients or pending.admin  # hot: `bool(pending)` is a call
+            if (waits or self.follower_reads.waiting.clients) and not self.users.have_changed:
                 self._router.route()
         elif group.may_propose:
             if pending.writes.clients:

@@ -58,12 +58,12 @@ TOO_MANY_WAIT: Final = Error(
     "ERR too many clients of this member wait; the command was not carried out, try again later"
 )
 
-STEP_BYTES: Final = 40
-"""A long command counts as this many bytes for each microsecond that it may take. An entry of the log is limited in
-bytes (`raft.append_bytes_max`), so it holds the long commands of one pipeline."""
+BYTES_PER_COST: Final = 40
+"""What one cost unit counts in `Request.weight`. An entry of the log is limited by weight (`raft.append_bytes_max`),
+so it holds the long commands of one pipeline."""
 
-LONG_BYTES: Final = 2 * 1024 * 1024
-"""A request of more bytes is long. Work counts as bytes, too: this is about 50 ms."""
+LONG_WEIGHT: Final = 2 * 1024 * 1024
+"""A request of more weight is long: it has 2 MB, or takes about 50 ms."""
 
 WAITER_BYTES_MAX: Final = 1024 * 1024
 """The most that one waiting command may count (`waiting_bytes`)."""
@@ -182,6 +182,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     refusals: position of a command that the leader does not let into the log -> the error for the client. None: all
         commands may go. `Admission` sets this for each attempt.
     clients: how many clients wait. If there are several, the commands of each stand together.
+    cost: about how many microseconds its long commands take (`StateMachine.steps_of`).
     """
 
     kind: Kind
@@ -193,11 +194,23 @@ class Request(msgspec.Struct, gc=False, eq=False):
     system: bool = False
     refusals: dict[int, Error] | None = None
     clients: int = 1
+    cost: int = 0
+
+    @property
+    def weight(self) -> int:
+        """Size and cost together. It limits what goes into one entry, read round or message."""
+        return self.size_bytes + self.cost * BYTES_PER_COST
 
     @property
     def admitted(self) -> int:
         """How many commands are not refused."""
         return len(self.commands) - len(self.refusals or ())
+
+
+def split_weight(weight: int, size_bytes: int) -> tuple[int, int]:
+    """Return size and cost of a request that has about `size_bytes`, and that must weigh at least `weight`."""
+    cost, rest = divmod(max(0, weight - size_bytes), BYTES_PER_COST)
+    return size_bytes + rest, cost
 
 
 def join(requests: Sequence[Request]) -> tuple[list[list[bytes]], dict[int, int]]:
@@ -240,19 +253,21 @@ def apart(request: Request) -> list[Request]:
     if request.clients <= 1:
         return [request]
     parts: list[Request] = []
-    start = 0
+    start, total = 0, len(request.commands)
     for responder, count in cast(SharedResponder, request.responder).each():
         stop = start + count
+        size_bytes, cost = split_weight(request.weight * count // total, request.size_bytes * count // total)
         parts.append(
             Request(
                 request.kind,
                 request.commands[start:stop],
                 between(start, stop, request.databases),
-                request.size_bytes * count // len(request.commands),
+                size_bytes,
                 responder,
                 request.since_ms,
                 request.system,
                 between(start, stop, request.refusals or {}) or None,
+                cost=cost,
             )
         )
         start = stop
@@ -378,7 +393,7 @@ class RequestBatch:
 
     def on_quiet(self) -> None:
         """Expect no further clients. If all requests have to wait anyway, expect one more."""
-        is_held = self.holds_long and all(request.size_bytes > LONG_BYTES for request in self._requests)
+        is_held = self.holds_long and all(request.weight > LONG_WEIGHT for request in self._requests)
         self.expected = self.clients + 1 if is_held else 1
 
     def take_all(self) -> list[Request]:
@@ -387,39 +402,42 @@ class RequestBatch:
         self.clients = 0
         return requests
 
-    def take(self, bytes_max: int) -> list[Request]:
-        """Take the oldest requests, and all others that have room in `bytes_max` together. So short requests overtake
+    def take(self, weight_max: int) -> list[Request]:
+        """Take the oldest requests, and all others that have room in `weight_max` together. So short requests overtake
         long ones. A request that has no room even alone goes alone, after others have overtaken it once. So nobody
         waits for ever. Returns nothing if only long requests wait while `holds_long`."""
         if self.holds_long:
             requests = self.take_all()
-            self.add_all(request for request in requests if request.size_bytes <= LONG_BYTES)
-            taken = self._take(bytes_max)
-            self.add_all(request for request in requests if request.size_bytes > LONG_BYTES)
+            self.add_all(request for request in requests if request.weight <= LONG_WEIGHT)
+            taken = self._take(weight_max)
+            self.add_all(request for request in requests if request.weight > LONG_WEIGHT)
             self.expected = self.expected if taken else self.clients + 1
             return taken
-        return self.take_all() if len(self._requests) == 1 else self._take(bytes_max)
+        if len(self._requests) == 1:
+            self.clients = 0
+            return [self._requests.pop()]
+        return self._take(weight_max)
 
-    def _take(self, bytes_max: int) -> list[Request]:
-        if sum([request.size_bytes for request in self._requests]) <= bytes_max:
+    def _take(self, weight_max: int) -> list[Request]:
+        if sum([request.weight for request in self._requests]) <= weight_max:
             return self.take_all()
         oldest, *others = self.take_all()
-        if oldest.size_bytes > bytes_max and self._is_overtaken:
+        if oldest.weight > weight_max and self._is_overtaken:
             self._is_overtaken = False
             self.add_all(others)
             return [oldest]
         taken: list[Request] = []
         for request in (oldest, *others):
-            if request.size_bytes <= bytes_max:
-                bytes_max -= request.size_bytes
+            if request.weight <= weight_max:
+                weight_max -= request.weight
                 taken.append(request)
             else:
                 self.add(request)
         self._is_overtaken = True
-        return taken or self._take(bytes_max)
+        return taken or self._take(weight_max)
 
     def forget(self, is_forgotten: Callable[[Request], bool]) -> None:
-        """Drop requests without a word."""
+        """Drop requests, and do not answer them."""
         kept = [request for request in self._requests if not is_forgotten(request)]
         if len(kept) < len(self._requests):
             self.take_all()

@@ -56,7 +56,7 @@ def commands_of(entry: Entry, *, is_skipped: bool = False) -> Batch | None:
 
 
 def date_of(entry: Entry) -> int:
-    """The date of an entry. 0 if it has no commands."""
+    """The wall-clock time of an entry. 0 if it has no commands."""
     batch = commands_of(entry)
     return 0 if batch is None else batch.date_ms or batch.time_ms
 

@@ -1,7 +1,7 @@
 """What a member knows about its Raft group at one moment: the read-only half of the group's interface (`Replica`).
 
-Commands such as INFO, ROLE, CLUSTER NODES and RAFT.STATUS are answered from a `GroupStatus`. Nothing outside of
-`group/` and `runtime/` reads the parts of the group itself, so these parts can change without a change to any command.
+Commands such as INFO, ROLE, CLUSTER NODES and RAFT.STATUS are answered from a `GroupStatus`. So the parts of the
+group can change without a change to any command.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from raftkv.group.parts.consistency_check import ConsistencyVerdict
+from raftkv.group.events import ConsistencyVerdict
 from raftkv.raft.membership import Membership
 from raftkv.wire.peer import BackupPlan
 

@@ -13,8 +13,8 @@ import msgspec
 
 from raftkv.datadir.backup import TAKE_ANOTHER, OnBytes
 from raftkv.errors import StorageCorrupt
+from raftkv.group.callbacks import initialise
 from raftkv.group.log_time import LogTime
-from raftkv.group.parts.callbacks import initialise
 from raftkv.group.snapshots.slices import Slices, all_slices
 from raftkv.group.state import ReplicatedState, commands_of
 from raftkv.group.system.machine import SystemMachine

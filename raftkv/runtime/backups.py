@@ -64,7 +64,6 @@ class BackupWriter:
 
         self._is_stopping = False
         self._woken = trio.Event()
-        self._part.on_chosen = self._wake
         self._tell(self._offer)
 
     async def run(self) -> None:
@@ -90,7 +89,7 @@ class BackupWriter:
     async def finish(self) -> None:
         """This member stops. Write the last entries, because the whole cluster may be stopping."""
         self._is_stopping = True
-        self._wake()
+        self.wake()
         applied = self._state.applied
         with trio.move_on_after(LAST_ENTRIES_S):
             await _wait_for(lambda: not 0 < self._offer.index < applied)
@@ -159,7 +158,7 @@ class BackupWriter:
         return 0 < self._part.plan.commit < index
 
     def _date_at(self, index: int) -> int | None:
-        """The date of the last entry with commands up to `index`. None: the log does not reach back that far."""
+        """The wall-clock time of the last entry with commands up to `index`. None: the log does not have it."""
         log = self._node.log
         dates = (date_of(log.slice(each, each, 1, 1)[0]) for each in range(index, log.snapshot_index, -1))
         return next(filter(None, dates), None)
@@ -234,7 +233,7 @@ class BackupWriter:
             await self._woken.wait()
             self._woken = trio.Event()
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
         self._woken.set()
 
     def _date_ms(self) -> int:

@@ -62,7 +62,7 @@ class DiskWatch:
         was_low, was_filling_up = self._is_low, self._is_filling_up
         self._is_low = not found.is_enough if was_low else found.is_low
         self._is_filling_up = found.is_filling_up
-        self._member.replica.disk_room.on_measured(is_enough=not self._is_low)
+        self._member.replica.on_disk_measured(has_room=not self._is_low)
         fields = {"free_bytes": found.free, "reserve_bytes": found.reserve, "total_bytes": found.total}
         if self._is_low and not was_low:
             hint = "no space is left but the reserve: this member takes no new entries until there is room"

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 from raftkv.group.events import Event
-from raftkv.group.replica import Replica, Turn
+from raftkv.group.replica import Replica
 from raftkv.raft.state import Role
 from raftkv.runtime.clock import now_ms, now_ns, wall_ms
 from raftkv.runtime.disk_thread import DiskThread
@@ -44,15 +44,25 @@ class DriverOwner(Protocol):
 
 
 class Driver:
-    """Drives one replica. Its other parts, such as `links` and `disk`, must be set before the first turn."""
+    """Drives one replica."""
 
-    def __init__(self, replica: Replica, owner: DriverOwner) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        owner: DriverOwner,
+        *,
+        links: Links,
+        disk: DiskThread,
+        jobs: JobThread,
+        effects: EffectRunner,
+        liveness: LivenessThread,
+    ) -> None:
         self.replica = replica
-        self.links: Links
-        self.disk: DiskThread
-        self.jobs: JobThread
-        self.effects: EffectRunner
-        self.liveness: LivenessThread
+        self._links = links
+        self._disk = disk
+        self._jobs = jobs
+        self._effects = effects
+        self._liveness = liveness
         self.turned_ms = 0
         """When the event loop was last seen to run. The liveness thread reads this."""
 
@@ -97,8 +107,8 @@ class Driver:
     def _hear_liveness(self) -> None:
         """Tell the core which members are alive. A liveness heartbeat counts only from a member to which there is a
         link. A leader whose messages cannot reach this member must be replaced, even if its liveness heartbeats do."""
-        for liveness in self.liveness.heard:
-            link = self.links.get(liveness.peer_id)
+        for liveness in self._liveness.heard:
+            link = self._links.get(liveness.peer_id)
             if link is not None and link.instance == liveness.instance:
                 self.replica.node.on_liveness(liveness.peer_id, liveness.term, liveness.heard_ms, leads=liveness.leads)
 
@@ -112,8 +122,8 @@ class Driver:
         """Run turns until the replica has nothing more to do at once. `quiet`: nothing has arrived for a moment.
         Returns whether the replica has more to do after the next pass."""
         replica, now = self.replica, self.turned_ms
-        if self.disk.done != self.disk.told:
-            self.disk.tell()
+        if self._disk.done != self._disk.told:
+            self._disk.tell()
         if quiet:
             replica.on_quiet()
         if now - self._ticked_ms >= TICK_INTERVAL_MS // 2 and self._is_tick_due(now):
@@ -123,7 +133,12 @@ class Driver:
         while replica.needs_turn or replica.can_answer:
             if replica.needs_turn:
                 turn = replica.turn()
-                self._execute(turn)
+                if turn.sends:  # before the write: a leader's own disk is done long before the others answer
+                    self._links.send_all(turn.sends)
+                if turn.write is not None or turn.after_sync:
+                    self._disk.submit(turn.sequence, turn.write, turn.after_sync)
+                if turn.jobs:
+                    self._jobs.submit(turn.jobs)
                 if turn.write is not None and may_postpone and not replica.answers_writes:
                     # Applying needs the interpreter, and so does the disk thread before it can begin to write. The
                     # leader waits for that write. So this follower applies when it is done, unless its clients wait.
@@ -134,18 +149,18 @@ class Driver:
                 break
             # Applying may have taken long. A lease must still hold after the answers were read.
             self.read_clock()
-        if replica.group.events:
+        if replica.events:
             for event in replica.take_events():
                 self._owner.on_event(event)
         if replica.effects.has_input:
-            self.effects.on_input()
+            self._effects.on_input()
         return has_more
 
     def _tick(self) -> None:
         now = self._ticked_ms = self.read_clock()
-        self.liveness.beat(now)
-        for peer_id, instance in self.liveness.take_unreachable():
-            link = self.links.get(peer_id)
+        self._liveness.beat(now)
+        for peer_id, instance in self._liveness.take_unreachable():
+            link = self._links.get(peer_id)
             if link is not None and link.instance == instance:
                 link.close("its machine does not answer")
         node = self.replica.node
@@ -154,15 +169,6 @@ class Driver:
         self.replica.on_tick(now)
         if now - self._owner_ticked_ms >= self._owner.pause_ms:
             self._owner_ticked_ms = now
-            date = wall_ms()
-            self.replica.health.on_date(self.read_clock(), date)
+            date_ms = wall_ms()
+            self.replica.on_wall_clock(self.read_clock(), date_ms)
             self._owner.on_tick()
-
-    def _execute(self, turn: Turn) -> None:
-        if turn.sends:
-            # This comes before the write. A leader's own disk is done long before the answers of the others arrive.
-            self.links.send_all(turn.sends)
-        if turn.write is not None or turn.after_sync:
-            self.disk.submit(turn.sequence, turn.write, turn.after_sync)
-        if turn.jobs:
-            self.jobs.submit(turn.jobs)

@@ -11,7 +11,7 @@ limits, garbage collector and log configuration belong to the program. Log lines
 `logging`.
 
 Call the methods from tasks of the same trio run. From a worker thread, use ``trio.from_thread.run(server.write, b"SET",
-...)``. Use trio's timeouts: ``with trio.fail_after(1): ...``. A write that was cancelled may still be carried out.
+...)``. Use trio's timeouts: ``with trio.fail_after(1): ...``. A write that was cancelled may still be executed.
 
 To run several members on one machine, get their addresses from `local_members` first.
 """

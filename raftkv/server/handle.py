@@ -77,7 +77,7 @@ class EmbeddedServer:
         await trio.lowlevel.checkpoint()
         calls, command = self._calls, encode_arguments(argv)
         calls.check(command, Kind.DIRTY, Kind.READ)
-        return _value(calls.read_dirty(command))
+        return _value(await calls.read_dirty(command))
 
     async def write_many(self, commands: Sequence[Sequence[Argument]]) -> Outcome:
         """Execute commands of kind WRITE or READ in this order, in as few log entries as possible. Returns one value
@@ -122,7 +122,7 @@ class EmbeddedServer:
     def leader(self) -> int | None:
         """The id of the leader, as far as this member knows. None if it knows none, or does not run."""
         member = self._supervisor.member
-        return None if member is None else member.replica.node.leader_id
+        return None if member is None else member.replica.leader_id
 
     async def await_leader(self) -> int:
         """Wait until a leader is known. Raises ServerStopped if this member stops meanwhile."""
@@ -183,11 +183,11 @@ class EmbeddedServer:
         _value((await self._calls.execute(Kind.ADMIN, [argv]))[0])
 
     def _check_leads(self) -> None:
-        node = self._member.replica.node
-        if node.role is not Role.LEADER:
-            if node.leader_id is None:
+        replica = self._member.replica
+        if not replica.leads:
+            if replica.leader_id is None:
                 raise NoLeaderFound("no leader is known")
-            raise NotLeader(node.leader_id)
+            raise NotLeader(replica.leader_id)
 
     def _check_may_change(self) -> None:
         self._check_leads()

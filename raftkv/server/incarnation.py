@@ -1,4 +1,4 @@
-"""One life of a member: its parts, made from the data on disk, and the tasks that run them.
+"""One incarnation of a member: its parts, made from the data on disk, and the tasks that run them.
 
     clients' sockets, links, disk thread  ->  EventLoop  ->  Driver  ->  Replica (Raft core, state machine, log)
 
@@ -27,9 +27,15 @@ from raftkv.frontend.calls import Calls
 from raftkv.frontend.client_port import ClientPort
 from raftkv.frontend.command_table import commands_of
 from raftkv.frontend.frontend import Frontend
-from raftkv.group.events import Event, MembersChanged, RoleChanged
-from raftkv.group.parts.consistency_check import ConsistencyVerdict, StateDifference
-from raftkv.group.parts.health import WrongClock
+from raftkv.group.events import (
+    ChosenForBackups,
+    ConsistencyVerdict,
+    Event,
+    MembersChanged,
+    RoleChanged,
+    StateDifference,
+    WrongClock,
+)
 from raftkv.group.replica import Replica
 from raftkv.group.settings import group_settings
 from raftkv.machine.interface import StateMachine
@@ -156,6 +162,7 @@ class Incarnation:
         self, plan: MemberPlan, machine: StateMachine, store: LogStore, snapshots: SnapshotStore, event_loop: EventLoop
     ) -> None:
         self._plan = plan
+        self._machine = machine
         self._store = store
         self._accepting = trio.CancelScope()
         self.event_loop = event_loop
@@ -163,7 +170,10 @@ class Incarnation:
         """The command at which the machine raised -> how often this is logged."""
 
         self._skipped = SkippedEntries(Files(), None if plan.waits else plan.settings.node.data_dir)
-        self._applying = self._open_applying(machine)
+        noted = self._open_applying(machine)
+        self.applying = noted or Applying()
+        """Which entry the replica is applying."""
+
         self.replica = Replica(
             plan.identity.member_id,
             plan.identity.founders,
@@ -175,18 +185,15 @@ class Incarnation:
             now_ms=clock.now_ms(),
             cluster_id=plan.identity.cluster_id,
             report=self._report,
-            applying=self._applying,
+            applying=self.applying,
             skipped=self._skipped.terms,
             meter=Meter(clock.now_ns),
             read_clock=clock.now_ms,
         )
-        if self._applying is not None and plan.settings.storage.fsync == "always":
-            check_log_end(self._applying, self.replica.node.log.last_index, plan.settings.node.data_dir)
+        if noted is not None and plan.settings.storage.fsync == "always":
+            check_log_end(noted, self.replica.node.log.last_index, plan.settings.node.data_dir)
         date_ms = clock.wall_ms()
-        self.replica.health.on_date(clock.now_ms(), date_ms)
-        self.replica.consistency.check.tell = self._tell_verdict
-        self.replica.health.tell = self._tell_wrong_clock
-        self._driver = Driver(self.replica, self)
+        self.replica.on_wall_clock(clock.now_ms(), date_ms)
         self._links = Links(
             event_loop,
             on_up=self.replica.on_link_up,
@@ -196,11 +203,10 @@ class Incarnation:
             queue_bytes_max=plan.settings.peer.queue_bytes_max,
             log=plan.log,
         )
-        self._driver.links = self._links
-        self._driver.liveness = self._liveness = LivenessThread(
-            plan.settings.raft, self._driver.make_liveness, lambda: self._driver.turned_ms
+        self._liveness = LivenessThread(
+            plan.settings.raft, lambda: self._driver.make_liveness(), lambda: self._driver.turned_ms
         )
-        self._driver.disk = DiskThread(
+        self._disk = DiskThread(
             store,
             event_loop,
             self._links,
@@ -208,7 +214,7 @@ class Incarnation:
             partial(self.replica.meter.note_duration, DISK_SYNC),
             is_awaited=lambda: self.replica.node.role is not Role.FOLLOWER,
         )
-        self._driver.jobs = JobThread(event_loop, self.replica.snapshots.on_job_done)
+        self._jobs = JobThread(event_loop, self.replica.snapshots.on_job_done)
         self.frontend = Frontend(
             plan.settings,
             event_loop=event_loop,
@@ -222,12 +228,20 @@ class Incarnation:
         )
         self.client_port = ClientPort(self.frontend)
         if isinstance(store, Wal):
-            self.frontend.shared.use_directory(plan.settings.node.data_dir, self._driver.jobs.submit)
+            self.frontend.shared.use_directory(plan.settings.node.data_dir, self._jobs.submit)
         self.calls = Calls(self.frontend)
         self._effects = EffectRunner(
             self.replica, plan.settings.effects, self.frontend.effects, plan.random, self.calls.wake, plan.log
         )
-        self._driver.effects = self._effects
+        self._driver: Driver = Driver(
+            self.replica,
+            self,
+            links=self._links,
+            disk=self._disk,
+            jobs=self._jobs,
+            effects=self._effects,
+            liveness=self._liveness,
+        )
         self._backups: BackupWriter | None = None
         if plan.settings.backup.directory and not plan.waits:
             self._backups = BackupWriter(self.frontend, self.frontend.disk_watch, self._skipped.terms)
@@ -236,6 +250,7 @@ class Incarnation:
         """Since when this member knows no leader. None: it knows one."""
 
         self._bootstrap_log = BootstrapLog(self.replica.node, plan.settings, plan.identity.began_empty, plan.log)
+        self._difference: StateDifference | None = None
         self._must_end = trio.Event()
         self.role_changed = trio.Event()
         """Set, and replaced by a new event, when role, term or leader have changed."""
@@ -278,7 +293,7 @@ class Incarnation:
             compiled=compiled.STATUS,
         )
         self.replica.apply()  # the first entries have the history, which this member must know before it meets others
-        machine = self.replica.machine
+        machine = self._machine
         identity = msgspec.structs.replace(
             plan.identity, machine_version=machine.version, machine=machine.same_everywhere()
         )
@@ -289,7 +304,7 @@ class Incarnation:
             self._links,
             self._liveness,
             self._skipped,
-            lambda: self.replica.system_machine.history,
+            self.replica.machine_view.history,
             plan.certificates,
             plan.random,
             plan.log,
@@ -305,7 +320,7 @@ class Incarnation:
                 console = Console(self.frontend, self.client_port.accept_from_inside)
                 nursery.start_soon(HttpPort(self.frontend, console).run, listeners)
             if isinstance(self._store, Wal):
-                nursery.start_soon(self.frontend.disk_watch.run, self._driver.disk)
+                nursery.start_soon(self.frontend.disk_watch.run, self._disk)
                 nursery.start_soon(
                     self.frontend.scrub.run, plan.settings.storage, plan.settings.node.data_dir, self._store, plan.log
                 )
@@ -335,7 +350,7 @@ class Incarnation:
 
     async def _ask_to_be_added(self) -> None:
         plan, settings = self._plan, self._plan.settings
-        addresses, machine = addresses_in(settings.cluster.join), self.replica.machine.name
+        addresses, machine = addresses_in(settings.cluster.join), self._machine.name
         with blamed_on_settings(settings):
             await ask_to_be_added(settings, addresses, plan.identity.cluster_id, machine, plan.log)
         self.frontend.is_joining = False
@@ -368,7 +383,7 @@ class Incarnation:
             node.transfer_leadership()
             self.calls.wake()
             with trio.move_on_after(HAND_OVER_MS / 1000):
-                while node.role is Role.LEADER:  # noqa: ASYNC110 (bounded)
+                while self.replica.leads:  # noqa: ASYNC110 (bounded)
                     await trio.sleep(TICK_INTERVAL_MS / 1000)
 
     @property
@@ -404,10 +419,10 @@ class Incarnation:
         """Log an exception of the machine that does not stop the member. A client can cause the same exception again
         and again, so the log gets one line in ten seconds. The next line says how many were left out."""
         if count := self._reported[what].count(clock.now_ms()):
-            machine = type(self.replica.machine).__name__
+            machine = type(self._machine).__name__
             self._plan.log.error("machine_raised", asked=what, machine=machine, left_out=count - 1, exc_info=error)
 
-    def _tell_verdict(self, verdict: ConsistencyVerdict) -> None:
+    def _log_verdict(self, verdict: ConsistencyVerdict) -> None:
         log = self._plan.log
         digests = {member: (digest or b"").hex()[:16] for member, digest in verdict.digests.items()}
         if verdict.differing:
@@ -415,7 +430,7 @@ class Incarnation:
         else:
             log.info("state_verified", index=verdict.index, digests=digests)
 
-    def _tell_wrong_clock(self, wrong: WrongClock) -> None:
+    def _log_wrong_clock(self, wrong: WrongClock) -> None:
         if wrong.successor is not None:
             hint = "this member hands over leadership, because its clock is wrong"
         elif wrong.offset_ms is None:
@@ -427,13 +442,12 @@ class Incarnation:
     def close(self, reason: str) -> None:
         """Finish the work with the disk, and close what this incarnation has opened. The machine gets the `reason`."""
         try:
-            self.replica.machine.terminate(reason)
+            self._machine.terminate(reason)
         except Exception as error:
             self._report("terminate", error)
-        self._driver.jobs.stop()
-        self._driver.disk.stop()
-        self.replica.effects.release_all()
-        self.replica.snapshots.sender.close()
+        self._jobs.stop()
+        self._disk.stop()
+        self.replica.close()
         self.event_loop.send_all()
         for client in list(self.frontend.clients.values()):
             client.close("stopping")
@@ -444,8 +458,7 @@ class Incarnation:
         self._liveness.stop()
         self.calls.close()
         self.event_loop.close()
-        if self._applying is not None:
-            self._applying.close()
+        self.applying.close()
         self._store.close()
 
     # ---- calls of the driver
@@ -466,11 +479,7 @@ class Incarnation:
             self._peers.on_tick()
         self._bootstrap_log.on_tick()
         node = self.replica.node
-        if (
-            node.is_removed
-            or node.unelected_leader is not None
-            or self.replica.consistency.majority.difference is not None
-        ):
+        if node.is_removed or node.unelected_leader is not None or self._difference is not None:
             self._must_end.set()
 
     def on_event(self, event: Event) -> None:
@@ -489,13 +498,21 @@ class Incarnation:
             self.role_changed = trio.Event()
         elif isinstance(event, MembersChanged) and self._peers is not None:
             self._peers.on_members_changed()
+        elif isinstance(event, StateDifference):
+            self._difference = event  # the next tick ends this incarnation. Until then, its hash reaches the others
+        elif isinstance(event, ConsistencyVerdict):
+            self._log_verdict(event)
+        elif isinstance(event, WrongClock):
+            self._log_wrong_clock(event)
+        elif isinstance(event, ChosenForBackups) and self._backups is not None:
+            self._backups.wake()
         self.frontend.on_event(event)
 
     async def _end_when_needed(self) -> None:
         """End this incarnation when the member was removed, or when its data must not be used."""
         await self._must_end.wait()
-        if self.replica.consistency.majority.difference is not None:
-            raise self._quarantine(self._differs(self.replica.consistency.majority.difference))
+        if self._difference is not None:
+            raise self._quarantine(self._differs(self._difference))
         if self.replica.node.unelected_leader is not None:
             raise self._quarantine(self._is_old_copy(self.replica.node.unelected_leader))
         await self.drain()  # a client that asked this very member for its removal should hear that it is done

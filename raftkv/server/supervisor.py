@@ -167,10 +167,10 @@ class Supervisor:
             worst = _worst(error)
             reason = repr(worst)
             if isinstance(worst, MachineTooOld):
-                member.replica.applier.applying.begin(0, 0)  # the entry is sound: newer software applies it
+                member.applying.begin(0, 0)  # the entry is sound: newer software applies it
             raise
         finally:
-            self._applied, self._died_at = member.replica.applied, member.replica.applier.applying.index
+            self._applied, self._died_at = member.replica.applied, member.applying.index
             self._change_to(None)
             member.close(reason or self.stop_reason)
 

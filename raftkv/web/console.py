@@ -108,7 +108,7 @@ class DashboardSession:
     def __init__(self, login: Login) -> None:
         self.token = clock.new_secret()
         self.user = (login.user or "default").encode()
-        self.greeting = hello(login.password, login.user)
+        self.hello = hello(login.password, login.user)
         self.passwords: tuple[bytes, ...] | None = None
         """The hashes of the user's passwords at the login. The session ends when they change."""
 
@@ -260,7 +260,7 @@ class Console:
                 connection = await open_connection(at, tls=tls, silence_ms_max=PATIENCE_MS, calls_max=8)
             session.connections[at] = connection
             assert self._nursery is not None
-            await connection.log_in(self._nursery, session.greeting)
+            await connection.log_in(self._nursery, session.hello)
         return await connection.call_all(commands)
 
     def _connect_here(self, address: str) -> Connection:

@@ -6,8 +6,8 @@
     | endian         | inverted       |                |                                          |
     +----------------+----------------+----------------+------------------------------------------+
 
-The tags 1 to 9 belong to the consensus messages of `raft/messages.py`. The other messages are defined here: signs of
-life, the handshake, commands that are forwarded to the leader, and what members tell each other about their state.
+The tags 1 to 9 belong to the consensus messages of `raft/messages.py`. The other messages are defined here: liveness
+heartbeats, the handshake, commands that are forwarded to the leader, and what members tell each other about themselves.
 
 **Why a checksum?** It does not protect against attackers. But the 16 bits of TCP let one of 65 thousand damaged
 segments pass, and a damaged entry would be replicated for ever.
@@ -141,7 +141,7 @@ class HelloReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=17)
 
 
 class LivenessHeartbeat(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=10):
-    """A sign of life: the sender is alive in `term`, even if it is busy. `leads` tells whether it leads this term."""
+    """The sender is alive in `term`, even if it is busy. `leads` tells whether it leads this term."""
 
     term: int
     leads: bool
@@ -155,7 +155,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     resp3: whether to encode the replies for RESP3.
     commands: a READ without commands asks for the read index. The one reply has it in decimal digits.
     databases, system: as in `machine.interface.Batch`.
-    size_bytes: the size that the commands count in an entry. Commands that take long count more than their arguments.
+    weight: size and cost of the commands in one number, as all versions send it (`group.request.Request.weight`).
     incarnation: names the sender in the entry of these writes (`machine.interface.Origin`). 0: the entry names nobody.
     term, leader_sync: the leader sync that these writes follow (`group/forwarding/leader_sync.py`).
     wants_replies: whether the leader sends the replies. Otherwise the sender has them when it applies the entry.
@@ -167,7 +167,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     commands: list[list[bytes]]
     databases: dict[int, int]
     system: bool = False
-    size_bytes: int = 0
+    weight: int = 0
     incarnation: int = 0
     term: int = 0
     leader_sync: int = 0
@@ -222,7 +222,7 @@ _Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 
 class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
-    """Sent by each member to all others once a second (`group/parts/health.py`).
+    """Sent by each member to all others once a second (`group/health.py`).
 
     date_ms: the Unix time of the sender's clock.
     time_ms: a lower bound of the running time (`group/log_time.py`), 0 if the sender does not know it yet.
@@ -347,7 +347,7 @@ _Problem = Annotated[str, msgspec.Meta(max_length=PROBLEM_LENGTH_MAX)]
 class BackupOffer(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=40):
     """The sender has a `backup.directory` (`group/parts/backups.py`).
 
-    index, date_ms: the last entry of the archive, and its date. 0 unless the sender is writing it.
+    index, date_ms: the last entry of the archive, and its wall-clock time. 0 unless the sender is writing it.
     problem: why its last attempt has failed.
     is_able: False for some seconds after a failure.
     """
@@ -362,7 +362,7 @@ class BackupPlan(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=41)
     """The leader says which `member` writes the archive. 0: none can.
 
     index: the last entry of the archive.
-    safe_ms: the archive has all writes up to this date. 0: it has none, or nobody knows.
+    safe_ms: the archive has all writes up to this wall-clock time. 0: it has none, or nobody knows.
     problem: as in the offer of this member.
     commit: the leader's commit index. 0: not known.
     """

@@ -40,7 +40,7 @@ class Desk:
         self.submitted: list[Submitted] = []
         self.dirty: list[list[str]] = []
         monkeypatch.setattr(cluster.frontend.replica, "submit", self._submit)
-        monkeypatch.setattr(cluster.frontend.replica, "read_dirty", self._read_dirty)
+        monkeypatch.setattr(cluster.frontend.replica.keys, "read_dirty", self._read_dirty)
 
     def _submit(
         self,
@@ -51,7 +51,7 @@ class Desk:
         responder: Responder,
         system: bool = False,
         clients: int = 1,
-        here: bool = False,
+        cost: int = 0,
     ) -> None:
         self.submitted.append(Submitted(kind, _lines(commands), dict(databases), responder))
 
@@ -565,7 +565,7 @@ def test_a_client_that_never_reads_is_closed_when_it_takes_too_much_memory(
     are not executed."""
     cluster = make_cluster(client_query_buffer_bytes_max="1000000")
     desk, client = Desk(cluster, monkeypatch), cluster.connect()
-    monkeypatch.setattr(cluster.frontend.replica, "read_dirty", lambda *_: [b"x" * 10_000])
+    monkeypatch.setattr(cluster.frontend.replica.keys, "read_dirty", lambda *_: [b"x" * 10_000])
     line = "ping " + "x" * 10_000 if command == "ping" else command
     sent = 0
     while not client.connection.closed and sent < 100_000:

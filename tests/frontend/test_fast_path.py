@@ -178,7 +178,7 @@ def test_a_long_command_goes_alone(desk: Desk, cluster: Cluster, monkeypatch: py
         request.answer(0)
     received(clients)
     desk.submitted = []
-    monkeypatch.setattr(fast_path, "STEPS_MAX", -1)
+    monkeypatch.setattr(fast_path, "COST_MAX", -1)
     post(clients, "getrange a 0 1", "setbit b 7 1")
     assert [request.commands for request in desk.submitted] == [["getrange a 0 1"], ["setbit b 7 1"]]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from random import Random
-from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -174,9 +173,7 @@ def forwarder(asked: RecordingResponder) -> Forwarder:
     """A follower that has forwarded two commands to member 1, as request number 1."""
     forwarder = Forwarder(Random(1), reply_bytes_max=10)
     request = Request(Kind.READ, [[b"get", b"a"], [b"get", b"b"]], {}, 10, asked, 0)
-    forwarder.forward(
-        [request], SimpleNamespace(leader_id=1, leader_sync=LeaderSync(1, 1, 1)), 0, 1000, wants_replies=True
-    )
+    forwarder.forward([request], 1, LeaderSync(1, 1, 1), 0, 1000, wants_replies=True)
     return forwarder
 
 

@@ -248,9 +248,9 @@ class Packed(Desk):
         responder: Any,
         system: Any = False,
         clients: Any = 1,
-        here: Any = False,
+        cost: Any = 0,
     ) -> None:
-        super()._submit(kind, [argv[:1] for argv in commands], databases, size_bytes, responder, system, clients, here)
+        super()._submit(kind, [argv[:1] for argv in commands], databases, size_bytes, responder, system, clients, cost)
         self.argv = commands[0]
 
 
@@ -296,7 +296,7 @@ def test_transactions_that_only_read_need_no_log_entry(desk: Packed, client: Cli
 def test_long_transactions_of_a_pipeline_become_several_requests(
     desk: Packed, client: Client, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cluster.frontend.replica.machine, "steps_of", lambda argv, scope: 60_000)
+    monkeypatch.setattr(cluster.frontend.replica.keys, "cost_of", lambda argv, scope: 60_000)
     send(client, *["multi", "sunionstore a b", "exec"] * 5)
     counts = []
     result: Reply = [1]

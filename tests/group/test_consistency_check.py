@@ -118,7 +118,7 @@ def test_writes_go_on_while_states_are_hashed(three: Cluster, client: Client, mo
         three.event_loop._pass(0.0)
         for member, replica in three.replicas.items():
             three._turn(member, replica)
-            seen += replica.consistency.hasher.in_flight is not None
+            seen += replica.consistency.hasher.mark is not None
         three.event_loop.send_all()
     assert seen > 50, "hashing must take many turns, otherwise this test shows nothing"
     three.advance(300)
@@ -136,7 +136,7 @@ def test_hashing_takes_only_a_part_of_the_members_time(
     hurried = three.replicas[2]
     hurried.snapshots.request(hurried.applied)
     three.advance(10)
-    assert [bool(replica.consistency.hasher.in_flight) for replica in three.replicas.values()] == [True, False, True]
+    assert [bool(replica.consistency.hasher.mark) for replica in three.replicas.values()] == [True, False, True]
     assert hurried.snapshots.taker.in_flight, "the snapshot waits for the end of hashing, so member 2 hurries"
     while client.is_silent:
         three.advance(10)
@@ -221,7 +221,7 @@ def test_a_restart_does_not_hash_the_state_of_old_marks(three: Cluster, client: 
         again.on_link_up(peer)
     three.advance(200)
     assert (again.node.term, again.applied) == (old.node.term, three.replicas[1].applied)
-    assert not again.consistency.hasher.in_flight
+    assert not again.consistency.hasher.mark
     assert not hasattr(again.consistency.hasher, "_parts"), "hashing never began"
 
 
@@ -246,8 +246,6 @@ def test_two_clients_can_ask_at_the_same_time(three: Cluster, client: Client) ->
 
 def test_the_check_repeats_by_itself_when_an_interval_is_set() -> None:
     cluster = Cluster(voters=3, raft_verify_interval_s="1")
-    heard: list[Any] = []
-    cluster.replicas[1].consistency.check.tell = heard.append
     cluster.advance(3500)
-    assert [verdict.differing for verdict in heard] == [[], [], []]
+    assert [verdict.differing for verdict in cluster.events[1]] == [[], [], []]
     cluster.close()

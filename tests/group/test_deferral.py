@@ -6,7 +6,7 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error
-from raftkv.group.request import LONG_BYTES
+from raftkv.group.request import LONG_WEIGHT
 from raftkv.machine.eviction import Deletion
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.engine import database
@@ -99,7 +99,7 @@ def test_a_member_that_was_busy_leaves_time_to_short_requests(lone: Alone, kind:
     if has_others:
         lone.read(b"GET", b"n")
     long = Catch()
-    lone.replica.submit(kind, [[b"GET", b"n"]], IN_DATABASE_0, LONG_BYTES + 1, long)
+    lone.replica.submit(kind, [[b"GET", b"n"]], IN_DATABASE_0, LONG_WEIGHT + 1, long)
     lone.now_ms += 90
     lone.replica.meter.longest_ns = 90_000_000
     lone.replica.on_clock(lone.now_ms)

@@ -233,7 +233,7 @@ def test_an_exception_in_a_read_costs_only_this_read() -> None:
         Error("ERR internal error of the machine in 'odd': ValueError; it was not carried out"),
         b"a",
     ]
-    assert member.replica.read_dirty([[b"ODD"]], {}, 5) == [replies[1]]
+    assert member.replica.keys.read_dirty([[b"ODD"]], {}, 5) == [replies[1]]
     assert member.write(b"PUT", b"b") == OK
 
 

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from raftkv.group.clocks import SAMPLES
-from raftkv.group.parts.health import HAND_OVER_AGAIN_MS, INTERVAL_MS, WRONG_LOOKS_MIN, WrongClock
+from raftkv.group.events import WrongClock
+from raftkv.group.health import HAND_OVER_AGAIN_MS, INTERVAL_MS, WRONG_LOOKS_MIN
 from tests.support.cluster import Cluster
 
 OFF_MS = 600_000
@@ -19,9 +20,7 @@ class ReportingCluster:
 
     def __init__(self, voters: int) -> None:
         self.cluster = Cluster(voters=voters)
-        self.words: dict[int, list[WrongClock]] = {member: [] for member in self.cluster.replicas}
-        for member, replica in self.cluster.replicas.items():
-            replica.health.tell = self.words[member].append
+        self.reports = {member: self.cluster.events[member] for member in self.cluster.replicas}
         self.cluster.advance(2 * INTERVAL_MS)
         assert self.leader == 1
 
@@ -54,11 +53,11 @@ def test_a_leader_with_a_wrong_clock_hands_over_and_reports_it_once(three: Repor
     three.set_date(2, -OFF_MS)
     three.cluster.advance(LONG_MS)
     assert three.leader == 3
-    assert three.words[1] == [WrongClock(OFF_MS, {1: OFF_MS, 2: -OFF_MS, 3: 0}, 3)]
-    assert [word.successor for word in three.words[2]] == [None]
-    assert three.words[3] == []
+    assert three.reports[1] == [WrongClock(OFF_MS, {1: OFF_MS, 2: -OFF_MS, 3: 0}, 3)]
+    assert [report.successor for report in three.reports[2]] == [None]
+    assert three.reports[3] == []
     three.cluster.advance(HAND_OVER_AGAIN_MS, step_ms=100)
-    assert (three.leader, len(three.words[1]), len(three.words[2])) == (3, 1, 1)
+    assert (three.leader, len(three.reports[1]), len(three.reports[2])) == (3, 1, 1)
 
 
 def test_a_clock_that_is_soon_corrected_changes_nothing(three: ReportingCluster) -> None:
@@ -66,14 +65,14 @@ def test_a_clock_that_is_soon_corrected_changes_nothing(three: ReportingCluster)
     three.cluster.advance((WRONG_LOOKS_MIN - 1) * INTERVAL_MS)
     three.set_date(1, 0)
     three.cluster.advance(LONG_MS)
-    assert (three.leader, three.words) == (1, {1: [], 2: [], 3: []})
+    assert (three.leader, three.reports) == (1, {1: [], 2: [], 3: []})
 
 
 def test_two_members_log_that_their_clocks_differ_and_go_on(two: ReportingCluster) -> None:
     two.set_date(1, OFF_MS)
     two.cluster.advance(LONG_MS)
     assert two.leader == 1
-    assert two.words == {member: [WrongClock(None, {1: OFF_MS, 2: 0}, None)] for member in (1, 2)}
+    assert two.reports == {member: [WrongClock(None, {1: OFF_MS, 2: 0}, None)] for member in (1, 2)}
 
 
 def test_info_and_status_show_the_offsets(three: ReportingCluster) -> None:

@@ -4,7 +4,7 @@ answers."""
 from __future__ import annotations
 
 from raftkv.commands.command import Kind
-from raftkv.group.reads import ROUND_BYTES_MAX
+from raftkv.group.reads import ROUND_WEIGHT_MAX
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.machine import RedisMachine
 from tests.group.alone import Alone, Catch
@@ -61,7 +61,7 @@ def test_long_reads_of_many_clients_are_not_answered_together() -> None:
     because the reads of a round share the limits of work."""
     lone = Alone(RedisMachine())
     hold_back(lone)
-    long = [send(lone, b"GET", b"a", size_bytes=ROUND_BYTES_MAX + 1) for _ in range(3)]
+    long = [send(lone, b"GET", b"a", size_bytes=ROUND_WEIGHT_MAX + 1) for _ in range(3)]
     short = send(lone, b"GET", b"a")
     lone.run()
     let_go(lone)

@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from raftkv.group.parts.consistency_check import DIGEST_VERSION, MajorityCheck, StateDifference
+from raftkv.group.events import StateDifference
+from raftkv.group.parts.consistency_check import DIGEST_VERSION, MajorityCheck
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.digests import sum_bytes
 from raftkv.machine.interface import Context
@@ -21,11 +22,12 @@ def more_than_half(voters: set[int]) -> Callable[[set[int]], bool]:
 
 
 def check(own: bytes, others: dict[int, bytes], voters: set[int], *, own_first: bool) -> StateDifference | None:
-    majority = MajorityCheck(1, more_than_half(voters))
+    told: list[StateDifference] = []
+    majority = MajorityCheck(1, more_than_half(voters), told.append)
     digests = {1: own, **others} if own_first else {**others, 1: own}
     for member, digest in digests.items():
         majority.on_digest(member, StateDigest(2, 9, digest, "1.1"))
-    return majority.difference
+    return told[-1] if told else None
 
 
 @pytest.mark.parametrize("own_first", [True, False])
@@ -52,11 +54,12 @@ def test_a_member_differs_when_a_majority_has_another_hash(
 
 @pytest.mark.parametrize("message", [StateDigest(2, 8, b"b", "1.1"), StateDigest(2, 9, b"b", "2.1")])
 def test_hashes_of_another_mark_or_another_release_do_not_count(message: StateDigest) -> None:
-    majority = MajorityCheck(1, more_than_half(THREE))
+    told: list[StateDifference] = []
+    majority = MajorityCheck(1, more_than_half(THREE), told.append)
     majority.on_digest(1, StateDigest(2, 9, b"a", "1.1"))
     majority.on_digest(2, message)
     majority.on_digest(3, message)
-    assert majority.difference is None
+    assert not told
 
 
 def test_the_hash_of_a_known_state() -> None:

@@ -4,12 +4,13 @@ last."""
 from __future__ import annotations
 
 from random import Random
-from types import SimpleNamespace
+
+import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.group.forwarding.forwarder import Forwarder
-from raftkv.group.request import Request, RequestBatch, apart
+from raftkv.group.request import Request, RequestBatch, apart, split_weight
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.machine import RedisMachine
 from raftkv.wire.peer import LeaderSync
@@ -103,9 +104,17 @@ def test_a_short_write_is_executed_before_long_ones() -> None:
 def test_long_requests_go_to_the_leader_apart_from_short_ones() -> None:
     """The leader takes the commands of one message for one request. With a long one among them, all would wait."""
     requests = [request(1, size_bytes=size_bytes) for size_bytes in (10, 100_000, 20, 200_000)]
-    leader = SimpleNamespace(leader_id=2, leader_sync=LeaderSync(1, 1, 1))
-    messages = Forwarder(Random(1), 1000).forward(requests, leader, 0, 1_000_000, wants_replies=True)
-    assert [message.size_bytes for message in messages] == [30, 300_000]
+    messages = Forwarder(Random(1), 1000).forward(requests, 2, LeaderSync(1, 1, 1), 0, 1_000_000, wants_replies=True)
+    assert [message.weight for message in messages] == [30, 300_000]
+
+
+def test_the_leader_gives_forwarded_commands_the_weight_that_their_sender_gave_them() -> None:
+    """`Forward` has one number for size and cost, in the same place as in all released versions."""
+    costly = Request(Kind.READ, [[b"KEYS", b"*"]], IN_DATABASE_0, 23, Catch(), 0, cost=1000)
+    [message] = Forwarder(Random(1), 1000).forward([costly], 2, LeaderSync(1, 1, 1), 0, 1000, wants_replies=True)
+    assert msgspec.msgpack.decode(msgspec.msgpack.encode(message))[7] == costly.weight == 40_023
+    assert split_weight(message.weight, 5) == (23, 1000)
+    assert split_weight(0, 5) == (5, 0), "a sender that understates the size"
 
 
 def test_requests_older_than_a_given_time_can_be_taken_out() -> None:

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from raftkv.group.applier import REPLAYED_BYTES_PER_S, REST
-from raftkv.group.parts.timeouts import STALL_MS_MIN
 from raftkv.group.replica import Replica
+from raftkv.group.timeouts import STALL_MS_MIN
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.membership import Membership
 from raftkv.redis.machine import RedisMachine

@@ -80,7 +80,7 @@ def test_a_snapshot_is_taken_in_slices_and_has_the_state_at_its_beginning() -> N
     found.snapshots = member.snapshots
     found.restart(SlicedMachine(), leads=False)
     assert found.replica.applied == at
-    assert found.replica.read_dirty([[b"GET", b"a"]], {}, found.now_ms) == [b"before"]
+    assert found.replica.keys.read_dirty([[b"GET", b"a"]], {}, found.now_ms) == [b"before"]
 
 
 def test_clients_are_served_between_two_slices() -> None:

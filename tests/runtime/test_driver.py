@@ -18,7 +18,7 @@ class WritingReplica:
 
     needs_turn = can_answer = True
     next_tick_ms = 1 << 62
-    group = SimpleNamespace(events=())
+    events = ()
     node = SimpleNamespace(awaits_heartbeat_replies=False)
     effects = SimpleNamespace(has_input=False)
 
@@ -38,12 +38,11 @@ class WritingReplica:
     def on_quiet(self) -> None: ...
 
 
-def driver_of(replica: Any, done: list[str]) -> Driver:
+def driver_of(replica: Any, done: list[str], links: Any = None, liveness: Any = None) -> Driver:
     owner: Any = SimpleNamespace(pause_ms=1 << 62)
-    driver = Driver(replica, owner)
     disk: Any = SimpleNamespace(submit=lambda *_: done.append("write"), done=0, told=0)
-    driver.disk = disk
-    return driver
+    unused: Any = None
+    return Driver(replica, owner, links=links, disk=disk, jobs=unused, effects=unused, liveness=liveness)
 
 
 def test_a_leader_applies_while_its_disk_writes() -> None:
@@ -81,7 +80,6 @@ def test_the_link_to_an_unreachable_machine_is_closed() -> None:
     replica: Any = WritingReplica([], answers_writes=True)
     replica.on_clock = replica.on_tick = lambda now: None
     replica.node.role = Role.LEADER
-    driver = driver_of(replica, [])
     closed: list[int] = []
     links: Any = {
         peer: SimpleNamespace(instance=10 * peer, close=lambda reason, peer=peer: closed.append(peer))
@@ -90,7 +88,7 @@ def test_the_link_to_an_unreachable_machine_is_closed() -> None:
     liveness: Any = SimpleNamespace(
         heard=(), beat=lambda now: None, take_unreachable=lambda: [(2, 20), (3, 29), (4, 40)]
     )
-    driver.links, driver.liveness = links, liveness
+    driver = driver_of(replica, [], links, liveness)
     driver._owner_ticked_ms = 1 << 62
     driver._tick()
     assert closed == [2]

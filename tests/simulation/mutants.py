@@ -21,10 +21,10 @@ from raftkv.group.applier import Applier
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
 from raftkv.group.forwarding.remote_replies import RemoteResponder
+from raftkv.group.health import HealthExchange
 from raftkv.group.log_time import LogTime, LowerBound
 from raftkv.group.outbound import Outbound
 from raftkv.group.part import ReplicaContext
-from raftkv.group.parts.health import HealthExchange
 from raftkv.group.parts.members import Goal, Members, _MembershipChange
 from raftkv.group.parts.waiting.clients import WaitingClients
 from raftkv.group.parts.waiting.queue import _Client

@@ -20,7 +20,7 @@ LATE_MS = 100
 
 def has_key(member: SimulatedMember) -> bool:
     assert member.replica is not None
-    return member.replica.read_dirty([[b"GET", b"k"]], {}, member.clock.now_ms()) != [None]
+    return member.replica.keys.read_dirty([[b"GET", b"k"]], {}, member.clock.now_ms()) != [None]
 
 
 def set_key(simulation: Simulation, *expiry: bytes) -> None:
@@ -87,7 +87,7 @@ def test_all_members_are_down_for_an_hour(wrong_ms: int) -> None:
     simulation.run_for(LATE_MS)
     assert not any(map(has_key, simulation.members.values()))
     assert leader.replica is not None
-    [remaining_ms] = leader.replica.read_dirty([[b"PTTL", b"long"]], {}, leader.clock.now_ms())
+    [remaining_ms] = leader.replica.keys.read_dirty([[b"PTTL", b"long"]], {}, leader.clock.now_ms())
     assert isinstance(remaining_ms, int)
     assert HOUR_MS - 5000 < remaining_ms < HOUR_MS + 5000
 

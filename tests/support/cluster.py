@@ -13,6 +13,7 @@ Other members get their `Frontend` when the first client connects to them: `clus
 from __future__ import annotations
 
 import socket
+from collections import defaultdict
 from collections.abc import Sequence
 from random import Random
 from types import SimpleNamespace
@@ -23,6 +24,7 @@ from raftkv.frontend.client_port import ClientPort
 from raftkv.frontend.command_table import commands_of
 from raftkv.frontend.connection import ClientConnection
 from raftkv.frontend.frontend import Frontend
+from raftkv.group.events import ConsistencyVerdict, Event, StateDifference, WrongClock
 from raftkv.group.replica import Replica
 from raftkv.group.settings import group_settings
 from raftkv.group.snapshots.file_jobs import Job
@@ -38,6 +40,9 @@ from raftkv.wire.peer import FOR_SUBSCRIBERS, PeerMessage
 from tests.support.redis_server import encode_command, read_reply
 
 M = TypeVar("M", bound=PeerMessage)
+
+KEPT_EVENTS = (ConsistencyVerdict, StateDifference, WrongClock)
+"""The events that are for the incarnation, which this cluster does not have."""
 
 CLUSTER_ID = "00c0ffee00c0ffee"
 
@@ -85,6 +90,9 @@ class Cluster:
 
         self.does_jobs = False
         """Whether work with snapshot files is done. Otherwise a snapshot stays unfinished."""
+
+        self.events: defaultdict[int, list[Event]] = defaultdict(list)
+        """Member -> its events of the kinds in `KEPT_EVENTS`."""
 
         self.clients: list[Client] = []
         members = {number: f"127.0.0.1:{8000 + number}" for number in range(1, voters + 1)}
@@ -240,6 +248,8 @@ class Cluster:
             jobs = turn.jobs if self.does_jobs else []
         replica.apply()
         for event in replica.take_events():
+            if isinstance(event, KEPT_EVENTS):
+                self.events[number].append(event)
             if number in self.ports:
                 self.ports[number]._frontend.on_event(event)
         for job in jobs:

@@ -352,7 +352,7 @@ def log(client: ClientState, argv: list[bytes]) -> Reply:
 
 
 def _shown(entry: AclLogEntry, now_ms: int, ahead_ms: int) -> Reply:
-    """`ahead_ms`: how much the date is ahead of the running time."""
+    """`ahead_ms`: how far the wall-clock time is ahead of the running time."""
     return {
         b"count": entry.count,
         b"reason": entry.denial.reason.encode(),

@@ -223,7 +223,7 @@ def cluster_scan(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
             slot = slot_in(value)
         else:
             return Error("ERR SLOT option can only be specified once")
-    if b"scan" not in client.frontend.replica.machine.commands:
+    if b"scan" not in client.frontend.replica.machine_view.commands:
         return [b"0", []]
 
     def translate(reply: Reply) -> Reply:
@@ -237,7 +237,7 @@ def cluster_scan(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         keys = [key for key in page[1] if slot is None or hash_slot(key) == slot]
         return [b"0" if page[0] == b"0" else b"0-{06S}-" + page[0], keys]
 
-    return ForMachine(READ, scan, translate, client.frontend.replica.steps_of(scan, client.db))
+    return ForMachine(READ, scan, translate, client.frontend.replica.keys.cost_of(scan, client.db) or 0)
 
 
 @command("readonly", 1, "loading stale fast", acl="connection")

@@ -22,12 +22,13 @@ from raftkv.commands.replies import Error, LazyItems, Reply
 from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.parts.usage import BYTES_IN, BYTES_OUT, TIME_NS
-from raftkv.redis.engine.database import Database
 from raftkv.redis.handlers.arguments import integer
-from raftkv.redis.machine import RedisMachine
 
 SLICE_KEYS: Final = 8192
 """About three milliseconds."""
+
+_DATABASE: Final = 0
+"""The only one of a Redis Cluster."""
 
 INVALID_SLOT: Final = Error("ERR Invalid slot")
 INVALID_SLOT_OR_COUNT: Final = Error("ERR Invalid slot or number of keys")
@@ -134,29 +135,24 @@ class KeyWalk:
     def _go_on(self) -> bool:
         """Look through one slice. Returns whether it was the last."""
         frontend = self.client.frontend
-        if not isinstance(frontend.replica.machine, RedisMachine):
-            return True
-        database = frontend.replica.machine.keyspace.databases[0]  # the only one of a Redis Cluster
         if frontend.key_walker is not self.client:
             if frontend.key_walker is not None and not frontend.key_walker.closed:
                 return False
             frontend.key_walker = self.client
-            self._left = list(database.values)
+            self._left = frontend.replica.machine_view.list_keys(_DATABASE)
         # The walk goes from the end to the beginning, so that the list is freed in slices, too.
-        self._look_at(database, self._left[-SLICE_KEYS:])
+        self._look_at(self._left[-SLICE_KEYS:])
         del self._left[-SLICE_KEYS:]
         is_over = not self._left or len(self.found) == self._limit
         if is_over:
             frontend.key_walker = None
         return is_over
 
-    def _look_at(self, database: Database, keys: list[bytes]) -> None:
-        slot = self._slot
+    def _look_at(self, keys: list[bytes]) -> None:
+        slot, existing_keys = self._slot, self.client.frontend.replica.machine_view.existing_keys
         if slot is None:
-            self.counts.update(hash_slot(key) for key in keys if database.peek_stored(key) is not None)
+            self.counts.update(map(hash_slot, existing_keys(_DATABASE, keys)))
             return
-        for key in keys:
-            if hash_slot(key) == slot and database.peek_stored(key) is not None:
-                if len(self.found) == self._limit:
-                    return
-                self.found.append(key)
+        self.found += existing_keys(_DATABASE, [key for key in keys if hash_slot(key) == slot])
+        if self._limit is not None:
+            del self.found[self._limit :]

@@ -1,7 +1,7 @@
 """COMMAND: the command table for clients, made from the specs in `Frontend.commands`.
 
-Key specs and arguments are plain mappings in the specs. What remains is to choose the RESP3 type that Redis gives to
-each list: flags, categories and the like are sets of status lines, others are arrays.
+Key specs and arguments are plain mappings there. What remains is to choose the RESP3 type that Redis gives to each
+list: flags, categories and the like are sets of status lines, others are arrays.
 """
 
 from __future__ import annotations

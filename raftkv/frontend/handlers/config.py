@@ -56,7 +56,7 @@ def get(client: ClientState, argv: list[bytes]) -> Reply:
 
 def _exists(frontend: Frontend, name: ConfigName) -> bool:
     """Whether this member's machine has the setting, if it is a setting of a machine."""
-    return not name.replicated or name.replicated in frontend.replica.machine.settings()
+    return not name.replicated or name.replicated in frontend.replica.machine_view.settings()
 
 
 def _find(frontend: Frontend, asked: bytes) -> ConfigName | None:
@@ -66,7 +66,7 @@ def _find(frontend: Frontend, asked: bytes) -> ConfigName | None:
 
 def _present(frontend: Frontend, name: ConfigName) -> bytes:
     if name.replicated:
-        return setting_arg(frontend.replica.machine.settings()[name.replicated])
+        return setting_arg(frontend.replica.machine_view.settings()[name.replicated])
     unused, shown = frontend.unused_settings, name.show(frontend.settings)
     if name is BUFFER_LIMITS:
         normal, slave = (unused.get(f"{name.name} {kind}", "0 0 0") for kind in ("normal", "slave"))
@@ -150,14 +150,15 @@ def _against_stream(client: ClientState, change: ConfigChange) -> str:
         return ""
     if replica.status().machine_version_in_force < CHANGE_STREAM_SINCE:
         return f"it needs version {CHANGE_STREAM_SINCE} of the machine on every member: upgrade all members first"
-    present = setting_arg(replica.machine.settings()[text_name])
+    present = setting_arg(replica.machine_view.settings()[text_name])
     wanted = change.of_machine.get(text_name, present)
     for text in (present, wanted):
         if rights is not None and text.strip() and not change_stream.is_allowed(text, rights):
             return "this user must have the rights to add to the stream, and to read all keys that the patterns match"
     if wanted.strip() and wanted != present:
         asked = [b"TYPE", change_stream.choice_of(wanted).name]
-        if replica.read_dirty([asked], IN_DATABASE_0, client.frontend.now_ms())[0] not in _FIT_FOR_STREAM:
+        found = replica.keys.read_dirty([asked], IN_DATABASE_0, client.frontend.now_ms())
+        if found is not None and found[0] not in _FIT_FOR_STREAM:
             return "the key of the stream holds another type in database 0: delete it, or choose another name"
     return ""
 

@@ -72,7 +72,7 @@ def _alias(name: str, setting: str, read: Callable[[str], object] | None = None)
 
 
 def _old_name(name: str, setting: str, text: str) -> ConfigName:
-    """An old setting has one of the words of the new one (`old_names.py`)."""
+    """An old setting has one of the values of the new one (`old_names.py`)."""
     place = text.split().index("{}")
     return ConfigName(
         name, lambda settings: _show_setting(BY_NAME[setting])(settings).split()[place], setting, text.format

@@ -151,7 +151,7 @@ def _memory(frontend: Frontend) -> Fields:
         "used_memory_startup": PROGRAM.size_bytes,
         "used_memory_dataset": dataset_bytes,
         "used_memory_dataset_perc": f"{100 * dataset_bytes / max(1, used_bytes - PROGRAM.size_bytes):.2f}%",
-        **frontend.replica.machine.info().get("Memory", {}),
+        **frontend.replica.machine_view.info("Memory"),
         "total_system_memory": system_bytes,
         "total_system_memory_human": human(system_bytes),
         "maxmemory": limit_bytes,
@@ -176,7 +176,7 @@ def overhead(frontend: Frontend) -> dict[str, int | Mapping[str, int]]:
         "clients.normal": frontend.limits.clients_bytes,
         "cluster.links": 0,
         "aof.buffer": 0,
-        **frontend.replica.machine.overhead(),
+        **frontend.replica.machine_view.overhead(),
     }
 
 
@@ -269,7 +269,7 @@ def _stats(frontend: Frontend) -> Fields:
         "client_query_buffer_limit_disconnections": stats.query_buffer_limit_disconnections,
         "client_output_buffer_limit_disconnections": stats.output_buffer_limit_disconnections,
         **NO_KEYS,
-        **frontend.replica.machine.info().get("Stats", {}),
+        **frontend.replica.machine_view.info("Stats"),
         "evicted_clients": stats.evicted_clients,
         "total_eviction_exceeded_time": memory.exceeded_ms + full_ms,
         "current_eviction_exceeded_time": full_ms,
@@ -414,12 +414,12 @@ def _verified(status: GroupStatus) -> Fields:
 
 
 def _keyspace(frontend: Frontend) -> Fields:
-    return frontend.replica.machine.info().get("Keyspace", {})
+    return frontend.replica.machine_view.info("Keyspace")
 
 
 def _types(frontend: Frontend) -> Fields:
     """How many of some thousand keys are of each type. To count all would take too long."""
-    return {f"type_{name}": count for name, count in frontend.replica.machine.count_types(TYPES_KEYS_MAX).items()}
+    return {f"type_{name}": count for name, count in frontend.replica.machine_view.count_types(TYPES_KEYS_MAX).items()}
 
 
 SECTIONS: Final[Mapping[str, Callable[[Frontend], Fields]]] = {

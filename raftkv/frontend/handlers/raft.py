@@ -52,7 +52,7 @@ def status_of(frontend: Frontend) -> Reply:
         b"verified": None if status.verdict is None else status.verdict.reply(),
         b"uptime_ms": frontend.now_ms() - frontend.started_ms,
         b"clock_offset_ms": offsets_ms[status.member_id],
-        b"machine": frontend.replica.machine.name.encode(),
+        b"machine": frontend.replica.machine_view.name.encode(),
         b"machine_version": status.machine_version,
         b"machine_version_effective": status.machine_version_in_force,
         b"sessions": status.sessions,

@@ -9,7 +9,6 @@ from raftkv.commands.replies import OK, Error, Reply, SetReply, printable
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.parts.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.machine.interface import changes_of
 from raftkv.redis.handlers.arguments import integer
 
 command: Final = LocalSpecs("connection", acl="connection")
@@ -61,7 +60,7 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
         return OK
     if argv[2].lower() != b"on":
         return SYNTAX
-    if not changes_of(client.frontend.replica.machine).reports_changes:
+    if not client.frontend.replica.machine_view.reports_changes:
         return REPORTS_NO_CHANGES
     before = client.tracking
     refusal = _mode_refusal(modes, prefixes, before)
@@ -81,8 +80,7 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
 
 def _may_sign(client: ClientState) -> bool:
     """Whether all members understand the internal command ONBEHALF."""
-    since = changes_of(client.frontend.replica.machine).knows_origins_since
-    return since is not None and client.frontend.replica.status().machine_version_in_force >= since
+    return client.frontend.replica.machine_view.knows_origins
 
 
 def _mode_refusal(modes: set[str], prefixes: list[bytes], before: Tracking | None) -> Error | None:

@@ -39,7 +39,6 @@ from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.publishing.subscriptions import Subscriber
 from raftkv.frontend.parts.staleness import Staleness
 from raftkv.group.events import KeysChanged
-from raftkv.machine.interface import changes_of
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
 from raftkv.wire.resp_encode import encode
@@ -147,7 +146,7 @@ class Tracking(msgspec.Struct, eq=False):
                 self._expect_answers()
                 self._note(spec, argv)
                 if spec.name == "raft.once":  # a repeat gets the first reply, however old that is
-                    self.on_untracked(self.table.member.replica.machine.commands.get(argv[3].lower()), argv[3:])
+                    self.on_untracked(self.table.member.replica.machine_view.commands.get(argv[3].lower()), argv[3:])
             elif spec.name == "exec":
                 self._expect_answers()
                 for command in queued:
@@ -352,7 +351,7 @@ class TrackingTable(FrontendPart[TrackingClient]):
             self._forget_all()
         if wanted is not self._reported:
             self._reported = wanted
-            changes_of(self.member.replica.machine).report_changes(wanted)
+            self.member.replica.machine_view.report_changes(wanted)
 
     # ---- reads
 

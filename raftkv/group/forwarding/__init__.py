@@ -1,1 +1,1 @@
-"""How a member has the leader execute the commands of its clients. Begin with `forwarder.py`."""
+"""How a member has the leader execute the commands of its clients. Begin with `router.py` and `forwarder.py`."""

@@ -1,11 +1,11 @@
 """How a leader begins to work for a member, so that a change of the leader neither loses nor repeats anything.
 
 Every member asks the leader for two things: to put its clients' writes into the log (`forwarder.py`), and to keep its
-waiting clients in the queue (`waiting/`). When the leader dies, the member must know what became of each
+waiting clients in the queue (`parts/waiting/`). When the leader dies, the member must know what became of each
 request. It finds out by itself, because it applies every committed entry, and because of these rules::
 
-    leader                                               member
-      │ ─ Leader sync 3 of term 8: my newest entry is 71 ─> │
+    leader                                                member
+      │ ─ LeaderSync 3 of term 8: my newest entry is 71 ──> │
       │                                                     │ applies entry 71
       │ <───── requests that name this leader sync ──────── │
 
@@ -25,13 +25,30 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, Protocol
 
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.raft.state import Role
 from raftkv.wire.peer import LeaderSync
 
 NOBODY: Final = LeaderSync(0, 0, 0)
+
+
+class KnownLeader(Protocol):
+    """Who leads a group, as far as this member knows. For the member's own group, this is its `Node`."""
+
+    @property
+    def leader_id(self) -> int | None: ...
+
+    @property
+    def term(self) -> int: ...
+
+
+class AppliedIndex(Protocol):
+    """The last entry of a group whose outcome this member knows. For its own group, this is `ReplicatedState`."""
+
+    @property
+    def applied(self) -> int: ...
 
 
 class LeaderSyncSender(Part):
@@ -83,15 +100,16 @@ class LeaderSyncSender(Part):
 class LeaderSyncReceiver(Part):
     """The member's end."""
 
-    def __init__(self, group: ReplicaContext) -> None:
+    def __init__(self, group: ReplicaContext, leader: KnownLeader, index: AppliedIndex) -> None:
         super().__init__(group)
         self.settling: list[Callable[[], None]] = []
         """Each of these is called when the fate of all requests that follow older leader syncs is certain."""
 
-        self._node = group.node
+        self._leader = leader
+        self._index = index
         self._awaited: deque[tuple[int, Callable[[], None]]] = deque()
         self._arrived: dict[int, LeaderSync] = {}
-        """Member -> its newest leader sync. A leader sync may arrive before this member knows that its sender leads."""
+        """Member -> its newest leader sync, which may arrive before this member knows that its sender leads."""
 
         self.leader_sync = NOBODY
         """The leader sync that counts, and its leader."""
@@ -103,7 +121,7 @@ class LeaderSyncReceiver(Part):
     @property
     def is_current(self) -> bool:
         """Whether the present leader has synced with this member."""
-        return self.leader_id == self._node.leader_id and self.leader_sync.term == self._node.term
+        return self.leader_id == self._leader.leader_id and self.leader_sync.term == self._leader.term
 
     def messages(self) -> Handlers:
         return {LeaderSync: self._on_leader_sync}
@@ -117,9 +135,9 @@ class LeaderSyncReceiver(Part):
 
     def on_role(self, entered: Sequence[Role]) -> None:
         """Another member may lead now. Follow its leader sync, if it has arrived."""
-        leader_id = self._node.leader_id or 0
+        leader_id = self._leader.leader_id or 0
         leader_sync = self._arrived.get(leader_id)
-        if leader_sync is None or leader_sync is self.leader_sync or leader_sync.term != self._node.term:
+        if leader_sync is None or leader_sync is self.leader_sync or leader_sync.term != self._leader.term:
             return
         self.leader_id, self.leader_sync, self.is_settled = leader_id, leader_sync, False
         self._awaited.clear()  # the new leader sync settles all that
@@ -140,7 +158,7 @@ class LeaderSyncReceiver(Part):
             self.on_restored()
 
     def on_restored(self) -> None:
-        while self._awaited and self.group.state.applied >= self._awaited[0][0]:
+        while self._awaited and self._index.applied >= self._awaited[0][0]:
             self._awaited.popleft()[1]()
 
     def _on_settled(self) -> None:

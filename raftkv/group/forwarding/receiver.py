@@ -1,4 +1,4 @@
-"""The leader's end of `group/forwarding/forwarder.py`: it takes in forwarded commands like those of a client."""
+"""The leader's end of `forwarder.py`: it takes in forwarded commands like those of a client."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.group.parts.users import UserChanges
-from raftkv.group.request import Request
+from raftkv.group.request import Request, split_weight
 from raftkv.raft.state import Role
 from raftkv.wire.peer import Forward, ForwardRefused
 
@@ -55,8 +55,14 @@ class ForwardReceiver(Part):
             links.send(origin, ForwardRefused(message.request_id, node.id, self._users.index))
         else:
             node.on_asked(origin)
-            size_bytes = max(message.size_bytes, sum(map(len, map(b"".join, message.commands))))
+            size_bytes, cost = split_weight(message.weight, sum(map(len, map(b"".join, message.commands))))
             responder = RemoteResponder(self.group, origin, message)
             self._submit(
-                KINDS[message.kind], message.commands, message.databases, size_bytes, responder, message.system
+                KINDS[message.kind],
+                message.commands,
+                message.databases,
+                size_bytes,
+                responder,
+                message.system,
+                cost=cost,
             )

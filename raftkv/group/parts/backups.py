@@ -11,11 +11,12 @@ not keep them without limit: the cluster goes on if the archive is gone.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
+from raftkv.group.events import ChosenForBackups
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.snapshots.manager import ENTRY_BYTES, Snapshots
 from raftkv.raft.state import Role
@@ -41,9 +42,6 @@ class Backups(Part):
         self.plan = BackupPlan()
         self.has_room = True
         """Whether this member's disk has room for entries that only the archive needs."""
-
-        self.on_chosen: Callable[[], None] = lambda: None
-        """Called when a plan names this member, and the one before did not."""
 
         self._snapshots = snapshots
         self._offers: dict[int, tuple[BackupOffer, int]] = {}
@@ -79,7 +77,7 @@ class Backups(Part):
         if sender == node.leader_id:
             before, self.plan = self.plan, plan
             if before.member != node.id == plan.member:
-                self.on_chosen()
+                self.group.events.append(ChosenForBackups())
 
     def on_role(self, entered: Sequence[Role]) -> None:
         self.plan = msgspec.structs.replace(self.plan, commit=0)  # the next leader may be much further

@@ -24,8 +24,8 @@ from typing import Final
 
 import msgspec
 
-from raftkv.commands.replies import Reply
 from raftkv.errors import Fatal
+from raftkv.group.events import ConsistencyVerdict, StateDifference
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import LEADERSHIP_LOST, Request
@@ -57,7 +57,7 @@ class StateHasher:
         self._system_machine = system_machine
         self.machine = machine
         self._report = report
-        self.in_flight: tuple[int, int] | None = None
+        self.mark: tuple[int, int] | None = None
         """The mark (term, index) whose state is being hashed."""
 
         self._parts: Generator[int, None, None]
@@ -66,8 +66,8 @@ class StateHasher:
 
     @property
     def has_more(self) -> bool:
-        """Whether to call `poll` now."""
-        return self.in_flight is not None and self._parts_left > 0
+        """Whether to call `step` now."""
+        return self.mark is not None and self._parts_left > 0
 
     def on_tick(self, is_awaited: bool) -> None:
         """Time has passed. `is_awaited`: a snapshot waits for the end of this hash, so the hash must not take its
@@ -78,7 +78,7 @@ class StateHasher:
         """Begin the hash of the present state, as of the mark. Later changes do not count. Returns the message for the
         others if this is not possible."""
         self.abandon()
-        self.in_flight, self._parts, self._sum = (term, index), self._both(), 0
+        self.mark, self._parts, self._sum = (term, index), self._both(), 0
         self._parts_left = PARTS_PER_TICK
         return self.step()
 
@@ -96,7 +96,7 @@ class StateHasher:
 
     def step(self) -> StateDigest | None:
         """Make one more part. Returns the message for the others after the last part."""
-        assert self.in_flight is not None
+        assert self.mark is not None
         self._parts_left -= 1
         try:
             part = next(self._parts, None)
@@ -108,58 +108,17 @@ class StateHasher:
         if part is not None:
             self._sum += part
             return None
-        (term, index), self.in_flight = self.in_flight, None
+        (term, index), self.mark = self.mark, None
         return StateDigest(term, index, sum_bytes(self._sum), digest_version(self.machine))
 
     def abandon(self) -> StateDigest | None:
         """Give up the hash, because the state is about to be replaced. Returns the message for the others if a hash was
-        in flight."""
-        if self.in_flight is None:
+        in progress."""
+        if self.mark is None:
             return None
-        (term, index), self.in_flight = self.in_flight, None
+        (term, index), self.mark = self.mark, None
         self._parts.close()
         return StateDigest(term, index, b"")
-
-
-class ConsistencyVerdict(msgspec.Struct, frozen=True):
-    """The result of a consistency check.
-
-    index: the entry at which the states were compared. time_ms: when, as Unix time.
-    digests: member -> its hash. b"": the member was busy, or has another version. None: it gave no answer.
-    own_id: the member that has compared. majority: the hash of a quorum, if there is one.
-    """
-
-    index: int
-    time_ms: int
-    digests: dict[int, bytes | None]
-    own_id: int
-    majority: bytes | None
-
-    @property
-    def differing(self) -> list[int]:
-        """The members whose state differs from the majority's. Without a majority, from the leader's; and if the leader
-        was busy, from the first member's."""
-        known = {member: digest for member, digest in sorted(self.digests.items()) if digest}
-        snapshot_position = self.majority or known.get(self.own_id) or next(iter(known.values()), None)
-        return [member for member, digest in known.items() if digest != snapshot_position]
-
-    def reply(self) -> Reply:
-        """The reply to RAFT.VERIFY."""
-        members: list[Reply] = [
-            {b"id": member, b"digest": (digest or b"").hex(), b"verdict": self._word(member, digest)}
-            for member, digest in sorted(self.digests.items())
-        ]
-        return {
-            b"index": self.index,
-            b"time_ms": self.time_ms,
-            b"equal": int(not self.differing),
-            b"members": members,
-        }
-
-    def _word(self, member: int, digest: bytes | None) -> str:
-        if not digest:
-            return "no answer" if digest is None else "busy"
-        return "differs" if member in self.differing else "equal"
 
 
 class ConsistencyCheck:
@@ -170,13 +129,15 @@ class ConsistencyCheck:
     patience_ms: a connected member that has sent nothing for this time has given no answer.
     """
 
-    def __init__(self, own_id: int, interval_ms: int, patience_ms: int) -> None:
+    def __init__(
+        self, own_id: int, interval_ms: int, patience_ms: int, tell: Callable[[ConsistencyVerdict], None]
+    ) -> None:
         self.last: ConsistencyVerdict | None = None
         self.alarms: dict[int, int] = {}
         """Member -> the last index at which its state differed. A member stays here until its state is found equal, or
         until it is no member any more. A member that gives no answer stays here, too."""
 
-        self.tell: Callable[[ConsistencyVerdict], None] = lambda verdict: None  # noqa: ARG005
+        self._tell = tell
         self._own_id = own_id
         self._interval_ms = interval_ms
         self._patience_ms = patience_ms
@@ -230,7 +191,7 @@ class ConsistencyCheck:
         requests, self.requests = self.requests, []
         for request in requests:
             request.responder.on_replies([verdict.reply()], 0, 1)
-        self.tell(verdict)
+        self._tell(verdict)
 
     def on_not_leading(self) -> None:
         """Another member leads now. Waiting clients may ask that one."""
@@ -245,8 +206,10 @@ class ConsistencyChecker(Part):
         super().__init__(group)
         node, state, settings = group.node, group.state, group.settings
         self.hasher = StateHasher(state.system_machine, state.machine, group.report)
-        self.check = ConsistencyCheck(node.id, settings.verify_interval_ms, settings.verify_patience_ms)
-        self.majority = MajorityCheck(node.id, self._is_quorum)
+        self.check = ConsistencyCheck(
+            node.id, settings.verify_interval_ms, settings.verify_patience_ms, group.events.append
+        )
+        self.majority = MajorityCheck(node.id, self._is_quorum, group.events.append)
         self._proposer = proposer
         self._snapshots = snapshots
 
@@ -270,7 +233,7 @@ class ConsistencyChecker(Part):
                 index = self._proposer.propose_system([[MARK]])
                 check.begin(node.term, index, {*node.members}, group.links.connected, node.now_ms)
             check.settle(node.term, node.now_ms, group.state.time.date_ms, self._is_quorum)
-        return bool(self.hasher.in_flight or check.mark or check.requests)
+        return bool(self.hasher.mark or check.mark or check.requests)
 
     def work(self) -> bool:
         if self.hasher.has_more:
@@ -296,7 +259,7 @@ class ConsistencyChecker(Part):
 
     def _tell(self, digest: StateDigest | None) -> None:
         """Send this member's hash to all members, if it is complete."""
-        self._snapshots.end_other_walk = self._abandon if self.hasher.in_flight else None
+        self._snapshots.end_other_walk = self._abandon if self.hasher.mark else None
         if digest is not None:
             for member in (self.group.node.id, *self.group.links.connected):
                 self.group.send(member, digest)
@@ -335,19 +298,11 @@ def majority_digest(digests: Mapping[int, bytes | None], is_quorum: IsQuorum) ->
     return None
 
 
-class StateDifference(msgspec.Struct, frozen=True):
-    """This member's hash at entry `index`, and the majority's."""
-
-    index: int
-    own: bytes
-    majority: bytes
-
-
 class MajorityCheck:
-    def __init__(self, own_id: int, is_quorum: IsQuorum) -> None:
-        self.difference: StateDifference | None = None
-        """Set when this member's state is wrong. The member must then stop."""
+    """`tell` is called when this member's state is wrong."""
 
+    def __init__(self, own_id: int, is_quorum: IsQuorum, tell: Callable[[StateDifference], None]) -> None:
+        self._tell = tell
         self._own_id = own_id
         self._is_quorum = is_quorum
         self._newest: dict[int, StateDigest] = {}
@@ -365,4 +320,4 @@ class MajorityCheck:
         }
         majority = majority_digest(comparable, self._is_quorum)
         if majority is not None and majority != own.digest:
-            self.difference = StateDifference(own.index, own.digest, majority)
+            self._tell(StateDifference(own.index, own.digest, majority))

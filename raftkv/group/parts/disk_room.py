@@ -15,9 +15,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.group.forwarding.forwarder import Router
+from raftkv.group.health import HealthExchange
 from raftkv.group.part import Part, ReplicaContext, Tick
-from raftkv.group.parts.health import HealthExchange
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.raft.membership import are_enough
 from raftkv.raft.reads import silent_members
@@ -29,12 +28,11 @@ SNAPSHOT_AGAIN_MS: Final = 10_000
 
 
 class DiskRoom(Part):
-    def __init__(self, group: ReplicaContext, health: HealthExchange, snapshots: Snapshots, router: Router) -> None:
+    def __init__(self, group: ReplicaContext, health: HealthExchange, snapshots: Snapshots) -> None:
         super().__init__(group)
         self._node = group.node
         self._admission = group.admission
         self._health = health
-        self._router = router
         self._snapshots = snapshots
         self._may_hand_over_ms = 0
         self._snapshot_due_ms = 0
@@ -53,7 +51,7 @@ class DiskRoom(Part):
 
     def on_tick(self, tick: Tick) -> None:
         node, full = self._node, self._health.without_room
-        self._router.applies_entries = self.is_enough
+        self.group.gets_entries = self.is_enough
         if not self.is_enough:
             self._free_log(self.group.state.applied)
         if node.role is not Role.LEADER:

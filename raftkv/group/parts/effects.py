@@ -55,11 +55,10 @@ class _Held(msgspec.Struct):
 
 
 class Effects(Part):
-    def __init__(self, group: ReplicaContext) -> None:
+    def __init__(self, group: ReplicaContext, on_done: Callable[[], None]) -> None:
+        """`on_done`: called when `done` has more."""
         super().__init__(group)
-        self.on_done: Callable[[], None] = lambda: None
-        """Called when `done` has more."""
-
+        self._on_done = on_done
         self.has_input = False
         """Whether something is due, or leadership was lost. `EffectRunner` then has to look."""
 
@@ -139,7 +138,7 @@ class Effects(Part):
                 held.answer()
         if well and effect_id in self._begun:
             self._done[effect_id] = None
-            self.on_done()
+            self._on_done()
 
     def done(self) -> list[str]:
         """Durable effects that were executed and are still in the outbox: as many as fit into one entry."""
@@ -151,9 +150,7 @@ class Effects(Part):
     def _answer(self, requests: list[Request], replies: list[Reply], awaited: dict[int, list[str]]) -> None:
         """Answer the requests of an entry. Hold those back that have a command at a position in `awaited`."""
         start = 0
-        for request in itertools.chain.from_iterable(
-            map(apart, requests)
-        ):  # each client waits for its own effects only
+        for request in itertools.chain.from_iterable(map(apart, requests)):  # each client waits for its own effects
             stop = start + request.admitted
             effect_ids = {each for position in range(start, stop) for each in awaited.get(position, ())}
             held = _Held(request, replies[start:stop], effect_ids)

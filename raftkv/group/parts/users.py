@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable, Mapping
 
 from raftkv.group.events import SettingsChanged
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext
-from raftkv.group.parts.timeouts import Timeouts
 from raftkv.group.request import NO_QUORUM, RIGHTS_CHANGED, Request, apart, by_age
+from raftkv.group.timeouts import Timeouts
 from raftkv.wire.peer import UsersKnown
 
 

@@ -56,7 +56,7 @@ class SnapshotTaker:
     ) -> None:
         self.jobs: list[Job] = []
         self.wanted = False
-        """Whether somebody has asked for a snapshot. It is taken as soon as no other is in flight."""
+        """Whether somebody has asked for a snapshot. It is taken as soon as no other is in progress."""
 
         self.replaces_all = False
         """Whether the next snapshot replaces all others, because one of them is damaged."""
@@ -82,7 +82,7 @@ class SnapshotTaker:
 
     @property
     def has_more(self) -> bool:
-        """Whether `poll` would do something now."""
+        """Whether `step` would do something now."""
         take = self.in_flight
         return take is not None and not take.made_all and sum(take.unwritten) < UNWRITTEN_BYTES_MAX
 

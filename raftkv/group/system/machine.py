@@ -11,7 +11,7 @@ into parts::
                       state machine
 
 Clients may send the commands in `commands.py`. All others are internal, and unknown commands for a client. The leader
-writes them by itself (`parts/housekeeping.py`), except RAFT.SETTINGS and RAFT.USERS, which come from CONFIG SET and
+writes them by itself (`group/housekeeping.py`), except RAFT.SETTINGS and RAFT.USERS, which come from CONFIG SET and
 ACL.
 
     RAFT.VERSION n         the state machines of all members are at least of version n

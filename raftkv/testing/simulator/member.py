@@ -24,8 +24,7 @@ from typing import Concatenate, ParamSpec
 
 from raftkv.commands.command import Kind
 from raftkv.errors import LeaseInForce, ProtocolError
-from raftkv.group.events import Event
-from raftkv.group.parts.consistency_check import ConsistencyVerdict
+from raftkv.group.events import ConsistencyVerdict, Event
 from raftkv.group.parts.effects import Due
 from raftkv.group.replica import Replica, Turn
 from raftkv.group.request import Responder
@@ -196,9 +195,8 @@ class SimulatedMember:
             now_ms=self._ticked_ms,
             read_clock=self.clock.now_ms,
         )
-        self.replica.health.on_date(self._ticked_ms, self.clock.wall_ms())
-        self.replica.consistency.check.tell = _require_equal_states
-        self.replica.disk_room.on_measured(is_enough=self.has_room)
+        self.replica.on_wall_clock(self._ticked_ms, self.clock.wall_ms())
+        self.replica.on_disk_measured(has_room=self.has_room)
         for observer in self._observers:
             observer.on_start(self)
         self._tick(self.incarnation)
@@ -340,11 +338,13 @@ class SimulatedMember:
             self._ticked_ms = now_ms
             date_ms = self.clock.wall_ms()
             yield False
-            replica.health.on_date(self.clock.now_ms(), date_ms)
+            replica.on_wall_clock(self.clock.now_ms(), date_ms)
             replica.on_tick(now_ms)
             yield False
         yield from self._turns(replica)
         for event in replica.take_events():
+            if isinstance(event, ConsistencyVerdict):
+                _require_equal_states(event)
             self.on_event(self, event)
         if replica.effects.has_input:
             self._begin_effects(replica)
@@ -477,7 +477,7 @@ class SimulatedMember:
 
     @_input
     def _measure_room(self, replica: Replica) -> None:
-        replica.disk_room.on_measured(is_enough=self.has_room)
+        replica.on_disk_measured(has_room=self.has_room)
 
     @_input
     def request_snapshot(self, replica: Replica) -> None:

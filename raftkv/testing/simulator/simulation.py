@@ -274,13 +274,13 @@ class Simulation:
     def _is_key_gone_everywhere(self) -> bool:
         return all(
             member.replica is not None
-            and member.replica.read_dirty([[b"GET", b"ttl"]], {}, member.clock.now_ms()) == [None]
+            and member.replica.keys.read_dirty([[b"GET", b"ttl"]], {}, member.clock.now_ms()) == [None]
             for member in self.present_members()
         )
 
     def _compare_dirty_reads(self) -> None:
         answers = {
-            repr(member.replica.read_dirty(self._last_reads(), {}, member.clock.now_ms()))
+            repr(member.replica.keys.read_dirty(self._last_reads(), {}, member.clock.now_ms()))
             for member in self.present_members()
             if member.replica is not None
         }

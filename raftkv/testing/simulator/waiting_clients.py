@@ -128,7 +128,8 @@ class JobClients(SpecialClients):
         newest = max(
             (m.replica for m in self.clients.members.values() if m.replica is not None), key=lambda r: r.applied
         )
-        replies = newest.read_dirty([[b"LRANGE", key, b"0", b"-1"] for key in LISTS], {}, newest.node.now_ms)
+        replies = newest.keys.read_dirty([[b"LRANGE", key, b"0", b"-1"] for key in LISTS], {}, newest.node.now_ms)
+        assert replies is not None
         return {key: list(map(bytes, reply)) for key, reply in zip(LISTS, replies, strict=True)}  # type: ignore[arg-type]
 
     def check_account(self) -> None:

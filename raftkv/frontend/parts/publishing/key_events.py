@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import Final
 
 from raftkv.frontend.parts.publishing.subscriptions import CHANNEL, PATTERN, NameKind
-from raftkv.machine.interface import changes_of
 from raftkv.runtime.member import Member
 
 _CHANNELS: Final = (b"__keyspace@", b"__keyevent@")
@@ -46,7 +45,7 @@ class KeyEvents:
         wanted = self._member.settings.redis.notify_keyspace_events if self._names else ""
         if wanted != self._reported:
             self._reported = wanted
-            changes_of(self._member.replica.machine).report_events(wanted, self._on_miss)
+            self._member.replica.machine_view.report_events(wanted, self._on_miss)
 
     def _on_miss(self, channel: bytes, message: bytes) -> None:
         """A read has not found its key. Reads are no part of an entry, so there is no event of the group."""

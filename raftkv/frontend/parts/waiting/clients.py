@@ -31,7 +31,7 @@ from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.waiting.repeated_reads import RepeatedReads
 from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
 from raftkv.group.request import ErrorResponder
-from raftkv.machine.interface import IN_DATABASE_0, waiting_of
+from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.rate_limit import RateLimit
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
@@ -240,7 +240,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
     def give_back(self, argv: list[bytes], database: int, reply: Reply) -> None:
         """Put back what `argv` has taken for a client that is gone."""
         replica = self.member.replica
-        command = waiting_of(replica.machine).give_back(argv, reply)
+        command = replica.machine_view.give_back(argv, reply)
         if command is not None:
             databases = {0: database} if database else IN_DATABASE_0
             replica.submit(

@@ -24,7 +24,7 @@ import msgspec
 from raftkv.commands.replies import Error, NullArray, Reply
 from raftkv.group.events import KeysChanged
 from raftkv.group.request import refusal_to_wait, waiting_bytes
-from raftkv.machine.interface import IN_DATABASE_0, waiting_of
+from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.runtime.member import Member
 
 ALL_BYTES_MAX: Final = 256 * 1024 * 1024
@@ -32,6 +32,9 @@ ALL_BYTES_MAX: Final = 256 * 1024 * 1024
 
 READS_PER_PASS: Final = 500
 """A read takes 10 to 50 microseconds, with its answer."""
+
+NOT_HERE: Final = Error("TRYAGAIN This member does not have the keys that the command waits for")
+"""This member would never hear of their changes."""
 
 
 class _Read(msgspec.Struct, eq=False):
@@ -82,11 +85,12 @@ class RepeatedReads:
         refusal = refusal_to_wait(size_bytes, self._size_bytes, ALL_BYTES_MAX)
         if refusal is not None:
             return self._answer(ticket, refusal)
+        commands = self._member.replica.keys.later_reads(command, database)
+        if commands is None:
+            return self._answer(ticket, NOT_HERE)
         if not self._reads:
             self._report_changes(self._awaited)
-        read = _Read(
-            ticket, database, waiting_of(self._member.replica.machine).later_reads(command, database), size_bytes
-        )
+        read = _Read(ticket, database, commands, size_bytes)
         self._reads[ticket] = read
         self._size_bytes += size_bytes
         for key in read.commands:
@@ -130,8 +134,8 @@ class RepeatedReads:
 
     def _read_again(self, read: _Read, command: list[bytes]) -> None:
         replica, databases = self._member.replica, {0: read.database} if read.database else IN_DATABASE_0
-        [reply] = replica.read_dirty([command], databases, self._member.now_ms())
+        [reply] = replica.keys.read_dirty([command], databases, self._member.now_ms()) or [NOT_HERE]
         # An error means that a key holds another type now. Redis lets the client wait for a stream, too.
-        if not isinstance(reply, NullArray | Error | None):
+        if reply is NOT_HERE or not isinstance(reply, NullArray | Error | None):
             self.stop(read.ticket)
             self._answer(read.ticket, reply)

@@ -7,7 +7,7 @@ with one commit, and a wait that leads to nothing costs no entry. Every member a
 connection answers the client::
 
     member                                 leader
-      │ <──────────── Leader sync ────────────  │   "I lead. What do you want?"
+      │ <────────── LeaderSync ────────────  │   "I lead. What do you want?"
       │ ─────────── WaitReport ───────────>  │   "These do."
       │                                      │   RPUSH arrives
       │ <──── entry: RPUSH + the client ───  │
@@ -30,10 +30,10 @@ import msgspec
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.errors import Fatal
+from raftkv.group.callbacks import internal_error
 from raftkv.group.events import ClientServed, WaitEnded, WaitLost
-from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
+from raftkv.group.forwarding.leader_sync import KnownLeader, LeaderSyncReceiver
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
-from raftkv.group.parts.callbacks import internal_error
 from raftkv.group.request import (
     NO_LEADER,
     OUTCOME_UNKNOWN,
@@ -65,10 +65,11 @@ class _Client(msgspec.Struct, eq=False, gc=False):
 
 
 class WaitingClients(Part):
-    def __init__(self, group: ReplicaContext, sync_receiver: LeaderSyncReceiver) -> None:
+    def __init__(self, group: ReplicaContext, leader: KnownLeader, sync_receiver: LeaderSyncReceiver) -> None:
         super().__init__(group)
         sync_receiver.settling.append(self._on_settled)
         self._node = group.node
+        self._leader = leader
         self._sync_receiver = sync_receiver
         self._clients: dict[int, _Client] = {}
         """Ticket -> client, oldest first. It has all clients whose fate is not certain yet."""
@@ -97,8 +98,7 @@ class WaitingClients(Part):
         self.wake()
         # A member that has just started does not know yet which version is in force. It looks again before it tells the
         # leader.
-        is_current = self._node.leader_id is not None and group.state.applied >= self._node.log.commit
-        refusal = group.admission.refusal_of(command, by_version=is_current)
+        refusal = group.admission.refusal_of(command, by_version=group.is_current)
         if refusal is None:
             waiter = group.state.system_machine.waiter(ticket, database, command)
             size_bytes = waiting_bytes(waiter.command)
@@ -176,11 +176,8 @@ class WaitingClients(Part):
             return bool(self._begun or self._stopped)
         begun, stopped = self._begun.values(), self._stopped
         self._begun, self._stopped = {}, []
-        now_ms, leader_sync, leader_id = (
-            self._node.now_ms,
-            self._sync_receiver.leader_sync,
-            self._sync_receiver.leader_id,
-        )
+        leader_id, leader_sync = self._sync_receiver.leader_id, self._sync_receiver.leader_sync
+        now_ms = self._node.now_ms
         part: list[NewWaiter] = []
         size_bytes = 0
         for client in begun:
@@ -210,7 +207,7 @@ class WaitingClients(Part):
 
     def on_tick(self, tick: Tick) -> None:
         """Give up clients that have stopped too long ago. Give up all clients if no leader is known for too long."""
-        if self._node.leader_id is not None:
+        if self._leader.leader_id is not None:
             self._leader_seen_ms = self._node.now_ms
         if not self._clients:
             return

@@ -7,7 +7,7 @@ before    A command writes a key that clients wait for. The entry of this comman
 after     Perhaps a queue can go on now: a client has just begun to wait, or an entry that concerns this queue was
           applied. The leader then asks the machine whether the first client can be served (`Waiting.can_serve`).
           If so, the next entry names some clients of this queue. This way finds everything that cannot be seen in the
-          words of a command, such as the keys that a script writes, and keys that expire or are evicted.
+          arguments of a command, such as the keys that a script writes, and keys that expire or are evicted.
 in time   The machine says that the first client can be served at a later time (`Waiting.due_ms`). The leader looks at
           the queue again when this time has come.
 
@@ -95,7 +95,7 @@ class _Reporter(msgspec.Struct):
     size_bytes: int = 0
 
 
-class _Step(msgspec.Struct):
+class _FollowUp(msgspec.Struct):
     """Once the entry `index` is applied: `carried` are the clients that it names, and `queues` may be able to go on.
     is_all: any queue may be able to go on."""
 
@@ -106,12 +106,11 @@ class _Step(msgspec.Struct):
 
 
 class WaitingQueue(Part):
-    def __init__(self, group: ReplicaContext, sync_sender: LeaderSyncSender) -> None:
+    def __init__(self, group: ReplicaContext, sync_sender: LeaderSyncSender, serve: Callable[[], None]) -> None:
+        """`serve`: proposes an entry for the clients that `choose` finds."""
         super().__init__(group)
         sync_sender.forgetting.append(self._forget_member)
-        self.serve: Callable[[], None]
-        """Proposes an entry for the clients that `choose` finds. `Proposer` sets it."""
-
+        self._serve = serve
         self._sync_sender = sync_sender
         self._node = group.node
         self._state = group.state
@@ -142,7 +141,7 @@ class WaitingQueue(Part):
         self._queues: dict[bytes, list[_Queue]] = {}
         """Key -> its queues, of all databases."""
 
-        self._steps: deque[_Step] = deque()
+        self._follow_ups: deque[_FollowUp] = deque()
         """What follows from entries that are not applied yet."""
 
         self._to_look_at: dict[_Queue, None] = {}
@@ -212,7 +211,7 @@ class WaitingQueue(Part):
         last_index = self._node.log.last_index
         if last_index > self._state.applied:
             # Entries on their way do not name this client, even if they add what it waits for.
-            self._steps.append(_Step(last_index, [], client.queues))
+            self._follow_ups.append(_FollowUp(last_index, [], client.queues))
         else:
             self._to_look_at.update(dict.fromkeys(client.queues))
 
@@ -248,8 +247,8 @@ class WaitingQueue(Part):
 
     def poll(self) -> bool:
         if self._may_serve:
-            self.serve()
-        return bool(self._steps) or self._may_serve
+            self._serve()
+        return bool(self._follow_ups) or self._may_serve
 
     def work(self) -> bool:
         """Ask for the next turn if queues are left to look at, and no entry is in flight."""
@@ -282,7 +281,7 @@ class WaitingQueue(Part):
         if chosen or concerned or written.is_all:
             for client in chosen:
                 client.is_carried = True
-            self._steps.append(_Step(index, list(chosen), concerned, is_all=written.is_all))
+            self._follow_ups.append(_FollowUp(index, list(chosen), concerned, is_all=written.is_all))
             self.group.awake[self] = None  # to hear when the entry is applied. This needs no further turn
         self._commands = []
         return [client.waiter for client in sorted(chosen, key=_order_of)]
@@ -383,16 +382,16 @@ class WaitingQueue(Part):
         return due_ms is not None and due_ms <= self._state.time.now_ms
 
     def on_applied(self, applied: Applied) -> None:
-        while self._steps and self._steps[0].index <= applied.context.index:
+        while self._follow_ups and self._follow_ups[0].index <= applied.context.index:
             tickets = {ticket for ticket, _ in applied.context.served}
-            step = self._steps.popleft()
-            self._to_look_at.update(dict.fromkeys(step.queues))
-            self._is_any_changed = self._is_any_changed or step.is_all
-            for client in step.carried:
+            follow_up = self._follow_ups.popleft()
+            self._to_look_at.update(dict.fromkeys(follow_up.queues))
+            self._is_any_changed = self._is_any_changed or follow_up.is_all
+            for client in follow_up.carried:
                 client.is_carried = False
                 if client.waiter.ticket in tickets:
                     self._on_served(client)
-            unserved = (client for client in step.carried if client.waiter.ticket not in tickets)
+            unserved = (client for client in follow_up.carried if client.waiter.ticket not in tickets)
             for queue in dict.fromkeys(queue for client in unserved for queue in client.queues):
                 self._to_look_at.pop(queue, None)  # it has nothing left, or this client would have got it
                 self._is_due(queue)

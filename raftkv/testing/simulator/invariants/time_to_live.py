@@ -38,7 +38,7 @@ class TimeToLive(Invariant):
         """Command -> when a client has first sent it. Most writes have a value that no other has."""
 
         self._written: dict[tuple[int, int], tuple[Batch, float, bool]] = {}
-        """(index, term) -> the batch, when its leader wrote it, and whether a date had been wrong by then."""
+        """(index, term) -> the batch, when its leader wrote it, and whether a wall clock had been wrong by then."""
 
         self._checked = 0
         self._term = 0

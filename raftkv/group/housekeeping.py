@@ -19,7 +19,6 @@ class Housekeeping(Part):
         self._index = 0
         """The newest entry that this leader has proposed here."""
 
-        effects.on_done = self.wake
         self.on_restored()
 
     def on_lead(self) -> None:

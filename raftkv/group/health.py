@@ -4,7 +4,7 @@ the running time, and whether their disks have room (`Health`). The leader also 
 A link keeps its order. So a member knows the running time before it gets the entries of a term, and a new leader has
 heard from a quorum before its first entry is committed (`log_time.py`).
 
-A wrong wall-clock time expires no key too early or too late. But EXPIREAT and people who read dates suffer from it,
+A wrong wall clock lets no key expire too early or too late. But EXPIREAT and people who read dates suffer from it,
 until the clocks of the other members are known. So a leader whose clock has been wrong for some seconds hands over to a
 member with a better clock. This needs three clocks. With two, nobody can tell which one is wrong, and both members only
 log the difference.
@@ -12,12 +12,11 @@ log the difference.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
-import msgspec
-
 from raftkv.group.clocks import NEAR_MS, SAMPLES, Clocks
+from raftkv.group.events import WrongClock
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.raft.state import Role
 from raftkv.wire.peer import Health
@@ -25,8 +24,8 @@ from raftkv.wire.peer import Health
 INTERVAL_MS: Final = 1000
 
 LATE_MS: Final = NEAR_MS // 2
-"""The date in a message that is later than this would look like a wrong clock. The running time shows how late a
-message is."""
+"""A message that arrives later than this would look as if its sender's clock were wrong. The running time shows how
+late a message is."""
 
 WRONG_LOOKS_MIN: Final = SAMPLES + 1
 """A clock that was wrong at this many looks, one in each interval, is called wrong. Many wrong clocks are set right at
@@ -36,27 +35,12 @@ HAND_OVER_AGAIN_MS: Final = 60_000
 """How often a leader tries to hand over while its clock stays wrong."""
 
 
-class WrongClock(msgspec.Struct, frozen=True):
-    """The clocks differ too much.
-
-    offset_ms: how far this member's clock is ahead of the median of all clocks (negative: behind). None: only two
-        clocks are known, and either may be wrong.
-    offsets_ms: the same for each member whose clock is known.
-    successor: the member to which this one hands over leadership because of its clock.
-    """
-
-    offset_ms: int | None
-    offsets_ms: dict[int, int]
-    successor: int | None
-
-
 class HealthExchange(Part):
-    """`tell` is called with a wrong clock: once, and again when this member hands over because of it."""
+    """A wrong clock causes the event `WrongClock`: once, and again when this member hands over because of it."""
 
     def __init__(self, group: ReplicaContext) -> None:
         super().__init__(group)
         self.clocks = Clocks(group.node.id)
-        self.tell: Callable[[WrongClock], None] = lambda wrong: None  # noqa: ARG005
         self._node = group.node
         self._links = group.links
         self._time = group.state.time
@@ -74,7 +58,7 @@ class HealthExchange(Part):
         self._wrong_looks = 0
         self._may_hand_over_ms = 0
 
-    # ---- dates
+    # ---- wall-clock time
 
     def on_date(self, now_ms: int, date_ms: int) -> None:
         """This member's clock showed the wall-clock time `date_ms` (Unix time), and right after that the monotonic
@@ -150,7 +134,8 @@ class HealthExchange(Part):
             self._may_hand_over_ms = node.now_ms + HAND_OVER_AGAIN_MS
             node.transfer_leadership(successor)
         if successor is not None or self._wrong_looks == WRONG_LOOKS_MIN:
-            self.tell(WrongClock(offsets_ms[node.id] if clocks.known > 2 else None, offsets_ms, successor))
+            offset_ms = offsets_ms[node.id] if clocks.known > 2 else None
+            self.group.events.append(WrongClock(offset_ms, offsets_ms, successor))
 
     def _successor(self, offsets_ms: dict[int, int]) -> int | None:
         """The voter that lacks least, of those with a right clock. None: there is none, or this member should not hand

@@ -1,0 +1,140 @@
+"""Where requests go on a member that does not lead. Each turn sends all requests that have gathered:
+
+    this member's own reads          stay here (`FollowerReads`)
+    the leader is known and linked   one message to the leader; or the clients are told where the leader is
+    otherwise                        wait for a leader, at most `no_leader_wait_ms`
+
+`forwarder.py` makes the message, and keeps its requests until their outcome is known.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from raftkv.commands.command import Kind
+from raftkv.group.deferral import Submit
+from raftkv.group.forwarding.forwarder import Forwarder
+from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
+from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
+from raftkv.group.parts.users import UserChanges
+from raftkv.group.reads import FollowerReads
+from raftkv.group.request import (
+    REMOVED,
+    Request,
+)
+from raftkv.machine.interface import StateMachine
+from raftkv.machine.internal_commands import SETTINGS, USERS
+from raftkv.raft.state import Role
+from raftkv.wire.peer import ForwardRefused, ForwardReply, ForwardUnknown
+
+
+class Router(Part):
+    def __init__(
+        self,
+        group: ReplicaContext,
+        follower_reads: FollowerReads,
+        sync_receiver: LeaderSyncReceiver,
+        users: UserChanges,
+        submit: Submit,
+    ) -> None:
+        super().__init__(group)
+        sync_receiver.settling.append(self._on_settled)
+        self.forwarder = Forwarder(group.random, group.settings.message_bytes_max)
+        self._users_needed = 0
+        """The leader takes no commands from this member before it has applied the change of users in this entry."""
+
+        self._has_effects = type(group.state.machine).run_effect is not StateMachine.run_effect
+        """Whether replies may have to wait for effects, which only the leader executes."""
+
+        self._follower_reads = follower_reads
+        self._sync_receiver = sync_receiver
+        self._users = users
+        self._submit = submit
+
+    def messages(self) -> Handlers:
+        return {
+            ForwardReply: partial(self.forwarder.on_reply, submit=self._submit),
+            ForwardRefused: self._on_refused,
+            ForwardUnknown: lambda *_: None,  # from a leader of 0.2.0. This member's own time limit ends now, too
+        }
+
+    def _on_settled(self) -> None:
+        synced, connected = self._sync_receiver, self.group.links.connected
+        self._users.try_again(self.forwarder.settle(synced.leader_id, synced.leader_sync, connected))
+
+    def _on_refused(self, sender: int, message: ForwardRefused) -> None:
+        self._users_needed = max(self._users_needed, message.users_index)
+        self._users.try_again(self.forwarder.on_refused(sender, message))
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        self._users_needed = 0  # a faulty leader may have asked for an entry that never comes
+
+    def on_tick(self, tick: Tick) -> None:
+        leader_id = self.group.node.leader_id
+        if leader_id is not None and leader_id in self.group.links.connected:
+            self.forwarder.on_leader_linked(leader_id, tick.now_ms)
+        self.group.pending.requeue(self.forwarder.give_up_older_than(tick.timed_out_ms))
+
+    def on_restored(self) -> None:
+        self.forwarder.on_state_replaced()
+
+    def route(self) -> None:
+        """Send the waiting requests to the leader, tell their clients where it is, or let them wait for one."""
+        group, node = self.group, self.group.node
+        pending = group.pending
+        if pending.reads.clients and group.gets_entries:
+            self._keep_reads()
+        if self._follower_reads.wants_turn:
+            self._follower_reads.ask(node.now_ms, pending.reads)
+        if not pending:
+            return
+        mine = pending.take_all()
+        if node.is_removed:
+            # Nobody will hear this member again. Its clients should not find that out by waiting.
+            for request in mine:
+                request.responder.on_not_done(REMOVED)
+            return
+        leader_id = node.leader_id
+        if leader_id is not None and not group.settings.forwards:
+            mine = _redirect(mine, leader_id)
+        if leader_id is None or leader_id not in group.links.connected or not self._sync_receiver.is_current:
+            pending.requeue(mine)
+            return
+        mine = group.admission.admit_for(leader_id, mine)
+        if self._users.index < self._users_needed:
+            pending.requeue([request for request in mine if request.commands])
+            mine = [request for request in mine if not request.commands]
+        leader_sync = self._sync_receiver.leader_sync
+        is_behind = not (self._sync_receiver.is_settled and group.gets_entries)
+        wants_replies = is_behind or self._has_effects or not leader_sync.names_forwards
+        for message in self.forwarder.forward(
+            mine, leader_id, leader_sync, node.now_ms, group.settings.entry_bytes_max, wants_replies=wants_replies
+        ):
+            group.links.send(leader_id, message)
+
+    def _keep_reads(self) -> None:
+        """Keep the reads that this member answers itself: those of its own clients, for the machine. Questions for the
+        read index go to the leader."""
+        for request in self.group.pending.reads.take_all():
+            is_ours = request.commands and not request.system
+            is_welcome = self.group.settings.forwards or request.responder.readonly  # others are told who leads
+            if is_ours and is_welcome:
+                self._follower_reads.take(request)
+            else:
+                self.group.pending.reads.add(request)
+
+
+def _redirect(requests: list[Request], leader_id: int) -> list[Request]:
+    """Tell clients who leads. Returns the requests that go to the leader all the same: reads of READONLY connections,
+    and commands of operators."""
+    carried = []
+    for request in requests:
+        is_for_operators = request.kind is Kind.ADMIN or (
+            request.system and request.commands[0][0] in (SETTINGS, USERS)
+        )
+        if is_for_operators or (request.responder.readonly and request.kind is not Kind.WRITE):
+            carried.append(request)
+        else:
+            request.responder.on_redirect(leader_id)
+    return carried

@@ -1,0 +1,115 @@
+"""What the front end may ask about the state machine. It never sees the machine itself.
+
+    Replica.keys           `KeyView`       questions about keys
+    Replica.machine_view   `MachineView`   what the machine can do, and figures about this member's share of the data
+
+An answer of `KeyView` may be None, which means *not here*: the keys belong to another group. The caller then takes the
+ordinary way, through `Replica.submit`. With one group, all keys are here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Mapping
+
+from raftkv.commands.replies import Reply
+from raftkv.group.reads import ReadExecutor
+from raftkv.group.state import ReplicatedState
+from raftkv.machine.interface import changes_of, waiting_of
+from raftkv.redis.machine import RedisMachine
+
+
+class KeyView:
+    """Answers from this member's present state, which may be behind the leader's."""
+
+    def __init__(self, state: ReplicatedState, reader: ReadExecutor) -> None:
+        self._machine = state.machine
+        self._time = state.time
+        self._reader = reader
+        self.cost_of: Callable[[list[bytes], int], int | None] = state.machine.steps_of
+        """(command for the machine, database) -> its cost (`StateMachine.steps_of`). None: not here. This is hot, so
+        there is no method in between."""
+
+    def are_here(self, argv: list[bytes], database: int) -> bool:
+        """Whether this member has the keys of a command now. Later answers may still be None."""
+        return True
+
+    def read_dirty(self, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int) -> list[Reply] | None:
+        """Answer reads. None: a key is not here, and nothing was read."""
+        self._time.on_clock(now_ms)
+        return self._reader.read(commands, databases)
+
+    def can_answer(self, argv: list[bytes], database: int) -> bool | None:
+        """Whether a command such as BLPOP need not wait (`Waiting.can_answer`). None: not here."""
+        return waiting_of(self._machine).can_answer(argv, database)
+
+    def later_reads(self, argv: list[bytes], database: int) -> dict[bytes, list[bytes]] | None:
+        """How a waiting read goes on (`Waiting.later_reads`). None: not here."""
+        return waiting_of(self._machine).later_reads(argv, database)
+
+
+class MachineView:
+    """`StateMachine`, `Waiting` and `Changes` explain the attributes and methods that have the same names there."""
+
+    def __init__(self, state: ReplicatedState) -> None:
+        self._machine = machine = state.machine
+        self._system_machine = state.system_machine
+        self.name = machine.name
+        self.commands = machine.commands
+        self.long_commands = machine.long_commands
+        self.has_transactions = machine.has_transactions
+
+    # ---- commands and settings
+
+    def commands_in(self, argv: list[bytes]) -> list[list[bytes]]:
+        return self._machine.commands_in(argv)
+
+    def give_back(self, argv: list[bytes], reply: Reply) -> list[bytes] | None:
+        return waiting_of(self._machine).give_back(argv, reply)
+
+    def settings(self) -> Mapping[str, int | bytes]:
+        return self._machine.settings()
+
+    def history(self) -> bytes:
+        """See `SystemState.history`."""
+        return self._system_machine.history
+
+    # ---- changes of keys
+
+    @property
+    def reports_changes(self) -> bool:
+        return changes_of(self._machine).reports_changes
+
+    @property
+    def knows_origins(self) -> bool:
+        """Whether the version in force tells which client has changed a key."""
+        since = changes_of(self._machine).knows_origins_since
+        return since is not None and self._system_machine.version >= since
+
+    def report_changes(self, keys: Container[bytes] | None) -> None:
+        changes_of(self._machine).report_changes(keys)
+
+    def report_events(self, flags: str, on_read: Callable[[bytes, bytes], None]) -> None:
+        changes_of(self._machine).report_events(flags, on_read)
+
+    # ---- the data of this member
+
+    def info(self, section: str) -> dict[str, str]:
+        return self._machine.info().get(section, {})
+
+    def overhead(self) -> Mapping[str, int | Mapping[str, int]]:
+        return self._machine.overhead()
+
+    def count_types(self, items_max: int) -> Mapping[str, int]:
+        return self._machine.count_types(items_max)
+
+    def list_keys(self, database: int) -> list[bytes]:
+        """All keys of a database, expired ones too. Only the Redis machine has any."""
+        machine = self._machine
+        return list(machine.keyspace.databases[database].values) if isinstance(machine, RedisMachine) else []
+
+    def existing_keys(self, database: int, keys: Iterable[bytes]) -> list[bytes]:
+        """Those keys from `list_keys` that are neither deleted nor expired."""
+        if not isinstance(self._machine, RedisMachine):
+            return []
+        peek = self._machine.keyspace.databases[database].peek_stored
+        return [key for key in keys if peek(key) is not None]
