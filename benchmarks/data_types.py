@@ -7,7 +7,7 @@ reads among small hashes. For the leaderboard it has three. Rates are the median
 pipelines of 16. The servers get their loads in turns, so a slow moment of the machine hits all of them.
 
 With OLD, the last column is the processor time that the members need for one command, divided by that of OLD. It is the
-median of the rounds, too.
+median of the rounds, too. OLD needs its own compiled modules: run `make env` there.
 
 With OLD, the last column is the processor time that the members need for a command, divided by that of OLD. It is the
 median of the rounds.
@@ -25,6 +25,7 @@ from functools import partial
 from math import inf
 from pathlib import Path
 from random import Random
+from textwrap import shorten
 from typing import Annotated, Final, NamedTuple
 
 import typer
@@ -34,7 +35,7 @@ from benchmarks.loads import CLIENTS, PIPELINE
 from benchmarks.peers.base import CHECKOUT, MEMBERS, Peer
 from benchmarks.peers.raftkv import Raftkv
 from benchmarks.peers.redis import Redis
-from benchmarks.processes import stop_all
+from benchmarks.processes import ServerProcess, stop_all
 from benchmarks.resp import RespClient, ask
 
 SIZE: Final = 1_000_000
@@ -88,6 +89,14 @@ LOADS: Final = (
 POPS: Final = ("ZPOPMIN board", "SPOP set")
 
 
+class InstalledRaftkv(Raftkv):
+    """Runs in the virtual environment of its checkout, if there is one. Only that has its compiled modules."""
+
+    def add_process(self, name: str, argv: list[str]) -> ServerProcess:
+        python = self.checkout / ".venv" / "bin" / "python"
+        return super().add_process(name, [str(python), *argv[1:]] if python.exists() else argv)
+
+
 @dataclass(frozen=True)
 class Run:
     generator: Generator
@@ -102,10 +111,12 @@ class Run:
             try:
                 peers.append(Redis(Path(tempfile.mkdtemp(dir=scratch))))
                 for checkout in self.checkouts:
-                    peers.append(cluster := Raftkv(Path(tempfile.mkdtemp(dir=scratch)), checkout))
+                    peers.append(cluster := InstalledRaftkv(Path(tempfile.mkdtemp(dir=scratch)), checkout))
                     cluster.member_count = member_count
                 for peer in peers:
                     peer.start()
+                if len({b"raftkv_compiled:yes" in ask(peer.main_port, "INFO") for peer in peers[1:]}) > 1:
+                    raise GeneratorFailed("only one of the two versions has its compiled modules")
                 yield peers
             finally:
                 stop_all(process for peer in peers for process in peer.processes)
@@ -222,7 +233,7 @@ def print_rounds(
                 seconds.append((peer.cpu_seconds() - began) / result.total_ops)
         if len(peers) > 2 and results[-2] is not None:
             ratios.append(seconds[-1] / seconds[-2])
-    name = " ".join(command.replace("__key__", "name").replace("__score__", "score").split()[:5])
+    name = shorten(command.replace("__key__", "name").replace("__score__", "score"), 40, placeholder=" ...")
     medians = [statistics.median(each) if each else None for each in rates]
     print_row(f"`{name}` {about}: 1/s", medians, statistics.median(ratios) if ratios else None)
 
