@@ -32,8 +32,8 @@ from raftkv.errors import (
 from raftkv.frontend.access import too_large
 from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
+from raftkv.frontend.parts.blocking.clients import WaitingClient
 from raftkv.frontend.parts.staleness import max_lag_ms
-from raftkv.frontend.parts.waiting.clients import WaitingClient
 from raftkv.group.request import NO_LEADER
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import Waker

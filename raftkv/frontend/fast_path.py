@@ -29,7 +29,7 @@ from raftkv.commands.command import DIRTY, KINDS, LOCAL, READ
 from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.dispatcher import PIPELINE_COST_MAX
 from raftkv.frontend.frontend import ClientState, Frontend
-from raftkv.frontend.parts.publishing.subscriptions import CHANNEL
+from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL
 from raftkv.frontend.parts.users import Account
 from raftkv.frontend.table import lowest_kind
 from raftkv.group.request import Responder

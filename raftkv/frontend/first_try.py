@@ -2,7 +2,7 @@
 
     BLPOP q 5 ──> an element is there    an ordinary write takes it (`_FirstTry`)
               ├─> the key is not here    the same: the write finds out
-              └─> otherwise              the client waits (parts/waiting/clients.py)
+              └─> otherwise              the client waits (parts/blocking/clients.py)
 
 This member's state may be behind. So it may see an element that is gone already. Then the write finds nothing, and the
 client waits, too. Or it may not see an element that is there. Then the leader serves the client as soon as it hears

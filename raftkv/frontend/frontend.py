@@ -3,7 +3,7 @@
 Every handler of the connection's own commands is a function `(client, argv) -> reply`, and `client.frontend` is the
 member. `connection.py` inherits from `ClientState`, and adds the way of a command: receive, parse, dispatch, submit.
 
-A client is *busy* while a command of it is in flight. It may also *wait* for a key (`parts/waiting/`), or be *paused*
+A client is *busy* while a command of it is in flight. It may also *wait* for a key (`parts/blocking/`), or be *paused*
 by CLIENT PAUSE (`parts/pause.py`).
 """
 
@@ -26,6 +26,7 @@ from raftkv.frontend.huge_replies import HugeReplySender, kept_bytes
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.part import FrontendPart
 from raftkv.frontend.parts.audit import Audit, AuditedCommand
+from raftkv.frontend.parts.blocking.clients import BlockedClients, WaitingClient
 from raftkv.frontend.parts.copies import RdbCopies
 from raftkv.frontend.parts.housekeeping import ServerCron
 from raftkv.frontend.parts.latency import Latency
@@ -33,14 +34,13 @@ from raftkv.frontend.parts.limits import LIGHT_BYTES, Limits
 from raftkv.frontend.parts.monitors import Monitors
 from raftkv.frontend.parts.pause import Pause
 from raftkv.frontend.parts.polling import Poll, Polling
-from raftkv.frontend.parts.publishing.publishing import Publishing
-from raftkv.frontend.parts.publishing.subscriptions import Subscriptions
+from raftkv.frontend.parts.pubsub.publishing import Publishing
+from raftkv.frontend.parts.pubsub.subscriptions import Subscriptions
 from raftkv.frontend.parts.staleness import Staleness
 from raftkv.frontend.parts.statistics import Stats
 from raftkv.frontend.parts.tracking import Tracking, TrackingTable
 from raftkv.frontend.parts.usage import Usage
 from raftkv.frontend.parts.users import Account, Accounts
-from raftkv.frontend.parts.waiting.clients import BlockedClients, WaitingClient
 from raftkv.frontend.table import CommandTable
 from raftkv.group.events import Event
 from raftkv.machine.internal_commands import WATCH, on_behalf_command

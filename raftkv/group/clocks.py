@@ -1,6 +1,6 @@
 """The clocks of the members, and which wall-clock time is the best one.
 
-Members tell each other their wall-clock times (`parts/health.py`). Each member notes how far the wall-clock time of
+Members tell each other their wall-clock times (`health.py`). Each member notes how far the wall-clock time of
 another one is ahead of its own *monotonic* clock. So setting the wall-clock time of this member changes nothing of what
 it knows about the others. The travelling time of a message makes the difference too small, never too large. So the
 largest of the last few values counts.

@@ -15,7 +15,7 @@ holds whatever is paused or late, for these reasons:
 3. A new leader begins at its lower bound, after it has applied all earlier entries (`lead`). So the time of a term may
    be behind that of the term before, and samples of an earlier term prove nothing.
 
-Members tell each other their bounds, also when they learn of a new leader (`parts/health.py`). So a change of the
+Members tell each other their bounds, also when they learn of a new leader (`health.py`). So a change of the
 leader delays deadlines by the travel time of the quickest messages. That is seconds only if no member that the new
 leader hears has had a timely message of the old one.
 

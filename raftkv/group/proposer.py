@@ -26,8 +26,8 @@ import msgspec
 
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Part, ReplicaContext, Tick
+from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.parts.eviction import Eviction
-from raftkv.group.parts.waiting.queue import WaitingQueue
 from raftkv.group.request import OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Request, join
 from raftkv.group.state import Share
 from raftkv.group.system.commands import close_command, opens_session

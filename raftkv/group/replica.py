@@ -54,6 +54,8 @@ from raftkv.group.housekeeping import Housekeeping
 from raftkv.group.log_time import LogTime, Report
 from raftkv.group.part import ReplicaContext, Tick
 from raftkv.group.parts.backups import Backups
+from raftkv.group.parts.blocking.clients import WaitingClients
+from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.parts.consistency_check import ConsistencyChecker, is_verify
 from raftkv.group.parts.contained_exceptions import ContainedExceptions
 from raftkv.group.parts.disk_room import DiskRoom
@@ -61,8 +63,6 @@ from raftkv.group.parts.effects import Effects
 from raftkv.group.parts.eviction import Eviction
 from raftkv.group.parts.members import Members
 from raftkv.group.parts.users import UserChanges
-from raftkv.group.parts.waiting.clients import WaitingClients
-from raftkv.group.parts.waiting.queue import WaitingQueue
 from raftkv.group.proposer import Proposer
 from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor
 from raftkv.group.request import LONG_WEIGHT, Request, Responder, answer

@@ -293,7 +293,7 @@ class WaitsForgotten(msgspec.Struct, array_like=True, frozen=True, gc=False, tag
 class SubscriberCounts(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=31):
     """How many clients of the sender have subscribed to some names.
 
-    counts: (kind, name, number of clients). `frontend/parts/publishing/subscriptions.py` has the kinds.
+    counts: (kind, name, number of clients). `frontend/parts/pubsub/subscriptions.py` has the kinds.
     """
 
     counts: list[tuple[Annotated[int, msgspec.Meta(ge=0, le=2)], bytes, Annotated[int, msgspec.Meta(ge=0, le=2**31)]]]
@@ -311,7 +311,7 @@ class Publications(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=3
 class PublicationsDelivered(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=33):
     """The sender has sent messages of `Publications` on to its clients.
 
-    size_bytes: the size of these messages since the last time that it said so (`frontend/parts/publishing/`).
+    size_bytes: the size of these messages since the last time that it said so (`frontend/parts/pubsub/`).
     """
 
     size_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**53)]
@@ -402,7 +402,7 @@ PeerMessage = (
 )
 
 FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publications, PublicationsDelivered})
-"""The messages that are not for the Raft group, but for `frontend/parts/publishing/`."""
+"""The messages that are not for the Raft group, but for `frontend/parts/pubsub/`."""
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final[msgspec.msgpack.Decoder[PeerMessage]] = msgspec.msgpack.Decoder(PeerMessage)

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK, Error
-from raftkv.frontend.parts.publishing.key_events import may_get_key_events
-from raftkv.frontend.parts.publishing.subscriptions import CHANNEL, PATTERN
+from raftkv.frontend.parts.pubsub.key_events import may_get_key_events
+from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN
 from raftkv.redis.engine.notifier import Notifier
 from tests.support.cluster import Client, Cluster
 

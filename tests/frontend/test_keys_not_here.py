@@ -11,7 +11,7 @@ import trio.testing
 
 from raftkv.commands.command import Kind
 from raftkv.frontend.calls import Calls
-from raftkv.frontend.parts.waiting.repeated_reads import NOT_HERE
+from raftkv.frontend.parts.blocking.repeated_reads import NOT_HERE
 from raftkv.group.views import KeyView
 from tests.support.cluster import Cluster
 

@@ -9,9 +9,9 @@ import pytest
 
 from raftkv.commands.replies import OK, Error, Push, Reply, Simple
 from raftkv.frontend.handlers import subscribe
-from raftkv.frontend.parts.publishing import broadcast, publishing
-from raftkv.frontend.parts.publishing.publishing import JOINING_MS
-from raftkv.frontend.parts.publishing.subscriptions import NAME_TOO_LONG
+from raftkv.frontend.parts.pubsub import broadcast, publishing
+from raftkv.frontend.parts.pubsub.publishing import JOINING_MS
+from raftkv.frontend.parts.pubsub.subscriptions import NAME_TOO_LONG
 from raftkv.wire.peer import Publications, PublicationsDelivered, SubscriberCounts
 from raftkv.wire.resp_encode import encode
 from tests.support.cluster import Client, Cluster
@@ -380,7 +380,7 @@ def test_a_client_with_many_patterns_is_closed_before_a_long_message_fills_the_m
         copies += 1
         return encode(reply, resp3)
 
-    monkeypatch.setattr("raftkv.frontend.parts.publishing.subscriptions.encode", count)
+    monkeypatch.setattr("raftkv.frontend.parts.pubsub.subscriptions.encode", count)
     publisher.call(b"PUBLISH", b"a", b"x" * 100_000)
     assert greedy.connection.closed
     assert copies < 40

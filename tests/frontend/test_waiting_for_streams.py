@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, Error
-from raftkv.frontend.parts.waiting import repeated_reads
+from raftkv.frontend.parts.blocking import repeated_reads
 from raftkv.group import request
-from raftkv.group.parts.waiting.queue import SERVED_AFTERWARDS_MAX
+from raftkv.group.parts.blocking.queue import SERVED_AFTERWARDS_MAX
 from raftkv.group.request import TOO_LONG_TO_WAIT, TOO_MANY_WAIT
 from raftkv.wire.peer import Forward
 from tests.support.cluster import Client, Cluster

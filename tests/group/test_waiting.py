@@ -8,7 +8,7 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.errors import ProtocolError
 from raftkv.group.events import ClientServed, Event, WaitEnded
-from raftkv.group.parts.waiting.clients import MEMBER_BYTES_MAX
+from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX
 from raftkv.group.request import TOO_LONG_TO_WAIT, TOO_MANY_WAIT, WAITER_BYTES_MAX
 from raftkv.machine.interface import Waiter
 from raftkv.raft.state import Role

@@ -25,9 +25,9 @@ from raftkv.group.health import HealthExchange
 from raftkv.group.log_time import LogTime, LowerBound
 from raftkv.group.outbound import Outbound
 from raftkv.group.part import ReplicaContext
+from raftkv.group.parts.blocking.clients import WaitingClients
+from raftkv.group.parts.blocking.queue import _Client
 from raftkv.group.parts.members import Goal, Members, _MembershipChange
-from raftkv.group.parts.waiting.clients import WaitingClients
-from raftkv.group.parts.waiting.queue import _Client
 from raftkv.group.proposer import Proposal, Proposals, Proposer
 from raftkv.group.reads import FollowerReads
 from raftkv.group.replica import Replica, Turn

@@ -29,7 +29,7 @@ from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.snapshots import last_save
 from raftkv.frontend.handlers.unused_names import PERCENTILES, value_of
 from raftkv.frontend.parts.limits import clients_max
-from raftkv.frontend.parts.publishing.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
+from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.status import GroupStatus
 from raftkv.runtime.memory import PROGRAM, available_bytes, resident_bytes

@@ -9,7 +9,7 @@ from raftkv.commands.refusals import wrong_words
 from raftkv.commands.replies import Reply, as_replies
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, NoReply
-from raftkv.frontend.parts.publishing.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL, NameKind
+from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL, NameKind
 from raftkv.frontend.specs import LocalSpecs
 
 command: Final = LocalSpecs("pubsub")

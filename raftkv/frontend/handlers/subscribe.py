@@ -14,7 +14,7 @@ from raftkv.commands.glob import may_be_slow, must_search
 from raftkv.commands.replies import Error, Push
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, NoReply
-from raftkv.frontend.parts.publishing.subscriptions import (
+from raftkv.frontend.parts.pubsub.subscriptions import (
     CHANNEL,
     NAME_BYTES_MAX,
     NAME_TOO_LONG,

@@ -36,7 +36,7 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error, Push, Reply
 from raftkv.frontend.part import EventHandlers, FrontendPart
-from raftkv.frontend.parts.publishing.subscriptions import Subscriber
+from raftkv.frontend.parts.pubsub.subscriptions import Subscriber
 from raftkv.frontend.parts.staleness import Staleness
 from raftkv.group.events import KeysChanged
 from raftkv.runtime import clock

@@ -2,8 +2,8 @@
 HOTKEYS.
 
 While one of them is on, all commands take the way of the dispatcher, which tells their arguments and their replies. The
-`Meter` tells their times. So bytes count on the member that the client is connected to, and time on the member that has
-executed the command. Nothing is looked at while all three are off.
+`Meter` tells their times. Both count on the member that the client is connected to. Nothing is looked at while all
+three are off.
 """
 
 from __future__ import annotations

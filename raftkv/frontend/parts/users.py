@@ -24,9 +24,9 @@ from raftkv.acl.rights import SCRIPTS, Denial, Rights
 from raftkv.acl.rules import DEFAULT_USER, BadRule, Find, Unclosed, User, default_user, sha256, user_of
 from raftkv.commands.replies import Error, printable
 from raftkv.frontend.part import FrontendPart
-from raftkv.frontend.parts.publishing.subscriptions import PATTERN
+from raftkv.frontend.parts.blocking.clients import WaitingClient
+from raftkv.frontend.parts.pubsub.subscriptions import PATTERN
 from raftkv.frontend.parts.tracking import TrackingClient
-from raftkv.frontend.parts.waiting.clients import WaitingClient
 from raftkv.group.request import Request
 from raftkv.machine.internal_commands import as_sent, limited_command, prepared_in
 from raftkv.runtime import users_file

@@ -1,7 +1,7 @@
 """How a leader begins to work for a member, so that a change of the leader neither loses nor repeats anything.
 
 Every member asks the leader for two things: to put its clients' writes into the log (`forwarder.py`), and to keep its
-waiting clients in the queue (`parts/waiting/`). When the leader dies, the member must know what became of each
+waiting clients in the queue (`parts/blocking/`). When the leader dies, the member must know what became of each
 request. It finds out by itself, because it applies every committed entry, and because of these rules::
 
     leader                                                member

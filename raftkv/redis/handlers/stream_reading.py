@@ -250,7 +250,7 @@ def has_new_read_option(argv: list[bytes]) -> bool:
     new_options=(NEW_OPTIONS_SINCE, has_new_read_option),
 )
 def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
-    """XREAD. This never waits: with BLOCK, the connection repeats the read (`frontend/parts/waiting/`)."""
+    """XREAD. This never waits: with BLOCK, the connection repeats the read (`frontend/parts/blocking/`)."""
     options = read_options(argv, in_script=in_script, has_new_options=db.keyspace.has_new_options)
     found: list[tuple[bytes, Reply]] = []
     ids: list[int] = []

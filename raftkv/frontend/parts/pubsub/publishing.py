@@ -16,10 +16,10 @@ from typing import Final, Self
 
 from raftkv.commands.replies import Error
 from raftkv.frontend.part import EventHandlers, FrontendPart
-from raftkv.frontend.parts.publishing.broadcast import Broadcast
-from raftkv.frontend.parts.publishing.key_events import KeyEvents
-from raftkv.frontend.parts.publishing.leader_watch import LeaderWatch
-from raftkv.frontend.parts.publishing.subscriptions import (
+from raftkv.frontend.parts.pubsub.broadcast import Broadcast
+from raftkv.frontend.parts.pubsub.key_events import KeyEvents
+from raftkv.frontend.parts.pubsub.leader_watch import LeaderWatch
+from raftkv.frontend.parts.pubsub.subscriptions import (
     CHANNEL,
     NAME_BYTES_MAX,
     NAME_TOO_LONG,

@@ -29,7 +29,7 @@ from typing import Any, Final
 
 import msgspec
 
-from raftkv.frontend.parts.publishing.subscriptions import Audiences, NameKind, Publication
+from raftkv.frontend.parts.pubsub.subscriptions import Audiences, NameKind, Publication
 from raftkv.net.rate_limit import RateLimit
 from raftkv.runtime.member import Member
 from raftkv.wire.peer import FOR_SUBSCRIBERS, PeerMessage, Publications, PublicationsDelivered, SubscriberCounts

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.frontend.parts.publishing.subscriptions import CHANNEL, Publication
+from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, Publication
 from raftkv.runtime.member import Member
 from raftkv.settings import split_address
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.frontend.parts.publishing.subscriptions import CHANNEL, PATTERN, NameKind
+from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, NameKind
 from raftkv.runtime.member import Member
 
 _CHANNELS: Final = (b"__keyspace@", b"__keyevent@")

@@ -28,7 +28,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.frontend.no_reply import NoReply
 from raftkv.frontend.part import EventHandlers, FrontendPart
-from raftkv.frontend.parts.waiting.repeated_reads import RepeatedReads
+from raftkv.frontend.parts.blocking.repeated_reads import RepeatedReads
 from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
 from raftkv.group.request import ErrorResponder
 from raftkv.machine.interface import IN_DATABASE_0
