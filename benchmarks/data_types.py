@@ -8,9 +8,6 @@ pipelines of 16. The servers get their loads in turns, so a slow moment of the m
 
 With OLD, the last column is the processor time that the members need for one command, divided by that of OLD. It is the
 median of the rounds, too. OLD needs its own compiled modules: run `make env` there.
-
-With OLD, the last column is the processor time that the members need for a command, divided by that of OLD. It is the
-median of the rounds.
 """
 
 from __future__ import annotations
@@ -35,7 +32,7 @@ from benchmarks.loads import CLIENTS, PIPELINE
 from benchmarks.peers.base import CHECKOUT, MEMBERS, Peer
 from benchmarks.peers.raftkv import Raftkv
 from benchmarks.peers.redis import Redis
-from benchmarks.processes import ServerProcess, stop_all
+from benchmarks.processes import stop_all
 from benchmarks.resp import RespClient, ask
 
 SIZE: Final = 1_000_000
@@ -89,14 +86,6 @@ LOADS: Final = (
 POPS: Final = ("ZPOPMIN board", "SPOP set")
 
 
-class InstalledRaftkv(Raftkv):
-    """Runs in the virtual environment of its checkout, if there is one. Only that has its compiled modules."""
-
-    def add_process(self, name: str, argv: list[str]) -> ServerProcess:
-        python = self.checkout / ".venv" / "bin" / "python"
-        return super().add_process(name, [str(python), *argv[1:]] if python.exists() else argv)
-
-
 @dataclass(frozen=True)
 class Run:
     generator: Generator
@@ -111,7 +100,7 @@ class Run:
             try:
                 peers.append(Redis(Path(tempfile.mkdtemp(dir=scratch))))
                 for checkout in self.checkouts:
-                    peers.append(cluster := InstalledRaftkv(Path(tempfile.mkdtemp(dir=scratch)), checkout))
+                    peers.append(cluster := Raftkv(Path(tempfile.mkdtemp(dir=scratch)), checkout))
                     cluster.member_count = member_count
                 for peer in peers:
                     peer.start()

@@ -64,7 +64,7 @@ class CountedRaftkv(Raftkv):
 
     def add_process(self, name: str, argv: list[str]) -> ServerProcess:
         serve = argv[argv.index("serve") :]
-        return super().add_process(name, [sys.executable, __file__, str(self.counts), *serve])
+        return super().add_process(name, [self.python, __file__, str(self.counts), *serve])
 
     @property
     def counts(self) -> Path:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from benchmarks.loadgen import Workload
 from benchmarks.loads import CALL_SCRIPT, SCRIPT
-from benchmarks.peers.base import MEMBERS, Peer
+from benchmarks.peers.base import CHECKOUT, MEMBERS, Peer
 from benchmarks.processes import free_ports
 from benchmarks.resp import as_mapping, ask
 
@@ -32,6 +32,12 @@ class Raftkv(Peer):
     flags: Sequence[str] = ()
     """More flags for each member."""
 
+    @property
+    def python(self) -> str:
+        """Another checkout runs in its own virtual environment, if it has one. Only that has its compiled modules."""
+        own = self.checkout / ".venv" / "bin" / "python"
+        return str(own) if self.checkout != CHECKOUT and own.exists() else sys.executable
+
     def start(self) -> None:
         self.ports = free_ports(2 * self.member_count)
         peer_ports = self.ports[self.member_count :]
@@ -39,7 +45,7 @@ class Raftkv(Peer):
         members = ",".join(f"{at + 1}=127.0.0.1:{port}" for at, port in enumerate(peer_ports))
         for at, (port, peer_port) in enumerate(zip(self.ports, peer_ports, strict=True)):
             data = self.directory / f"member{at + 1}"
-            argv = [sys.executable, "-m", "raftkv", "serve", "--id", str(at + 1), "--port", str(port)]
+            argv = [self.python, "-m", "raftkv", "serve", "--id", str(at + 1), "--port", str(port)]
             argv += ["--peer-port", str(peer_port), "--data", str(data), "--members", members, *self.flags]
             self.add_process(f"member{at + 1}", argv)
         self.wait_whole()

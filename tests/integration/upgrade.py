@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import argparse
 import shutil
+import sys
 import tempfile
 import threading
 import time
@@ -80,7 +81,7 @@ def main() -> None:
         for process in cluster.processes:
             wait_for_writes(writers, options.writes)
             process.stop()
-            process.working_directory = CHECKOUT
+            process.working_directory, process.argv[0] = CHECKOUT, sys.executable
             process.start()
             cluster.wait_whole()
             for _ in range(options.kills):
