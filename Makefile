@@ -31,13 +31,18 @@ endif
 COVERAGE = "$(VENV)/bin/python" -m coverage
 COVERED_PYTEST = $(subst -m pytest,-m coverage run -m pytest,$(PYTEST))
 
+# Tests with real members mostly wait, so they get more workers than there are cores.
+CORES ?= $(shell cores=$$(nproc); echo $$((cores < 6 ? cores : 6)))
+WORKERS ?= $(shell echo $$((2 * $(CORES))))
+PARALLEL = --dist worksteal -n
+
 SEED ?= 1
 SEEDS ?= 2000
 SEQUENCES ?= 100
 AGAINST ?= redis-server
 INPUTS ?= 20000
 
-.PHONY: help env run test test-long test-pure coverage applications differential hostile sanitize try-pythons try-lowest lint verify fix package bench sim sim-long clean
+.PHONY: help env run quick test test-long test-pure test-deep coverage applications differential hostile sanitize try-pythons try-lowest lint verify fix package bench sim sim-long clean
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 21
@@ -49,20 +54,32 @@ run: ## start three members on this machine; then: redis-cli -p 7001
 	@.ci/make-env "$(PYTHON)" "$(VENV)"
 	@"$(VENV)/bin/python" -m raftkv dev --data "$(DATA)" $(ARGS)
 
-test: env ## run the tests, or some: make test ARGS="tests/raft -k vote"
-	@$(if $(ARGS),$(PYTEST) $(ARGS),.ci/test usual $(PYTEST))
+# The tiers of the tests (docs/testing.md).
+quick: env ## run the quick tests, in about a minute; or some of them: make quick ARGS=tests/raft
+	@$(PYTEST) $(PARALLEL) $(CORES) -m "not (slow or processes or long)" $(ARGS)
 
-test-long: env ## run the tests that take long: mutants, random runs, killed members, hostile clients
-	@.ci/test long $(PYTEST)
+test: env ## run all but the long tests; or any that you name: make test ARGS="tests/raft -k vote"
+	@$(PYTEST) $(or $(ARGS),$(PARALLEL) $(WORKERS) -m "not long")
 
-test-pure: env ## run the tests of functions that have a compiled twin, without the twins (raftkv/compiled.py)
-	@RAFTKV_PURE=1 $(PYTEST) tests/wire tests/frontend/test_fast_path.py tests/redis_machine/test_strings.py \
-		tests/redis_machine/test_zsets.py
+test-long: env ## run the long tests: mutants, random runs, killed members, hostile clients
+	@$(PYTEST) $(PARALLEL) $(WORKERS) -m long $(ARGS)
+
+test-pure: env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled.py)
+	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
+		tests/frontend/test_fast_path.py $(ARGS)
+
+# The zeros keep the seeds of two days apart. A part that fails must not hide the others.
+test-deep: SEED = $(shell date -u +%Y%m%d)00000
+test-deep: ## try today's seeds in the simulator and against Redis 7, Redis 8 and Valkey 9, and run the applications
+	@seed=$(SEED) failed=; echo "to repeat this run: make test-deep SEED=$$seed"; \
+	for part in sim-long "differential AGAINST="{redis-server,redis8,valkey} applications; do \
+		$(MAKE) --no-print-directory $$part SEED=$$seed || failed+=$$'\n'"failed: make $$part SEED=$$seed"; \
+	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
 
 # A failed test must not hide the report.
 coverage: env ## run all tests, or some, and list the lines and branches of raftkv that no test reaches
 	@$(COVERAGE) erase
-	@$(if $(ARGS),$(COVERED_PYTEST) $(ARGS),.ci/test usual $(COVERED_PYTEST) && .ci/test long $(COVERED_PYTEST)); code=$$?; \
+	@$(COVERED_PYTEST) $(or $(ARGS),$(PARALLEL) $(CORES)); code=$$?; \
 		$(COVERAGE) combine --quiet && $(COVERAGE) report && exit $$code
 
 # arq asks for redis-py 5, but also works with the current one. Of bullmq, only the scripts are read. So both are installed

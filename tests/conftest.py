@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 # A slow machine is no failure: hypothesis would fail an example that takes longer than 200 ms.
-settings.register_profile("untimed", deadline=None, max_examples=60)
+settings.register_profile("untimed", deadline=None)
 settings.load_profile("untimed")
 
 SHOWN_LINES = 25

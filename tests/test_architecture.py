@@ -343,11 +343,13 @@ BREAKING = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", PRODUCT_RULES, ids=lambda rule: rule.__name__)
 def test_the_product_keeps_the_rule(rule: Rule) -> None:
     check(rule, PRODUCT)
 
 
+@pytest.mark.slow
 def test_no_imports_run_in_a_circle() -> None:
     """Two files that import each other can only be understood together, and which one works may depend on which is
     imported first. Imports for the type checker count too. Cut the class in two: functions work on the lower half,
@@ -367,6 +369,7 @@ def test_a_circle_is_found() -> None:
         graphlib.TopologicalSorter(import_graph({name: ast.parse(text) for name, text in sources.items()})).prepare()
 
 
+@pytest.mark.slow
 def test_no_class_name_has_two_meanings() -> None:
     """Whoever reads or searches for the name of a class must find one class. Names that begin with an underscore belong
     to their file."""
@@ -401,10 +404,12 @@ def import_graph(sources: dict[str, ast.Module]) -> dict[str, set[str]]:
     return graph
 
 
+@pytest.mark.slow
 def test_everything_is_finished() -> None:
     check(finished, EVERYTHING)
 
 
+@pytest.mark.slow
 def test_nothing_is_left_to_do() -> None:
     """Marks for later rot: file an issue instead, or do it now."""
     words = ("FIX" + "ME", "TO" + "DO", "XX" + "X")

@@ -246,6 +246,7 @@ if find_compiler() is not None:
         return result
 
     @pytest.mark.parametrize(("data", "replies", "errors", "nils"), RESP_REPLIES)
+    @pytest.mark.slow
     def test_resp_replies_however_cut(loadgen: Path, data: bytes, replies: int, errors: int, nils: int) -> None:
         for chunk in range(1, len(data) + 1):
             found = parsed(loadgen, "resp", data, chunk)
@@ -268,6 +269,7 @@ if find_compiler() is not None:
         assert done.returncode == 1
         assert b"not a RESP reply" in done.stderr
 
+    @pytest.mark.slow
     def test_grpc_answers_however_cut(loadgen: Path) -> None:
         for chunk in range(1, len(GRPC_ANSWERS) + 1):
             found = parsed(loadgen, "grpc", GRPC_ANSWERS, chunk)

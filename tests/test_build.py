@@ -36,6 +36,7 @@ def wheel_of(directory: Path, **sources: str) -> tuple[Path, str]:
     return wheel, done.stdout + done.stderr
 
 
+@pytest.mark.long
 def test_a_module_that_fails_does_not_drop_the_others(tmp_path: Path) -> None:
     wheel, said = wheel_of(tmp_path, broken=BROKEN, good=GOOD)
     assert "compiled_broken.pyx could not be built" in said
@@ -44,6 +45,7 @@ def test_a_module_that_fails_does_not_drop_the_others(tmp_path: Path) -> None:
         assert [name for name in files.namelist() if name.endswith(".so")] == [f"{module_name(GOOD.encode())}.abi3.so"]
 
 
+@pytest.mark.slow
 def test_a_wheel_without_modules_serves_every_machine(tmp_path: Path) -> None:
     wheel, _ = wheel_of(tmp_path, broken=BROKEN)
     assert wheel.name.endswith("-py3-none-any.whl")

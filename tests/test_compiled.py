@@ -35,6 +35,8 @@ from raftkv.redis.types import rope
 from raftkv.testing.simulator.simulation import run as simulate
 from tests.redis_machine.casework import START_MS, context
 
+pytestmark = pytest.mark.slow
+
 DECISION = Path(__file__).parents[1] / "docs" / "decisions" / "0031-compiled-functions.md"
 NAMES = set(re.findall(r"`(\w+)`", "".join(re.findall(r"(?m)^\| (.*?) \|", DECISION.read_text()))))
 """The first column of the table that says who needs each native version. A new one needs a line there."""

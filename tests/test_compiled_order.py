@@ -12,6 +12,8 @@ import pytest
 from raftkv.redis.engine import lazy_free
 from raftkv.redis.types.order import Order, PythonOrder, in_slices
 
+pytestmark = pytest.mark.slow
+
 FORMS = pytest.mark.parametrize("form", [Order, PythonOrder], ids=["compiled", "python"])
 
 

@@ -28,6 +28,8 @@ from raftkv.redis.types.set import Set
 from raftkv.redis.types.sorted_set import NameRange, ScoreRange, SortedSet
 from tests.redis_machine.casework import MachineClient, context, words
 
+pytestmark = pytest.mark.slow
+
 
 def test_both_forms_give_the_same_replies_digests_and_snapshots() -> None:
     packing, plain = (

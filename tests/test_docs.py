@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 from raftkv.wire.peer import PeerMessage
 from tests.support.surface import REDIS_MACHINE, WHOLE_MODULES
 
@@ -34,6 +36,7 @@ def test_all_links_lead_somewhere() -> None:
     assert broken == []
 
 
+@pytest.mark.slow
 def test_all_files_that_pages_and_comments_name_exist() -> None:
     """A name may leave out the first folders."""
     parts = [path.relative_to(ROOT).parts for path in (*SOURCES, *ROOT.glob("*.py"))]

@@ -34,6 +34,7 @@ def today() -> set[str]:
     return {*program(), *server()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["18050e3", "a23bdbbd", "74259c79"])
 def test_nothing_that_users_can_name_is_gone(version: str, today: set[str]) -> None:
     lines = (DATA / version / "surface.txt").read_text("utf-8").splitlines()

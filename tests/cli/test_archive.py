@@ -141,6 +141,7 @@ def test_before_takes_times_and_subcommands_and_shows_no_terminal_codes(tmp_path
         keys_at(tmp_path, before="FLUSHAL")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_one_file", [False, True])
 def test_the_command_that_starts_the_member_has_the_number_of_databases(tmp_path, is_one_file):
     backup = Past(tmp_path, databases=4).archive.backups[0]
@@ -149,6 +150,7 @@ def test_the_command_that_starts_the_member_has_the_number_of_databases(tmp_path
     assert output.endswith(" --redis-databases 4\n")
 
 
+@pytest.mark.slow
 def test_the_cluster_is_asked_before_the_archive_is_read(tmp_path, monkeypatch):
     async def ask(*_):
         raise NotDone("nobody answers")

@@ -133,6 +133,7 @@ def test_what_came_damaged_is_not_kept(tmp_path: Path, content: bytes) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["member"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["ends early", "not listed", "refused", "gone", "failed"])
 def test_a_copy_that_cannot_be_completed_leaves_nothing(tmp_path: Path, content: bytes, why: str) -> None:
     snapshot = holding(content, len(content) + 1)
@@ -161,11 +162,13 @@ def test_a_place_that_cannot_be_written_to(tmp_path: Path, content: bytes) -> No
         run("backup", address, tmp_path / "nowhere" / "b")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [[], [":7001"], ["nowhere", "b"], [":7001", "--verify", "pyproject.toml"]])
 def test_what_is_wrong_to_ask_is_exit_code_2(arguments: list[str]) -> None:
     assert run("backup", *arguments).exit_code == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", ["flipped", "cut"])
 def test_a_damaged_file_is_exit_code_1_for_verify_and_refused_by_restore(
     tmp_path: Path, content: bytes, damage: str
@@ -196,6 +199,7 @@ def test_restoring_says_how_to_start(tmp_path: Path, content: bytes) -> None:
     assert alone.endswith("--port 7111 --peer-port 8111 --members 1=127.0.0.1:8111\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wrong",
     [

@@ -56,6 +56,7 @@ GROUPS = {"wal": ["dump", "verify"], "member": ["add", "remove", "promote", "dem
 COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "backup", "restore", "history", "recover"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
@@ -74,6 +75,7 @@ def test_every_command_has_help(command: list[str]) -> None:
         assert "Example" in result.output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("columns", ["80", "200"])
 def test_the_help_of_serve_names_every_setting_in_full(columns: str) -> None:
     output = CliRunner(env={"COLUMNS": columns}).invoke(app, ["serve", "--help"]).output
@@ -176,6 +178,7 @@ def test_a_member_that_must_stop_is_exit_code_3(
     assert capsys.readouterr().err == "wal-1 offset 7: [what] happened\n"
 
 
+@pytest.mark.slow
 def test_asserts_cannot_be_switched_off() -> None:
     command = [sys.executable, "-O", "-m", "raftkv", "--version"]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
@@ -222,6 +225,7 @@ def test_wal_needs_a_directory() -> None:
     assert result.exit_code == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "said"),
     [

@@ -196,6 +196,7 @@ def test_the_log_tells_when_an_absent_member_answers() -> None:
     ]
 
 
+@pytest.mark.slow
 async def test_stop_on_a_signal_and_all_end_well() -> None:
     watched = Watched(POLITE, POLITE)
     await watched.run_until("node1 | ready", "node2 | ready", number=signal.SIGTERM)
@@ -205,6 +206,7 @@ async def test_stop_on_a_signal_and_all_end_well() -> None:
     assert "node2 | ready" in watched.log
 
 
+@pytest.mark.slow
 async def test_a_member_that_is_stopped_during_its_start_ends_well() -> None:
     watched = Watched("import signal; print('ready', flush=True); signal.pause()", POLITE)
     await watched.run_until("node1 | ready", "node2 | ready")
@@ -212,6 +214,7 @@ async def test_a_member_that_is_stopped_during_its_start_ends_well() -> None:
     assert "node1 | ended during its start" in watched.log
 
 
+@pytest.mark.slow
 async def test_a_member_that_ends_is_told_and_not_restarted() -> None:
     watched = Watched("print('[red]no[/red] port'); raise SystemExit(3)", POLITE)
     await watched.run_until("ended with exit code 3. The lines above say why", "ready")
@@ -219,6 +222,7 @@ async def test_a_member_that_ends_is_told_and_not_restarted() -> None:
     assert "node1 | [red]no[/red] port" in watched.log  # markup in a log line is text
 
 
+@pytest.mark.slow
 async def test_a_member_that_was_killed_by_hand_is_no_failure() -> None:
     watched = Watched("import os; os.kill(os.getpid(), 9)", POLITE)
     await watched.run_until("node1 | was killed by SIGKILL", "node2 | ready")
@@ -267,6 +271,7 @@ trio.run(LocalCluster([member], Console(soft_wrap=True), command=(sys.executable
 """
 
 
+@pytest.mark.slow
 async def test_members_do_not_outlive_a_killed_parent(tmp_path: Path) -> None:
     script = tmp_path / "member.py"
     script.write_text("import os; print('pid', os.getpid(), flush=True)\n" + STUBBORN)

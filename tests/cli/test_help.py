@@ -26,6 +26,7 @@ def test_all_commands_one_a_line() -> None:
     assert lines == sorted(lines, key=lambda line: line.split("\t")[0].split()[0].lower())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "usage"),
     [
@@ -43,6 +44,7 @@ def test_one_command(command: str, usage: str) -> None:
     assert shown(command).splitlines()[0] == usage
 
 
+@pytest.mark.slow
 def test_commands_of_connections_and_of_the_cluster() -> None:
     assert shown("ping").splitlines()[0] == "PING [message]"
     assert shown("client", "getname").splitlines()[0] == "CLIENT GETNAME"

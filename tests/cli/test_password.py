@@ -23,6 +23,7 @@ def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
 def test_only_a_hash_is_left(directory: Path) -> None:
     result = CliRunner().invoke(app, ["password", str(directory)], input="hunter2\n")
     assert (result.exit_code, "not changed yet" in result.output) == (1, True)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 STOPPED_DURING_AN_IMPORT = """
 import os, signal
 from raftkv.cli import serve
@@ -22,6 +24,7 @@ serve.serve()
 """
 
 
+@pytest.mark.slow
 def test_a_signal_ends_the_start_even_if_some_code_ignores_all_exceptions() -> None:
     """Some modules do so while they are imported. The member then ran until somebody killed it."""
     ended = subprocess.run(

@@ -43,6 +43,7 @@ def test_a_file_that_is_right(tmp_path: Path) -> None:
     assert UNSAFE not in said
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "reason"),
     [

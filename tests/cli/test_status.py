@@ -71,6 +71,7 @@ def test_nobody_there_is_exit_code_1() -> None:
     assert "No member answers" in output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("columns", [200, 80, 50])
 def test_an_address_is_never_cut_into_pieces(columns: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Above 80 columns the gaps are wider. Below, the terminal breaks the lines."""

@@ -13,6 +13,7 @@ from tests.cli.fake_member import HELLO, member, status
 CODES = "\x1b[2J\u202e"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "reply"),
     [

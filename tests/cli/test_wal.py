@@ -47,6 +47,7 @@ def test_a_sound_log(log: Path) -> None:
     assert "7, vote for 1" in verified.output
 
 
+@pytest.mark.slow
 def test_the_log_of_a_member_that_has_lost_its_data(log: Path) -> None:
     """Once, the command showed the number that stands for a forgotten vote, as if it were a member."""
     store = Wal.open(str(log), cluster_id="c1", member_id=1, machine="redis", fsync=False, prepare_ahead=False)
@@ -68,6 +69,7 @@ def test_a_damaged_log_is_exit_code_1_and_says_where(log: Path) -> None:
         assert f"{segment} at byte" in result.stderr
 
 
+@pytest.mark.slow
 def test_a_log_that_begins_behind_a_snapshot(log: Path) -> None:
     store = Wal.open(str(log), cluster_id="c1", member_id=1, machine="redis", fsync=False, prepare_ahead=False)
     store.append([Write(None, [], (1, 7))])

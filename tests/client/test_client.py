@@ -254,6 +254,7 @@ async def test_a_leader_that_cannot_be_reached_is_asked_through_others(three: Fa
 # ---- many tasks
 
 
+@pytest.mark.slow
 async def test_everybody_gets_their_own_reply_also_when_some_are_cancelled(one: FakeCluster) -> None:
     one.members[0].answer = lambda argv: argv[1]
     got: dict[int, Any] = {}
@@ -349,6 +350,7 @@ async def cancel_soon(scope: trio.CancelScope) -> None:
     scope.cancel()
 
 
+@pytest.mark.slow
 async def test_one_callers_time_limit_does_not_put_others_in_doubt(one: FakeCluster) -> None:
     """Once, a caller that was cancelled while it wrote closed the connection of all."""
     async with raftkv.connect(one.addresses) as client:

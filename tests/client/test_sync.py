@@ -13,6 +13,8 @@ import trio
 from tests.client.fake import SILENCE, FakeCluster
 from tests.client.test_client import CLUSTERDOWN
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import os, signal, sys, threading
 import raftkv, trio

@@ -91,6 +91,7 @@ def absurd_commands(spec: Command, name: str, chance: random.Random) -> Iterator
         yield argv
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", NAMED)
 def test_absurd_arguments(make_cluster: Callable[..., Cluster], name: str) -> None:
     """Every second command is sent inside a transaction."""
@@ -108,6 +109,7 @@ def test_absurd_arguments(make_cluster: Callable[..., Cluster], name: str) -> No
         client.connection.close("done")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("value", WORDS, ids=lambda word: repr(word)[:20])
 def test_absurd_values_of_settings(cluster: Cluster, value: bytes) -> None:
     """CONFIG SET maxmemory with 4,301 digits restarted the member: Python refuses to read such a number."""

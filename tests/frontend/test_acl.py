@@ -145,6 +145,7 @@ def comparable(line: str, reply: Any) -> Any:
     return reply
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 def test_replies_are_the_same_on_redis(cluster: Cluster) -> None:
     ours: dict[str, Client] = {}
@@ -209,6 +210,7 @@ def test_blocking_commands(make_cluster: MakeCluster) -> None:
     assert client.ask("blpop a 1") == [b"a", b"1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 def test_scripts_have_the_rights_of_their_user(make_cluster: MakeCluster, at: int) -> None:
     cluster = make_cluster(voters=3, newest=True)
@@ -251,6 +253,7 @@ KEYS_THAT_REDIS_OVERLOOKS: Final = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", KEYS_THAT_REDIS_OVERLOOKS)
 def test_keys_that_redis_overlooks(make_cluster: MakeCluster, line: str) -> None:
     """With one of these commands, a user of redis-server 7.0 can replace any key."""
@@ -395,6 +398,7 @@ def connect_again(cluster: Cluster, member: int) -> None:
             cluster.replicas[one].on_link_up(other, cluster.replicas[other].machine.version)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["set a 2", "get a", "eval return(redis.call('set','a',2)) 0"])
 def test_a_member_that_was_away_does_not_let_old_rights_count(make_cluster: MakeCluster, line: str) -> None:
     """Its clients send their commands after the change was confirmed, and before the member knows of it."""
@@ -430,6 +434,7 @@ def test_old_rights_do_not_count_if_a_snapshot_brings_the_new_ones(make_cluster:
     assert admin.ask("get a") == b"1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", ["~* &* +@all", "~a ~b +@all"], ids=["everything", "some keys"])
 @pytest.mark.parametrize("line", ["eval {} 0", "raft.once SESSION 1 eval {} 0", "multi|eval {} 0|exec"])
 def test_a_member_that_was_away_does_not_run_scripts_with_old_rights(
@@ -449,6 +454,7 @@ def test_a_member_that_was_away_does_not_run_scripts_with_old_rights(
     assert admin.ask("get b") is None
 
 
+@pytest.mark.slow
 def test_a_read_that_has_waited_is_looked_at_again(make_cluster: MakeCluster) -> None:
     """With MAXLAG, the member waits until it knows how old its data is."""
     cluster = make_cluster(voters=3)
@@ -532,6 +538,7 @@ def test_too_much_is_refused(cluster: Cluster) -> None:
 # ---- the default user and requirepass
 
 
+@pytest.mark.slow
 def test_requirepass_is_the_password_of_the_default_user(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(client_requirepass="old")
     admin = cluster.connect()
@@ -697,6 +704,7 @@ def test_the_rules_of_a_user_are_read_when_somebody_needs_them(cluster: Cluster)
     assert list(accounts._used) == [b"default"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "needs"),
     [
@@ -794,6 +802,7 @@ def test_a_waiting_client_that_loses_its_database_is_closed(cluster: Cluster) ->
     assert client.is_closed
 
 
+@pytest.mark.slow
 def test_rules_for_databases_wait_until_all_members_know_them(make_cluster: MakeCluster, tmp_path: Path) -> None:
     old = make_cluster(voters=3)
     for rules in ("db=1", "resetdbs", "(db=1)"):

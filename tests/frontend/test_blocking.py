@@ -75,6 +75,7 @@ def test_the_leader_has_time_to_look_at_the_key(cluster: Cluster) -> None:
     assert client.receive() == NULL
 
 
+@pytest.mark.slow
 def test_a_client_may_wait_without_a_time_limit(cluster: Cluster) -> None:
     client = cluster.connect()
     begin(client, "BLPOP q 0")
@@ -178,6 +179,7 @@ def test_a_closed_client_gets_no_element(cluster: Cluster) -> None:
     assert other.ask("LRANGE q 0 -1") == [b"a"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", [[], [[b"SET", b"a", b"1"]]], ids=["alone", "behind a write"])
 def test_a_waiting_client_that_stops_sending_is_closed(cluster: Cluster, before: list[list[bytes]]) -> None:
     client = cluster.connect()
@@ -188,6 +190,7 @@ def test_a_waiting_client_that_stops_sending_is_closed(cluster: Cluster, before:
     assert client.is_closed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("blocking", "push", "look", "left"),
     [

@@ -28,6 +28,8 @@ from raftkv.wire.peer import PeerMessage
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import read_reply
 
+pytestmark = pytest.mark.slow
+
 KEYS = ["a", "b"]
 STREAMS = ["s", "t"]
 READS = [
@@ -181,6 +183,7 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
     return wrong
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_no_cache_stays_stale(seed: int) -> None:
     assert stale_values(seed) == []

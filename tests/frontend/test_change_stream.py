@@ -98,6 +98,7 @@ def test_fields_that_expire_add_entries(three: Cluster, client: Client) -> None:
     assert recorded(three) == [f"{event} o:1 0" for event in events]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("member", [1, 2])
 @pytest.mark.parametrize("read", ["XREAD BLOCK 0 STREAMS changes $", "XREADGROUP GROUP g c BLOCK 0 STREAMS changes >"])
 def test_waiting_readers_are_woken(three: Cluster, client: Client, member: int, read: str) -> None:
@@ -137,6 +138,7 @@ def test_the_oldest_entries_go_at_the_limit(three: Cluster, client: Client) -> N
     assert recorded(three) == ["set o:2 0", "set o:3 0"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("spoil", ["SET changes mine", f"XADD changes {2**64 - 1}-{2**64 - 1} a b"])
 def test_entries_that_cannot_be_added_are_counted(three: Cluster, client: Client, spoil: str) -> None:
     client.ask(spoil)
@@ -148,6 +150,7 @@ def test_entries_that_cannot_be_added_are_counted(three: Cluster, client: Client
     assert recorded(three) == ["del o:1 0"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "reason"),
     [

@@ -273,6 +273,7 @@ def pair(redis_port: int, resp3: bool, make_cluster: Callable[..., Cluster]) -> 
         yield theirs, make_cluster(redis_enable_debug_command="yes").connect(resp3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", LINES.strip().splitlines())
 def test_the_same_reply(pair: tuple[RespConnection, Client], line: str) -> None:
     theirs, ours = pair
@@ -361,6 +362,7 @@ LOGIN_LINES = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lines", LOGIN_LINES, ids=lambda lines: ";".join(lines))
 def test_the_same_login(lines: list[str], make_cluster: Callable[..., Cluster]) -> None:
     ours = make_cluster(client_requirepass="pw").connect()
@@ -385,6 +387,7 @@ pfmerge a
 WORDS = b"a b 0 1 2 -1 STORE STOREDIST GET SET BY WEIGHTS COUNT u8 INCRBY OVERFLOW LIMIT LEFT alpha".split()
 
 
+@pytest.mark.long
 def test_the_same_keys_are_found_in_any_arguments(redis_port: int, cluster: Cluster) -> None:
     random = Random(1)
     names = [spec.name for top in cluster.frontend.commands.specs for spec in top.subcommands or [top]]
@@ -401,6 +404,7 @@ def test_the_same_keys_are_found_in_any_arguments(redis_port: int, cluster: Clus
                     assert ours.call(b"COMMAND", how, *line) == expected, line
 
 
+@pytest.mark.slow
 def test_settings_without_an_effect_accept_the_same_values_as_redis(redis_port: int, cluster: Cluster) -> None:
     ours = cluster.connect()
     different: list[tuple[str, str]] = []
@@ -427,6 +431,7 @@ START_SETTINGS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", START_SETTINGS)
 def test_settings_of_start_scripts(client: Client, name: str) -> None:
     with start_redis_server() as port, RespConnection(port) as theirs:
@@ -449,6 +454,7 @@ def test_new_users_get_the_channels_of_acl_pubsub_default(cluster: Cluster) -> N
                 assert found[0] == found[1], rules
 
 
+@pytest.mark.slow
 def test_setting_and_removing_a_password(redis_port: int, cluster: Cluster) -> None:
     ours = cluster.connect()
     with RespConnection(redis_port) as theirs:
@@ -466,6 +472,7 @@ THRESHOLDS = ("hash-max-ziplist-entries", "hash-max-listpack-value", "set-max-in
 VALUES = ("x", "-1", "9223372036854775807", "9223372036854775808", "1k", "1KB", "", "07", "100", "kb", "1.5")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", THRESHOLDS)
 def test_setting_a_threshold(redis_port: int, cluster: Cluster, name: str) -> None:
     ours = cluster.connect()
@@ -478,6 +485,7 @@ def test_setting_a_threshold(redis_port: int, cluster: Cluster, name: str) -> No
                 assert ours.call(b"CONFIG", *line) == theirs.call(b"CONFIG", *line), (name, value)
 
 
+@pytest.mark.slow
 def test_info_has_the_sections_and_fields_of_redis(redis_port: int, cluster: Cluster) -> None:
     """INFO has the sections of Redis in the same order. A field that Redis also has is in the same section."""
 

@@ -90,6 +90,7 @@ def test_login(locked: Client, line: str) -> None:
     assert locked.connection.parser.authenticated
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line", ["auth wrong", "auth other secret", "auth default secret2", "auth default wrong", "hello 3 auth default x"]
 )

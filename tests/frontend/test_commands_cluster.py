@@ -80,6 +80,7 @@ def pair(
         yield theirs, make_cluster(client_routing="redirect").connect(request.param)
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 @pytest.mark.parametrize("line", LINES.strip().splitlines())
 def test_the_same_reply(pair: tuple[RespConnection, Client], line: str) -> None:
@@ -217,6 +218,7 @@ def test_a_client_that_asks_during_an_election_waits_for_the_leader(three: Clust
     assert fields(client.ask("cluster info"))["cluster_state"] == "ok"
 
 
+@pytest.mark.slow
 def test_a_client_is_told_that_there_is_no_majority(three: Cluster) -> None:
     client = three.connect()
     three.advance(100)

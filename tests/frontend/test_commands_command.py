@@ -90,6 +90,7 @@ def test_list(client: Client) -> None:
         assert client.ask(f"command list {wrong}") == Error("ERR syntax error")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "keys"),
     [

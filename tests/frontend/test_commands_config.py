@@ -119,6 +119,7 @@ def test_config_set_changes_all_settings_or_none(client: Client) -> None:
     assert get(client, "maxclients") == {"maxclients": "10000"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "error"),
     [
@@ -181,6 +182,7 @@ def test_applications_can_set_names_that_have_no_effect_here(client: Client, nam
     assert get(client, name) == {name: value}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name, each in NAMES.items() if each.is_changeable])
 def test_every_changeable_setting_accepts_its_present_value(client: Client, cluster: Cluster, name: str) -> None:
     cluster.advance(100)  # until all members have the newest machine version
@@ -189,6 +191,7 @@ def test_every_changeable_setting_accepts_its_present_value(client: Client, clus
     assert get(client, name) == {name: value}
 
 
+@pytest.mark.slow
 def test_a_new_password_holds_for_new_connections(client: Client, cluster: Cluster) -> None:
     client.ask("config set requirepass secret")
     unauthenticated = cluster.connect()

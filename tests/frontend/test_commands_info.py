@@ -153,6 +153,7 @@ def test_human_readable_sizes(size: int, text: str) -> None:
     assert human(size) == text
 
 
+@pytest.mark.slow
 def test_resident_memory_grows_with_the_data() -> None:
     before = resident_bytes()
     held = bytearray(os.urandom(64 << 20))  # so large that it cannot come from memory that earlier tests have freed
@@ -228,6 +229,7 @@ def test_wait_on_a_follower_counts_all_members(three: Cluster, timeout: bytes) -
     assert client.receive() == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader", [1, 2])
 def test_wait_on_a_follower_waits_for_the_last_member(three: Cluster, leader: int) -> None:
     client = three.connect(at=2)

@@ -72,6 +72,7 @@ def pair(
         yield theirs, make_cluster(voters=2).connect(resp3)
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 @pytest.mark.parametrize("line", LINES.strip().splitlines())
 def test_the_same_reply(pair: tuple[RespConnection, Client], line: str) -> None:
@@ -91,6 +92,7 @@ def shape(value: Any) -> Any:
     return "a number" if value.isdigit() else "an identity" if len(value) == 40 else value.partition(b":")[0]
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 @pytest.mark.parametrize(
     "line", ["masters", "master", "replicas", "slaves", "sentinels", "get-master-addr-by-name", "myid"]
@@ -103,6 +105,7 @@ def test_the_same_shape(pair: tuple[RespConnection, Client], line: str) -> None:
     assert list(shape(our_reply)) == list(shape(their_reply))
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 def test_command_info(sentinel_port: int, make_cluster: Callable[..., Cluster]) -> None:
     ours = make_cluster().connect(resp3=True)
@@ -166,6 +169,7 @@ def test_a_client_that_asks_during_an_election_waits_for_the_leader(three: Clust
     assert port in (7002, 7003)
 
 
+@pytest.mark.slow
 def test_without_a_majority_there_is_no_master(three: Cluster) -> None:
     """The reply is an empty list, because it makes a client ask the next sentinel. An error would end its search."""
     client = three.connect()
@@ -207,6 +211,7 @@ def replies_to(redis: RespConnection, args: list[bytes]) -> list[Any]:
     return replies
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 @pytest.mark.parametrize("lines", SUBSCRIBE_LINES, ids=lambda lines: ";".join(lines))
 def test_subscribing_gets_the_same_replies(redis_port: int, resp3: bool, cluster: Cluster, lines: list[str]) -> None:
@@ -222,6 +227,7 @@ def test_subscribing_gets_the_same_replies(redis_port: int, resp3: bool, cluster
             assert ours.is_silent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shown", [list, Push])
 def test_subscribers_hear_of_a_new_leader(three: Cluster, shown: Callable[[Any], Any]) -> None:
     client = three.connect(resp3=shown is Push)
@@ -268,6 +274,7 @@ def test_no_event_when_the_same_leader_comes_back(three: Cluster) -> None:
     assert client.is_silent
 
 
+@pytest.mark.slow
 def test_subscriptions_end_with_the_connection(three: Cluster) -> None:
     client, other = three.connect(), three.connect()
     client.ask("subscribe +switch-master")
@@ -279,6 +286,7 @@ def test_subscriptions_end_with_the_connection(three: Cluster) -> None:
     assert b"pubsub_channels:0" in other.ask("info stats")
 
 
+@pytest.mark.slow
 def test_a_subscriber_need_not_send_anything(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster(client_idle_timeout_ms="1000")
     client, idle = cluster.connect(), cluster.connect()

@@ -171,6 +171,7 @@ def test_other_clients_are_served_while_a_huge_reply_is_sent(
     assert desk.take().commands == ["get c"]
 
 
+@pytest.mark.slow
 def test_long_pipelines_of_many_clients_hold_up_nobody_else(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """Once, a pass of the event loop executed all of them. With 300 clients that sent PING and did not read, others
     waited for seconds."""
@@ -202,6 +203,7 @@ def test_a_client_disconnects_in_the_middle_of_a_huge_reply(desk: Desk, client: 
     assert not cluster.frontend.polling.clients
 
 
+@pytest.mark.slow
 def test_pieces_wait_for_a_client_that_reads_slowly(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -218,6 +220,7 @@ def test_pieces_wait_for_a_client_that_reads_slowly(
     assert not client.connection.busy
 
 
+@pytest.mark.slow
 def test_a_client_may_read_a_huge_reply_as_late_as_it_likes(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -249,6 +252,7 @@ def test_an_idle_client_keeps_no_command_in_memory(
     assert client.connection.pipeline == []
 
 
+@pytest.mark.slow
 def test_commands_sent_before_reading_a_huge_reply_are_executed_later(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -373,6 +377,7 @@ def test_each_command_uses_the_database_selected_before_it(desk: Desk, client: C
     assert desk.take().databases == {0: 3, 1: 3}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("barrier", ["client list", "hello 2", "raft.status", "info", "config get p*", "command"])
 def test_a_barrier_command_waits_for_all_commands_before_it(desk: Desk, client: Client, barrier: str) -> None:
     send(client, "set a 1", barrier, "get a", "echo end")

@@ -70,6 +70,7 @@ def test_a_machine_serves_clients_that_wait(make_cluster: Callable[..., Cluster]
     assert listener.receive() == b"ding"
 
 
+@pytest.mark.slow
 def test_no_ticket_is_given_twice(make_cluster: Callable[..., Cluster]) -> None:
     servers = [make_cluster().frontend for _ in range(3)]
     tickets = [server.waiting.new_ticket() for server in servers for _ in range(100)]

@@ -65,6 +65,7 @@ def values_of(name: str) -> Iterator[str]:
     yield setting.text(setting.default)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [*(each.dashed for each in SETTINGS if each.set_for), *OF_MACHINE])
 def test_no_value_of_a_setting_ends_a_member(
     name: str, make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch

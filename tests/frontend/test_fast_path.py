@@ -280,6 +280,7 @@ def test_each_client_of_a_batch_is_redirected_to_the_leader(
     assert received(clients) == [Error("MOVED 12182 127.0.0.1:7002"), Error("MOVED 12739 127.0.0.1:7002")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 def test_batches_in_a_cluster_of_three(make_cluster: Callable[..., Cluster], at: int) -> None:
     """Twenty clients write and read several times, each with a key of its own."""

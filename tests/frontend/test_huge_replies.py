@@ -51,6 +51,7 @@ def fill(client: Client) -> None:
     client.call(b"RPUSH", b"l", *ITEMS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_a_huge_reply_within_exec(cluster: Cluster, protocol: int) -> None:
     client = cluster.connect()

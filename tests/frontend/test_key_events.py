@@ -40,6 +40,7 @@ def test_subscribers_hear_of_every_kind_of_change(members: Cluster) -> None:
     assert names[6:] == [("sadd", "d"), ("del", "d"), ("expired", "b")]
 
 
+@pytest.mark.slow
 def test_clients_that_waited_for_an_element_cause_events(members: Cluster) -> None:
     worker, mover, client, listener = (members.connect() for _ in range(4))
     client.ask("config set notify-keyspace-events El")

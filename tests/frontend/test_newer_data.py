@@ -26,6 +26,7 @@ def waiting(cluster: Cluster, line: str) -> Client:
     return client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("push", ["RPUSH jobs c d", "EVAL redis.call('rpush','jobs','c','d') 0"])
 def test_blmovem_waits_until_there_are_enough_elements(three: Cluster, push: str) -> None:
     client = three.connect()
@@ -38,6 +39,7 @@ def test_blmovem_waits_until_there_are_enough_elements(three: Cluster, push: str
     assert client.pipeline("LRANGE jobs 0 -1", "LLEN work") == [[b"d"], 3]
 
 
+@pytest.mark.slow
 def test_a_client_that_waits_for_many_elements_holds_up_nobody(three: Cluster) -> None:
     many = waiting(three, "BLMOVEM jobs work LEFT RIGHT 1 EXACTLY 5 BULK")
     some = waiting(three, "BLMOVEM jobs work LEFT RIGHT 0 COUNT 5 OBO")

@@ -10,8 +10,12 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
+import pytest
+
 from tests.acl.compare_users import command
 from tests.support.cluster import Client, Cluster
+
+pytestmark = pytest.mark.slow
 
 SECRET: Final = b"SECRET"
 OTHERS: Final = {

@@ -178,6 +178,7 @@ def test_a_subscriber_that_publishes_gets_its_message_first(cluster: Cluster) ->
     assert everything(client) == [Simple("PONG"), Push([b"message", b"a", b"x"]), 1, Simple("PONG")]
 
 
+@pytest.mark.slow
 def test_many_copies_are_sent_in_several_passes(three: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """Other clients are served in between, messages keep their order, and the publisher waits while too many copies are
     left."""
@@ -228,6 +229,7 @@ def test_publishers_wait_for_a_slow_member_and_no_message_is_lost(
     assert everything(subscriber) == [message(b"a", b"%d" % number) for number in range(200)]
 
 
+@pytest.mark.slow
 def test_publishers_do_not_wait_for_a_stopped_member(three: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broadcast, "WINDOW_BYTES", 1000)
     monkeypatch.setattr(broadcast, "WAITING_BYTES_MAX", 10_000)
@@ -268,6 +270,7 @@ def test_limits(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     assert client.connection.subscriptions is None
 
 
+@pytest.mark.slow
 def test_a_long_list_of_names_is_executed_in_parts(cluster: Cluster) -> None:
     """Other clients are served in between. The client's next command waits for the whole list."""
     client, other = cluster.connect(resp3=True), cluster.connect()

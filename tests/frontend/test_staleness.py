@@ -71,6 +71,7 @@ class Attempt:
         return lambda *_: None
 
 
+@pytest.mark.slow
 def test_a_follower_that_hears_from_the_leader_is_fresh(three: Cluster) -> None:
     client = three.connect()
     Writer(three).write()
@@ -88,6 +89,7 @@ def test_the_leader_is_fresh(make_cluster: Callable[..., Cluster]) -> None:
         assert 1 <= ask(client, "raft.staleness") <= 51
 
 
+@pytest.mark.slow
 def test_a_follower_that_is_cut_off_is_stale(three: Cluster) -> None:
     client = three.connect()
     assert ask(client, "dirtyget n1 maxlag 100") is None
@@ -104,6 +106,7 @@ def test_a_follower_that_is_cut_off_is_stale(three: Cluster) -> None:
     assert client.ask("dirtyget n1 maxlag 100") == b"x"
 
 
+@pytest.mark.slow
 def test_the_first_question_waits_for_an_answer_of_the_leader(three: Cluster) -> None:
     """While no client asks, the member does not ask the leader either. So its knowledge is old when the next client
     asks."""
@@ -152,6 +155,7 @@ def test_a_follower_that_is_behind_is_stale_although_it_hears_the_leader(
     assert ask(client, "dirtyget n1 maxlag 100") == b"x"
 
 
+@pytest.mark.slow
 def test_nothing_is_known_without_a_leader(three: Cluster) -> None:
     three.cut_off = {1, 2, 3}
     client = three.connect()
@@ -175,6 +179,7 @@ def test_dirtyget_with_maxlag_in_a_pipeline(make_cluster: Callable[..., Cluster]
     assert [client.receive() for _ in lines] == [OK, b"x", b"x", OK, None, None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "text"),
     [
@@ -200,6 +205,7 @@ def test_maxlag_0_is_always_stale(client: Client) -> None:
     assert client.ask("dirtyget n1 maxlag 0").text.startswith("STALE ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replies", [[], [b"x"], [b"9" * 5000], [b"1", b"2"]])
 def test_a_malformed_read_index_closes_the_link(three: Cluster, replies: list[bytes]) -> None:
     three.cut_off = {2}
@@ -209,6 +215,7 @@ def test_a_malformed_read_index_closes_the_link(three: Cluster, replies: list[by
         three.replicas[2].on_message(1, ForwardReply(1, replies))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(10))
 def test_a_member_has_every_write_older_than_its_staleness(seed: int, make_cluster: Callable[..., Cluster]) -> None:
     """Members are cut off and come back at random, and leaders change. If a member says "at most 20 ms old", it must

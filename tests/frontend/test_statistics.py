@@ -138,6 +138,7 @@ def test_expired_keys_are_counted(cluster: Cluster, client: Client) -> None:
     assert info(client)["expired_keys"] == "1"
 
 
+@pytest.mark.slow
 def test_members_count_what_they_execute_for_clients(make_cluster: Callable[..., Cluster]) -> None:
     three = make_cluster(voters=3)
     leader, follower = three.connect(), three.connect(at=2)
@@ -257,6 +258,7 @@ def test_replies_are_those_of_redis(client: Client, redis: RespConnection, line:
     assert re.sub(r"'.*?'", "", repr(client.call(*args))) == re.sub(r"'.*?'", "", repr(redis.call(*args)))
 
 
+@pytest.mark.slow
 def test_the_search_for_the_clients_of_slow_commands_ends(cluster: Cluster) -> None:
     """A pipeline of slow commands was once compared with itself, which took half a minute."""
     looks = 0

@@ -120,6 +120,7 @@ def make(ca: CertificateAuthority) -> Iterator[Any]:
         cluster.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clients", ["optional", "required"])
 def test_a_client_with_a_certificate_is_served(
     make: Any, ca: CertificateAuthority, clients: str, connect: Connect
@@ -130,6 +131,7 @@ def test_a_client_with_a_certificate_is_served(
     assert client.call(b"STRLEN", b"a") == 100_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_usage", [True, False])
 def test_certificates_of_the_manual(
     tmp_path: Path, connect: Connect, monkeypatch: pytest.MonkeyPatch, has_usage: bool
@@ -183,6 +185,7 @@ def test_clients_without_tls_use_the_same_port(make: Any, connect: Connect) -> N
     assert refused.receive() == b""
 
 
+@pytest.mark.slow
 def test_a_client_needs_a_certificate_if_the_operator_says_so(
     make: Any, ca: CertificateAuthority, connect: Connect
 ) -> None:
@@ -240,12 +243,14 @@ def test_few_wait_for_their_handshake(make: Any, monkeypatch: pytest.MonkeyPatch
     assert connect(make()).receive() == b""
 
 
+@pytest.mark.slow
 def test_a_handshake_has_a_time_limit(make: Any, monkeypatch: pytest.MonkeyPatch, connect: Connect) -> None:
     monkeypatch.setattr(tls_handshakes, "HANDSHAKE_MS_MAX", 0)
     silent = connect(make())
     assert silent.receive() == b""
 
 
+@pytest.mark.slow
 def test_certificates_change_without_a_restart(make: Any, ca: CertificateAuthority, connect: Connect) -> None:
     cluster = make(tls_auth_clients="no")
     old = connect(cluster)
@@ -282,6 +287,7 @@ def test_a_wrong_new_certificate_changes_nothing(make: Any, ca: CertificateAutho
     ca.issue("member")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [b"/dev/zero", b"/", b"a\0b", b"/nowhere"])
 def test_absurd_files_are_refused_at_once(make: Any, path: bytes) -> None:
     """OpenSSL would read /dev/zero for ever."""

@@ -61,6 +61,7 @@ def test_the_reply_to_a_write_comes_before_its_invalidation(members: Cluster) ->
     assert received(members, reader) == [changed("a")]
 
 
+@pytest.mark.slow
 def test_a_change_during_a_read_is_reported_after_the_answer(members: Cluster) -> None:
     """Otherwise the client would drop the key first, and put the old value into its cache afterwards."""
     reader, writer = caching(members), members.connect()
@@ -118,6 +119,7 @@ def test_broadcast_mode_reports_all_keys_with_a_prefix(members: Cluster) -> None
     assert received(members, everything) == [changed("item:1", "other", "user:1", "user:2")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["noloop", "noloop bcast"])
 def test_noloop_hides_the_clients_own_changes(members: Cluster, options: str) -> None:
     """The client may have the new value in its cache, so it must still hear when somebody else changes the key next."""
@@ -160,6 +162,7 @@ def test_a_full_table_drops_its_oldest_keys(cluster: Cluster) -> None:
     assert b"tracking_total_keys:3\r\ntracking_total_items:3" in reader.ask("info stats").text
 
 
+@pytest.mark.slow
 def test_a_member_without_a_leader_does_not_let_its_clients_trust_their_caches(members: Cluster) -> None:
     reader = caching(members)
     reader.ask("get a")
@@ -217,6 +220,7 @@ def test_nothing_is_reported_when_nobody_tracks(cluster: Cluster) -> None:
     assert len(cluster.frontend.tracking) == 0
 
 
+@pytest.mark.slow
 def test_an_idle_cluster_leaves_the_caches_alone(members: Cluster) -> None:
     reader = caching(members)
     reader.ask("get a")
@@ -224,6 +228,7 @@ def test_an_idle_cluster_leaves_the_caches_alone(members: Cluster) -> None:
     assert received(members, reader) == []
 
 
+@pytest.mark.slow
 def test_a_member_with_a_full_disk_has_its_clients_drop_everything_again_and_again(make_cluster) -> None:
     """The member has a leader, which answers its reads. But it gets no entries, so it sees no change."""
     cluster = make_cluster(voters=3, at=2, newest=True)
@@ -264,6 +269,7 @@ def test_a_command_that_could_block_does_not_let_a_message_overtake_the_reply(ma
     assert received(cluster, reader) == [changed("a")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", "bcast"])
 def test_a_blocked_read_gets_messages_at_once_and_those_about_its_keys_again(members: Cluster, options: str) -> None:
     reader, writer = caching(members, options), members.connect()

@@ -126,6 +126,7 @@ def told(line: str) -> list[bytes]:
     return [word.encode() for word in shlex.split(line)]
 
 
+@pytest.mark.long
 @pytest.mark.redis
 @pytest.mark.parametrize("through", ["leader", "follower"])
 @pytest.mark.parametrize("protocol", [2, 3])
@@ -147,6 +148,7 @@ def test_stories(redis_port: int, protocol: int, through: str) -> None:
     assert wrong == []
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 def test_a_key_that_expires_meanwhile(redis_port: int, cluster: Cluster) -> None:
     """EXEC fails if the key expires between WATCH and EXEC. It succeeds if the key has expired before WATCH, even if
@@ -188,8 +190,9 @@ ACTIONS = st.sampled_from(
 CHOICES = st.lists(st.tuples(st.integers(0, 1), st.booleans(), ACTIONS), min_size=40, max_size=90)
 
 
+@pytest.mark.long
 @pytest.mark.redis
-@settings(max_examples=50, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=150, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(lines=st.one_of(*families(REDIS_7).values()), choices=CHOICES)
 def test_random_sequences_of_two_clients(redis_port: int, lines: Any, choices: Any) -> None:
     """Commands of all families, alone and in transactions. Each reply inside an EXEC is compared."""
@@ -209,6 +212,7 @@ PIPELINED = (
 ).split("|")[:-1]
 
 
+@pytest.mark.long
 @pytest.mark.redis
 @pytest.mark.parametrize("at", [1, 2])
 def test_random_pipelines(redis_port: int, make_cluster: MakeCluster, at: int) -> None:
@@ -514,6 +518,7 @@ def test_the_leader_changes_between_watch_and_exec(make_cluster: MakeCluster) ->
     assert len(hashes) == 1
 
 
+@pytest.mark.slow
 def test_exec_without_a_leader_fails_after_a_while(make_cluster: MakeCluster) -> None:
     three = make_cluster(voters=3, at=3)
     client = three.connect()
@@ -704,6 +709,7 @@ def test_hello_changes_the_protocol_of_the_replies_after_it(client: Client) -> N
     assert (before, type(hello), after) == ([b"hz", b"10"], dict, {b"hz": b"10"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", [1, 2])
 @pytest.mark.parametrize("first", ["ping", "set a 1"])
 def test_hello_changes_the_protocol_of_replies_about_data(

@@ -123,6 +123,7 @@ def test_users_see_only_keys_that_they_may_read(
     assert {len(args) for _, args in logged(user, "large-request")} == {1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "error"),
     [

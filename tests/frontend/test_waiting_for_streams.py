@@ -69,6 +69,7 @@ def test_groups_do_not_wait_for_each_other(cluster: Cluster) -> None:
     assert far.receive() == [[b"s", [[b"10-1", [b"a", b"b"]]]]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "reply"),
     [
@@ -88,6 +89,7 @@ def test_the_group_is_gone(cluster: Cluster, line: str, reply: str) -> None:
     assert consumer.receive() == Error(reply)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", [0, 5])
 def test_an_expired_stream_ends_the_waiting_of_all_its_consumers(cluster: Cluster, database: int) -> None:
     other, bystander = cluster.connect(), cluster.connect()

@@ -163,6 +163,7 @@ def test_a_repeated_request_changes_nothing(cluster: Cluster, line: str) -> None
     assert cluster.replicas[1].node.membership_index == index
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "error"),
     [
@@ -256,6 +257,7 @@ def test_opposite_requests_do_not_undo_each_other_for_ever(cluster: Cluster) -> 
     assert waiting.replies is None
 
 
+@pytest.mark.slow
 def test_the_wait_for_a_member_that_never_starts_has_a_time_limit(cluster: Cluster) -> None:
     cluster.cut_off = {4}
     reply = outcome(cluster, "RAFT.NODE ADD 4 127.0.0.1:8004", within_ms=40_000)
@@ -297,6 +299,7 @@ def test_the_wait_for_a_member_without_progress_has_a_time_limit() -> None:
     assert error.text.startswith("TIMEOUT Member 4 is a learner, but came no further for 30 s: see its log")
 
 
+@pytest.mark.slow
 def test_receiving_a_long_snapshot_counts_as_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     """The member's log does not grow until the snapshot is complete."""
     member, responder = new_voter()
@@ -318,6 +321,7 @@ def test_a_leader_can_remove_itself(cluster: Cluster) -> None:
     assert leader_of(cluster).node.membership.voters == (2, 3)
 
 
+@pytest.mark.slow
 def test_a_change_whose_leader_is_lost_may_still_be_completed(cluster: Cluster) -> None:
     cluster.cut_off.add(1)
     responder = ask(cluster, "RAFT.NODE REMOVE 3")
@@ -331,6 +335,7 @@ def test_a_change_whose_leader_is_lost_may_still_be_completed(cluster: Cluster) 
     )
 
 
+@pytest.mark.slow
 def test_a_follower_waits_for_a_slow_change_as_long_as_the_leader_does(cluster: Cluster) -> None:
     cluster.cut_off = {4}
     client = cluster.connect(at=2)
@@ -341,6 +346,7 @@ def test_a_follower_waits_for_a_slow_change_as_long_as_the_leader_does(cluster: 
     assert client.receive().text.startswith("TIMEOUT Member 4 is a learner")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [{1}, {1, 3}], ids=["another leader", "no leader"])
 @pytest.mark.parametrize("link_breaks", [False, True])
 def test_a_follower_does_not_deny_a_change_whose_leader_is_lost(
@@ -356,6 +362,7 @@ def test_a_follower_does_not_deny_a_change_whose_leader_is_lost(
     assert 4 in cluster.replicas[2].node.membership.learners
 
 
+@pytest.mark.slow
 def test_a_request_that_has_not_begun_is_reported_as_not_done(cluster: Cluster) -> None:
     """The first request cannot finish, and the second one waits for it."""
     cluster.cut_off.add(1)

@@ -33,6 +33,7 @@ def test_nothing_is_sent_without_a_directory(cluster):
     assert (noted, cluster.replicas[1].status().backups) == ([[], []], None)
 
 
+@pytest.mark.slow
 def test_a_follower_writes_until_it_fails_and_the_leader_only_if_nobody_else_can(cluster):
     failed = BackupOffer(problem="full", is_able=False)
     assert offer(cluster, dict.fromkeys((1, 2, 3), BackupOffer())).member == 2
@@ -65,6 +66,7 @@ def write(cluster, count, size=1):
     cluster.advance(2500)
 
 
+@pytest.mark.slow
 def test_entries_stay_until_the_archive_has_them(cluster):
     archived = cluster.replicas[1].applied
     offer(cluster, {2: BackupOffer(archived), 3: BackupOffer()})
@@ -74,6 +76,7 @@ def test_entries_stay_until_the_archive_has_them(cluster):
     assert [cluster.replicas[each].status().first for each in (2, 3)] == [archived + 41] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_room", [True, False])
 def test_entries_do_not_stay_without_limit(cluster, monkeypatch, has_room):
     if has_room:

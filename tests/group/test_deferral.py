@@ -35,6 +35,7 @@ def pipeline(client, *commands) -> list:
     return [client.receive() for _ in commands]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["leader", "follower", "follower that is behind"])
 def test_the_client_gets_all_replies_in_order_and_nothing_is_done_twice(make_cluster, place: str) -> None:
     cluster = cluster_of_three(make_cluster, at=1 if place == "leader" else 2)

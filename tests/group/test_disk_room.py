@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.commands.replies import OK, Error
 from tests.support.cluster import Cluster
 
 
+@pytest.mark.slow
 def test_a_full_member_takes_entries_when_another_one_is_dead() -> None:
     """Once, the leader counted the dead member, and no entry was ever committed."""
     three = Cluster(voters=3)

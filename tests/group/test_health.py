@@ -48,6 +48,7 @@ def two() -> Iterator[ReportingCluster]:
     made.cluster.close()
 
 
+@pytest.mark.slow
 def test_a_leader_with_a_wrong_clock_hands_over_and_reports_it_once(three: ReportingCluster) -> None:
     three.set_date(1, OFF_MS)
     three.set_date(2, -OFF_MS)
@@ -60,6 +61,7 @@ def test_a_leader_with_a_wrong_clock_hands_over_and_reports_it_once(three: Repor
     assert (three.leader, len(three.reports[1]), len(three.reports[2])) == (3, 1, 1)
 
 
+@pytest.mark.slow
 def test_a_clock_that_is_soon_corrected_changes_nothing(three: ReportingCluster) -> None:
     three.set_date(1, OFF_MS)
     three.cluster.advance((WRONG_LOOKS_MIN - 1) * INTERVAL_MS)
@@ -75,6 +77,7 @@ def test_two_members_log_that_their_clocks_differ_and_go_on(two: ReportingCluste
     assert two.reports == {member: [WrongClock(None, {1: OFF_MS, 2: 0}, None)] for member in (1, 2)}
 
 
+@pytest.mark.slow
 def test_info_and_status_show_the_offsets(three: ReportingCluster) -> None:
     three.set_date(1, OFF_MS)
     client = three.cluster.connect(resp3=True)

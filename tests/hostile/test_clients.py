@@ -16,7 +16,7 @@ from raftkv.wire.resp_encode import encode
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
 from tests.support.redis_server import encode_command
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 MIB = 1 << 20
 

@@ -12,6 +12,8 @@ import pytest
 
 from tests.integration.cluster import Client, Cluster, Member, free_ports, wait_until
 
+pytestmark = [pytest.mark.long, pytest.mark.processes]
+
 SUPPORT = Path(__file__).parent.parent / "support"
 OLD_DATA = Path(__file__).parent.parent / "data" / "18050e3"
 HOUR_S = 3600

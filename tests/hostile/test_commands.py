@@ -11,6 +11,8 @@ import pytest
 
 from tests.integration.cluster import Client, Cluster, ReplyError, wait_until
 
+pytestmark = [pytest.mark.long, pytest.mark.processes]
+
 
 def pipeline(client: Client, *lines: str) -> list[object]:
     """Send all lines at once. Returns the replies, and the texts of errors."""

@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 QUOTA_BYTES = 24 << 20
 VALUE = b"v" * 50_000

@@ -10,9 +10,9 @@ import pytest
 from tests.hostile.campaign import Campaign, inputs
 from tests.integration.cluster import Cluster
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-INPUTS = 250
+INPUTS = 1000
 
 
 def test_absurd_commands_end_nobody(tmp_path: Path) -> None:

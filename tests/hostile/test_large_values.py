@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.cluster import Cluster, Member
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 MIB = 1024 * 1024
 
 

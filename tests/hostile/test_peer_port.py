@@ -28,7 +28,7 @@ from tests.group.test_hostile_messages import MESSAGES
 from tests.integration.caller import Caller, hello, logged
 from tests.integration.cluster import Cluster, Member, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 # ---- removed, says somebody
 

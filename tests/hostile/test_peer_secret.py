@@ -13,7 +13,7 @@ from raftkv.storage.files import Files
 from tests.integration.caller import Caller
 from tests.integration.cluster import Cluster
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 TRUST = ("--peer-trust-network", "yes")
 

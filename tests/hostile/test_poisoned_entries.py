@@ -13,7 +13,7 @@ from raftkv.cli.commands import app
 from tests.integration.cluster import Cluster, Member, ReplyError, free_ports, wait_until
 from tests.support import hazards
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 HANGS_AT = 4

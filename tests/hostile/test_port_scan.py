@@ -23,7 +23,7 @@ from tests.support.redis_server import encode_command
 
 __all__ = ["ca"]
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 INTERNAL = ("limited", "onbehalf", "raft.sessionkey", "raft.users")
 COMMANDS = sorted({*(spec.name for spec in TABLE.values()), *INTERNAL} - {"auth", "quit"})

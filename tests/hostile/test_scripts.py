@@ -9,6 +9,8 @@ from tests.hostile.test_commands import check_all_serve
 from tests.integration.cluster import Client, Cluster, ReplyError
 from tests.integration.test_verify import verify
 
+pytestmark = [pytest.mark.long, pytest.mark.processes]
+
 WITHOUT_END = {
     "while": "while true do end",
     "repeat": "repeat until false",

@@ -17,7 +17,7 @@ from tests.hostile.extremes import PREPARATION
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
 from tests.integration.test_verify import fill, wait_verdicts
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 def reply(client: Client, *argv: object) -> object:

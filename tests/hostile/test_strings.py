@@ -14,7 +14,7 @@ import pytest
 from tests.integration.cluster import Client, Cluster, ReplyError, wait_until
 from tests.integration.test_verify import wait_verdicts
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 MEMORY_BYTES_MAX = 700 * 1024 * 1024
 LAST = 512 * 1024 * 1024 - 1

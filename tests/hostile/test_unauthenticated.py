@@ -20,7 +20,7 @@ from raftkv.datadir.origin import cluster_id
 from tests.integration.cluster import Cluster, Member, ReplyError, wait_until
 from tests.support.frames import frame_header
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 VOTE_REQUEST, FORWARD, HELLO, HELLO_REPLY, KNOCK, CHALLENGE, PROOF = 1, 18, 16, 17, 24, 25, 26
 WRITE, READ, ADMIN = 0, 1, 4

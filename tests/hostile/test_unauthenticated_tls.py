@@ -16,7 +16,7 @@ from tests.support.certificates import CertificateAuthority
 
 __all__ = ["ca", "redirecting"]
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 def client_hello(context: ssl.SSLContext) -> bytes:

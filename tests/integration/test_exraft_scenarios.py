@@ -88,6 +88,7 @@ async def test_single_server(tmp_path: Path) -> None:
     assert calls["made"] == 1
 
 
+@pytest.mark.slow
 async def test_static_config(tmp_path: Path) -> None:
     async with three_members(tmp_path, Watched, client__routing="redirect", **_underscored(SLOW_ELECTIONS)) as servers:
         await connected(servers)
@@ -162,6 +163,7 @@ async def test_an_election_can_be_triggered_on_a_leader_and_on_a_follower(tmp_pa
         await let_run_until("the follower leads", lambda: servers[2].role == "leader")
 
 
+@pytest.mark.slow
 async def test_any_member_takes_commands_and_survives_its_leader(tmp_path: Path) -> None:
     """A follower accepts the same calls. It forwards them to the leader, also after the leader has changed."""
     async with three_members(tmp_path, _redis) as servers:
@@ -186,6 +188,7 @@ def _redis() -> raftkv.StateMachine:
     return RedisMachine()
 
 
+@pytest.mark.slow
 async def test_a_member_comes_back_with_its_log(tmp_path: Path) -> None:
     """A member is stopped, and opened again while the others continue."""
     with raftkv.local_members(3) as members:

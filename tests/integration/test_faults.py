@@ -22,10 +22,10 @@ from raftkv.storage.wal import Wal
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
 from tests.integration.workload import Load
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-KILLS = int(os.environ.get("TEST_KILLS", "8"))
-PAUSES = int(os.environ.get("TEST_PAUSES", "3"))
+KILLS = int(os.environ.get("TEST_KILLS", "20"))
+PAUSES = int(os.environ.get("TEST_PAUSES", "5"))
 PATIENT = ("--raft-request-timeout-ms", "600000", "--raft-no-leader-wait-ms", "600000")
 """With these settings, a member that only waits for a timeout makes its client fail."""
 

@@ -15,7 +15,7 @@ from tests.integration.cluster import Cluster, Member, ReplyError, free_ports, w
 from tests.integration.test_start import ports, serve
 from tests.integration.workload import Load
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 @contextmanager

@@ -20,7 +20,7 @@ from raftkv.storage.files import Files
 from tests.integration.cluster import Cluster, Member, ReplyError, wait_until
 from tests.integration.killed_at import CUTTING, INSTALLING, PRUNING, TAKING, Step
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 ENTRIES = 60
 SETTINGS = (

@@ -13,6 +13,8 @@ import pytest
 from tests.integration.cluster import Cluster, Member, ReplyError, free_ports, wait_until
 from tests.integration.workload import Load
 
+pytestmark = pytest.mark.processes
+
 SMALL = ["--snapshot-log-entries-max", "200", "--storage-segment-bytes", "1048576"]
 
 
@@ -81,6 +83,7 @@ def lone(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.mark.slow
 def test_one_grows_to_five_shrinks_to_three_and_every_member_is_replaced(lone: Cluster) -> None:
     with Load(list(lone), 3) as load:
         wait_until("writes flow", lambda: load.acknowledged > 50)
@@ -111,6 +114,7 @@ def test_one_grows_to_five_shrinks_to_three_and_every_member_is_replaced(lone: C
         load.verify(client)
 
 
+@pytest.mark.slow
 def test_all_are_restarted_one_after_the_other(tmp_path: Path) -> None:
     """The leader hands over when it is its turn."""
     with Cluster(tmp_path, 3) as cluster:
@@ -131,6 +135,7 @@ def test_all_are_restarted_one_after_the_other(tmp_path: Path) -> None:
                 load.verify(client)
 
 
+@pytest.mark.slow
 def test_a_member_that_was_away_catches_up_by_snapshot_and_so_does_one_that_starts_again(tmp_path: Path) -> None:
     with Cluster(tmp_path, 3, *SMALL, "--storage-log-cache-bytes-max", "65536") as cluster:
         first = cluster.wait_leader()
@@ -183,6 +188,7 @@ def test_transfer_goes_where_it_is_told(tmp_path: Path) -> None:
             client("RAFT.TRANSFER_LEADER", 9)
 
 
+@pytest.mark.slow
 def test_learners_demotion_and_promotion(tmp_path: Path) -> None:
     with Cluster(tmp_path, 3) as cluster:
         cluster.wait_leader()

@@ -4,7 +4,7 @@ import pytest
 
 from tests.integration import locks
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 def test_no_lock_is_given_early(tmp_path):

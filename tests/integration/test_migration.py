@@ -17,9 +17,9 @@ from tests.migration.files import key, rdb
 from tests.redis_machine.rdb.made import payload, string
 from tests.support.redis_server import encode_command, start_redis_server
 
-pytestmark = [pytest.mark.processes, pytest.mark.redis]
+pytestmark = [pytest.mark.processes, pytest.mark.redis, pytest.mark.long]
 
-KEYS = 1500
+KEYS = 3000
 STATE_KEY = "raftkv:import"
 
 

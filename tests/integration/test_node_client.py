@@ -37,7 +37,7 @@ def missing() -> str | None:
 
 
 REASON = missing()
-pytestmark = [pytest.mark.processes, pytest.mark.skipif(REASON is not None, reason=REASON or "")]
+pytestmark = [pytest.mark.processes, pytest.mark.skipif(REASON is not None, reason=REASON or ""), pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ import pytest
 
 from tests.integration.cluster import Cluster
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 SYSTEMS = ("darwin", "win32")
 PROGRAM = "from raftkv.cli.main import main; main()"

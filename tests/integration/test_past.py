@@ -4,7 +4,7 @@ import pytest
 
 from tests.integration import past
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 def test_each_restored_moment_equals_the_model(tmp_path):

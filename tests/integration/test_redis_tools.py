@@ -201,10 +201,11 @@ def test_a_redis_moves_its_keys_to_a_member_and_gets_them_back(member: Member) -
         assert redis.call(b"ZRANGE", b"zset", b"0", b"-1") == [b"other", b"one"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("depth", [1, 16])
 def test_benchmark(member: Member, depth: int) -> None:
     tests = "ping_inline,ping_mbulk,set,get,incr,mset"
-    flags = ["-n", "4000", "-c", "50", "-P", str(depth), "-t", tests, "--csv"]
+    flags = ["-n", "20000", "-c", "50", "-P", str(depth), "-t", tests, "--csv"]
     output = run("redis-benchmark", "-p", str(member.port), *flags)
     header, *rows = output.strip().splitlines()
     assert header.startswith('"test"')

@@ -43,7 +43,7 @@ def collected() -> Iterator[None]:
     gc.collect()
 
 
-FAILOVERS = int(os.environ.get("TEST_FAILOVERS", "3"))
+FAILOVERS = int(os.environ.get("TEST_FAILOVERS", "5"))
 
 
 class Writer(threading.Thread):

@@ -48,6 +48,7 @@ OPERATIONS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ORDINARY)
 def test_ordinary_loops_are_not_ended(text: str) -> None:
     assert run(text.encode()) == ORDINARY[text]

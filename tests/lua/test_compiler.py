@@ -231,6 +231,7 @@ ERRORS: list[tuple[str, str]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 @pytest.mark.parametrize("cases", [SCOPES, CLOSURES, LISTS, OPERATORS, METATABLES])
 def test_results(cases: list[Case], redis_eval: Callable[..., Any]) -> None:
@@ -275,6 +276,7 @@ def test_a_function_may_be_called_after_its_program() -> None:
         function(2.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
     [
@@ -346,6 +348,7 @@ def test_call_depth_has_its_own_limit(script: str) -> None:
     assert CALL_DEPTH_MAX == 400
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "result"),
     [

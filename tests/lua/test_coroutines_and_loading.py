@@ -88,6 +88,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 @pytest.mark.parametrize("case", CASES)
 def test_the_result_is_that_of_redis(case: str, redis_eval: Callable[..., Any]) -> None:
@@ -107,6 +108,7 @@ def test_commands_in_coroutines_and_loaded_texts() -> None:
     assert [client.call(b"FCALL", b"f", b"1", b"k") for _ in range(2)] == [b"v", b"v"]
 
 
+@pytest.mark.slow
 def test_a_million_tail_calls() -> None:
     assert run(f"{COUNT_DOWN} return f(1e6)".encode(), steps=1_000_100) == b"end"
 
@@ -131,6 +133,7 @@ def test_older_entries_keep_their_errors(text: str, error: str) -> None:
     assert caught.value.value == f"user_script:1: {error}".encode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [
@@ -160,6 +163,7 @@ def test_each_run_takes_the_same_steps() -> None:
     assert taken == [4725, 4725]
 
 
+@pytest.mark.slow
 def test_a_forgotten_coroutine_does_not_change_the_next_script() -> None:
     engine = Engine({}, Runtime())
     text = SHORT + "local c c = new(function() Y() return c end) R(c)"
@@ -169,6 +173,7 @@ def test_a_forgotten_coroutine_does_not_change_the_next_script() -> None:
     assert (engine.runtime.depth, length_hint(engine.runtime.steps)) == (0, STEPS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from operator import length_hint
 from typing import Any
 
+import pytest
+
 from raftkv.lua.engine import Engine
 from raftkv.lua.json_reader import decode
 from raftkv.lua.json_writer import JsonSettings, encode
@@ -156,6 +158,7 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.slow
 def test_cases(redis_eval: Callable[..., Any]) -> None:
     check(CASES, redis_eval)
 

@@ -62,6 +62,7 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.slow
 def test_cases(redis_eval: Callable[..., Any]) -> None:
     check(CASES, redis_eval)
 

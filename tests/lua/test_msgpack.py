@@ -6,6 +6,8 @@ from collections.abc import Callable
 from operator import length_hint
 from typing import Any
 
+import pytest
+
 from raftkv.lua.engine import Engine
 from raftkv.lua.values import Runtime
 from tests.lua.comparing import Case, check, run
@@ -112,6 +114,7 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.slow
 def test_cases(redis_eval: Callable[..., Any]) -> None:
     check(CASES, redis_eval)
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from tests.lua.comparing import Case, check, run
 
 CASES: list[Case] = [
@@ -84,6 +86,7 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.slow
 def test_cases(redis_eval: Callable[..., Any]) -> None:
     check(CASES, redis_eval)
 

@@ -220,6 +220,7 @@ return f(a)(b).c
 """
 
 
+@pytest.mark.slow
 def test_random_words(answer: Callable[[bytes], bytes]) -> None:
     chance = random.Random(4)
     for _ in range(2000):
@@ -227,6 +228,7 @@ def test_random_words(answer: Callable[[bytes], bytes]) -> None:
         assert our_answer(text) == answer(text), text
 
 
+@pytest.mark.slow
 def test_damaged_programs(answer: Callable[[bytes], bytes]) -> None:
     chance = random.Random(5)
     words = PROGRAM.replace(b"(", b" ( ").replace(b")", b" ) ").replace(b"\n", b" \n ").split(b" ")
@@ -242,6 +244,7 @@ def test_damaged_programs(answer: Callable[[bytes], bytes]) -> None:
     assert accepted > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "repeated", "middle", "after"),
     [
@@ -274,6 +277,7 @@ def test_limits(before: bytes, repeated: bytes, middle: bytes, after: bytes, ans
         assert our_answer(text) == answer(text)
 
 
+@pytest.mark.slow
 def test_own_limits() -> None:
     """These limits keep the compiler fast, and redis-server does not have them."""
     many = b"user_script:1: chunk has more than %d words and signs" % TOKENS_MAX
@@ -358,6 +362,7 @@ local function f ( ) end return f ( 1 , 2 ) [ 1 ]
 """.strip().split("\n")
 
 
+@pytest.mark.slow
 def test_error_lines(redis_eval: Callable[..., Any]) -> None:
     """Wherever the line breaks are, an error has the same line as in redis-server."""
     chance = random.Random(9)

@@ -19,7 +19,7 @@ from raftkv.lua.patterns import Pattern, compile_pattern
 from raftkv.lua.strings import library
 from raftkv.lua.values import OutOfSteps, Runtime
 
-pytestmark = pytest.mark.redis
+pytestmark = [pytest.mark.redis, pytest.mark.slow]
 
 SCRIPT = b"""
 local results = {}
@@ -134,6 +134,7 @@ def test_slow_searches_end(text: bytes, pattern: bytes) -> None:
         library(runtime)[b"find"](text, pattern)
 
 
+@pytest.mark.long
 def test_random_patterns_are_bounded() -> None:
     """No search takes long, whatever the pattern is. Most of them fail only at the end of the text."""
     chance = random.Random(8)

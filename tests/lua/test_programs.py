@@ -15,6 +15,8 @@ from raftkv.lua.values import RULES, RULES_OF_VERSION_10, Rules, Runtime
 from tests.lua import library_programs
 from tests.lua.programs import STEPS, differences, generate, run
 
+pytestmark = pytest.mark.long
+
 STEPS_OF_PROGRAMS = {
     RULES_OF_VERSION_10: ([333, 221, 75, 63, 104, 400, 90, 2245, 53, 66], 40402),
     RULES: ([331, 221, 74, 66, 110, 397, 91, 2259, 62, 76], 40764),

@@ -112,6 +112,7 @@ def redis_result(reply: Any) -> bytes:
     return result
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", CASES.strip().split("\n"))
 def test_functions(line: str, redis_eval: Callable[..., Any]) -> None:
     for case in [line] if line.startswith("local") else line.split(" | "):
@@ -119,6 +120,7 @@ def test_functions(line: str, redis_eval: Callable[..., Any]) -> None:
         assert our_result(text) == redis_result(redis_eval(text)), case
 
 
+@pytest.mark.slow
 def test_random_formats(redis_eval: Callable[..., Any]) -> None:
     """All numbers with all flags, widths and precisions."""
     chance = random.Random(6)
@@ -150,6 +152,7 @@ def test_random_formats(redis_eval: Callable[..., Any]) -> None:
         assert our_result(text) == redis_result(redis_eval(text)), text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "loop",
     [
@@ -168,27 +171,35 @@ def test_growing_texts_end_the_script(loop: str) -> None:
         our_result(f"local s = 'xxxx' while true do {loop} end".encode())
 
 
-@pytest.mark.parametrize(
-    "call",
-    [
-        "('a'):find(s)",
-        "('a'):gsub('b', s)",
-        "('a'):gsub('a', s:gsub('x', '%%0'))",
-        "('%.5s'):format(s)",
-        "('a'):match(s)",
-        "s:match('y')",
-        "s:find('y', 1, true)",
-        "s:upper()",
-    ],
-)
+READING_CALLS = [
+    "('a'):find(s)",
+    "('a'):gsub('b', s)",
+    "('a'):gsub('a', s:gsub('x', '%%0'))",
+    "('a'):match(s)",
+    "s:match('y')",
+    "s:find('y', 1, true)",
+    "s:upper()",
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("call", READING_CALLS)
 def test_long_arguments_take_steps(call: str) -> None:
     """Nothing reads a long text again and again without steps."""
+    with pytest.raises(OutOfSteps):
+        our_result(f"local s = ('x'):rep(5000000) for i = 1, 100 do local _ = {call} end".encode())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("call", [*READING_CALLS, "('%.5s'):format(s)"])
+def test_steps_with_long_arguments_take_little_time(call: str) -> None:
     began = time.process_time()
     with contextlib.suppress(OutOfSteps):
         our_result(f"local s = ('x'):rep(5000000) for i = 1, 100000 do local _ = {call} end return 'done'".encode())
     assert time.process_time() - began < 3
 
 
+@pytest.mark.slow
 def test_quick_replacement_is_the_same() -> None:
     """For short texts, `gsub` leaves the work to `re`."""
     for replacement in ("x", "\\\\", "\\\\1", "\\\\g<0>"):

@@ -101,6 +101,7 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.slow
 def test_cases(redis_eval: Callable[..., Any]) -> None:
     check(CASES, redis_eval)
 
@@ -114,6 +115,7 @@ def test_a_lying_comparison_function_ends() -> None:
         run(text, steps=50_000)
 
 
+@pytest.mark.slow
 def test_shifting_many_elements_takes_steps() -> None:
     with pytest.raises(OutOfSteps):
         run(b"local t = {} for i = 1, 5000 do table.insert(t, 1, i) end", steps=100_000)

@@ -41,6 +41,7 @@ def change(target: Any, operation: tuple[str, int]) -> None:
             target.setdefault(key, 5)
 
 
+@pytest.mark.slow
 @given(st.lists(OPERATION), st.lists(OPERATION))
 def test_undoing_is_as_if_nothing_had_been(before: list[tuple[str, int]], undone: list[tuple[str, int]]) -> None:
     numbers, undo_log = new_map()
@@ -56,6 +57,7 @@ def test_undoing_is_as_if_nothing_had_been(before: list[tuple[str, int]], undone
     assert len(numbers) == len(model)
 
 
+@pytest.mark.slow
 @given(st.lists(OPERATION), st.lists(st.tuples(st.booleans(), st.lists(OPERATION)), max_size=12))
 def test_a_snapshot_is_the_state_at_its_begin(before: list[tuple[str, int]], between: list[Any]) -> None:
     """Whatever commands come between its slices, done or undone."""

@@ -62,14 +62,14 @@ def commands_of(number: int) -> list[tuple[Any, ...]]:
     return made
 
 
-LARGE = 1500
+LARGE = 6000
 """How many members a large key has. They do not fit into one command."""
 
 
 def fill(client: Client, keys: int) -> None:
     """Make many small keys in two databases, a large key of each type, and a function library."""
     ask_all(client, [command for number in range(keys) for command in commands_of(number)])
-    many = [f"{n} is a number" * 13 for n in range(LARGE)]
+    many = [f"{n} is a number" * 4 for n in range(LARGE)]
     ask_all(
         client,
         [

@@ -109,6 +109,7 @@ def test_a_single_file(tmp_path: Path, beginning: bytes) -> None:
 NEWER = commands("SET a 1", "MULTI", "INCR a", "EXEC") + b"#TS:1700000000\r\n" + commands("INCR a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("piece_bytes", [1, 10, 1000])
 def test_an_incomplete_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, piece_bytes: int) -> None:
     """A server was killed while it wrote. Redis leaves out the last command, or the last transaction."""

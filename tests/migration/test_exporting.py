@@ -45,6 +45,7 @@ def exported(backup: str) -> bytes:
     return output.getvalue()
 
 
+@pytest.mark.slow
 def test_values_of_all_sizes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Large values are spread over several slices, and others come in between."""
     monkeypatch.setattr(exporting, "IN_MEMORY_BYTES_MAX", 1000)
@@ -95,6 +96,7 @@ def test_streams_get_the_form_of_redis_7(tmp_path: Path) -> None:
     assert carrier.call(0, "XAUTOCLAIM", "s", "g", "ann", "9999999999", "0", "JUSTID")[1] == [entry_id]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("server", "header", "warning"),
     [

@@ -77,6 +77,7 @@ def load(carrier: MachineCarrier, path: str, *, replace: bool = False) -> Report
         return trio.run(run)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_parts", [False, True], ids=["whole", "in parts"])
 def test_values_of_all_versions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_parts: bool) -> None:
     """The file gives the same keys as RESTORE. The large way gives the same content, if all values take it."""
@@ -197,6 +198,7 @@ def test_keys_that_exist(tmp_path: Path) -> None:
     assert carrier.call(0, "SCARD", "s") == 2
 
 
+@pytest.mark.slow
 def test_a_half_key_is_deleted(tmp_path: Path) -> None:
     """The import dies within a long value. The next one begins by deleting what is there of it."""
     many = payload(1, strings(*(b"element %d" % number for number in range(60_000))))
@@ -210,6 +212,7 @@ def test_a_half_key_is_deleted(tmp_path: Path) -> None:
     assert carrier.call(0, "EXISTS", "long") == 0
 
 
+@pytest.mark.slow
 def test_a_large_stream(tmp_path: Path) -> None:
     """It comes in parts, with its groups."""
     source, carrier = MachineClient(), MachineCarrier()

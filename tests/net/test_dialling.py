@@ -73,6 +73,7 @@ async def test_errors_say_which_step_has_failed(monkeypatch: pytest.MonkeyPatch)
         await open_tcp_stream("slow.test", port)
 
 
+@pytest.mark.slow
 async def test_members_connect(tmp_path: Path) -> None:
     settings = {"peer.handshake_timeout_ms": int(1000 * LIMIT_S), "peer.trust_network": True}
     with local_members(2) as addresses:
@@ -86,6 +87,7 @@ async def test_members_connect(tmp_path: Path) -> None:
             assert await one.write("INCR", "a") == 1
 
 
+@pytest.mark.slow
 async def test_a_client_connects_and_a_member_joins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_module, "CONNECT_S_MAX", LIMIT_S)
     monkeypatch.setattr(joining, "ANSWER_S_MAX", LIMIT_S)

@@ -76,6 +76,7 @@ def test_bytes_that_the_socket_does_not_take_are_sent_later(
     assert connection.out_bytes == 0
 
 
+@pytest.mark.slow
 def test_many_short_messages_are_sent_together_when_there_is_room(
     event_loop: EventLoop, pair: tuple[Collecting, socket.socket]
 ) -> None:

@@ -79,6 +79,7 @@ def test_fewer_bytes_than_asked_for_mean_that_there_are_no_more(pair: Pair) -> N
         pair.near.recv(100)
 
 
+@pytest.mark.slow
 def test_a_peer_that_does_not_read_gets_everything_later(pair: Pair) -> None:
     data = os.urandom(8_000_000)
     rest = memoryview(data)
@@ -125,6 +126,7 @@ def test_a_peer_that_only_says_that_it_is_done_still_gets_its_replies(pair: Pair
     assert select.select([pair.far], [], [], 5)[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", [b"garbage that is no record", b"\x17\x03\x03\xff\xff" + b"x" * 70_000])
 def test_damaged_records_end_the_connection(pair: Pair, damage: bytes) -> None:
     pair.raw.send(damage)

@@ -25,6 +25,7 @@ def elected(count: int = 3, **settings: int) -> Cluster:
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 4, 6])
 def test_e01_half_of_the_members_neither_elect_nor_commit(count: int) -> None:
     """Half of the members counted as a majority. So both halves of a divided cluster continued separately."""
@@ -291,6 +292,7 @@ class _RoundTrips(Trace):
     def after_step(self, member: object) -> None: ...
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("follower", "rejections"),
     [([], 1), ([1] * 100, 1), ([1] * 10 + [2] * 4000, 1), ([1] * 10 + [2] * 2000 + [3] * 2000, 1)],

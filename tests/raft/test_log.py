@@ -212,7 +212,7 @@ class LogBesideModel(RuleBasedStateMachine):
             assert self.log._tail_bytes <= CACHE_BYTES_MAX
 
 
-TestLogBesideModel = LogBesideModel.TestCase
+TestLogBesideModel = pytest.mark.slow(LogBesideModel.TestCase)
 TestLogBesideModel.settings = settings(max_examples=60, stateful_step_count=40, derandomize=True)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import combinations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -29,6 +30,7 @@ def test_any_two_majorities_have_a_common_member(voters: int) -> None:
     assert majority(voters) == next(size for size in range(1, voters + 1) if always_meet(size))
 
 
+@pytest.mark.slow
 @given(st.integers(1, 99), st.integers(0, 99))
 def test_min_majority_only_raises_the_necessary_number(voters: int, min_majority: int) -> None:
     assert majority(voters, min_majority) == max(majority(voters), min_majority)
@@ -38,12 +40,14 @@ def test_half_is_not_a_majority() -> None:
     assert [majority(voters) for voters in range(1, 8)] == [1, 2, 2, 3, 3, 4, 4]
 
 
+@pytest.mark.slow
 @given(VALUES, st.integers(1, 9))
 def test_agreed_is_the_highest_number_that_enough_members_have_reached(values: list[int], needed: int) -> None:
     reached = [x for x in range(13) if sum(value >= x for value in values) >= needed]
     assert agreed_on(values, needed) == max(reached, default=0)
 
 
+@pytest.mark.slow
 @given(VALUES, st.integers(1, 9), st.randoms())
 def test_agreed_does_not_depend_on_the_order(values: list[int], needed: int, random: object) -> None:
     shuffled = list(values)
@@ -51,12 +55,14 @@ def test_agreed_does_not_depend_on_the_order(values: list[int], needed: int, ran
     assert agreed_on(shuffled, needed) == agreed_on(values, needed)
 
 
+@pytest.mark.slow
 @given(VALUES, st.integers(1, 9), st.integers(0, 8), st.integers(0, 5))
 def test_agreed_never_falls_when_a_member_advances(values: list[int], needed: int, who: int, by: int) -> None:
     advanced = [value + by if place == who else value for place, value in enumerate(values)]
     assert agreed_on(advanced, needed) >= agreed_on(values, needed)
 
 
+@pytest.mark.slow
 @given(VALUES)
 def test_agreed_is_0_if_more_members_are_needed_than_there_are(values: list[int]) -> None:
     assert agreed_on(values, len(values) + 1) == 0
@@ -76,6 +82,7 @@ def model_is_enough(membership: Membership, who: frozenset[int], min_majority: i
     )
 
 
+@pytest.mark.slow
 @given(IDS, st.one_of(st.just(frozenset[int]()), IDS), st.frozensets(st.integers(1, 9)), st.integers(0, 4))
 def test_a_decision_needs_a_majority_of_both_voter_sets(
     voters: frozenset[int], outgoing: frozenset[int], who: frozenset[int], min_majority: int
@@ -87,6 +94,7 @@ def test_a_decision_needs_a_majority_of_both_voter_sets(
         assert are_enough(voter_sets_of(membership, me, min_majority), who - {me}) is expected
 
 
+@pytest.mark.slow
 @given(IDS, IDS, st.integers(0, 3))
 def test_joint_majorities_meet_those_of_the_old_and_of_the_new_voters(
     old: frozenset[int], new: frozenset[int], min_majority: int
@@ -101,6 +109,7 @@ def test_joint_majorities_meet_those_of_the_old_and_of_the_new_voters(
         assert all(a & b for a in enough for b in alone)
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, 5), min_size=6, max_size=6), IDS, IDS)
 def test_committed_entries_are_on_a_majority_of_both_voter_sets(
     values: list[int], new: frozenset[int], old: frozenset[int]

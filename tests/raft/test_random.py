@@ -17,6 +17,8 @@ from tests.raft.checkers import Violation, is_from_the_core
 from tests.raft.harness import Cluster
 from tests.raft.schedule import TIMING, Schedule
 
+pytestmark = pytest.mark.long
+
 STEPS = 400
 SEEDS = range(120)
 SEEDS_FOR_MUTANTS = range(1000)

@@ -18,6 +18,7 @@ from tests.raft.script import execute
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", SCRIPTS, ids=[path.stem for path in SCRIPTS])
 def test_script(path: Path) -> None:
     expected = path.read_text()

@@ -75,6 +75,7 @@ def protocol(request: pytest.FixtureRequest) -> int:
     return number
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", SHARED, ids=lambda case: case.name)
 def test_case(case: Case, port: int, protocol: int) -> None:
     with RespConnection(port, protocol=protocol) as connection:
@@ -93,6 +94,7 @@ def test_the_keys_of_each_correct_line_are_found() -> None:
             assert keys_of(spec.meant(argv), argv) is not None, argv
 
 
+@pytest.mark.slow
 def test_every_command_has_a_case() -> None:
     tried = {name for case in CASES for name in case.commands}
     assert tried >= {spec.name for spec in SPECS}

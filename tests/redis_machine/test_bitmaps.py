@@ -119,6 +119,7 @@ def test_case(case: Case) -> None:
     run_on_machine(case)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=6), st.integers(-50, 50), st.integers(-50, 50), st.sampled_from([b"BIT", b"BYTE"]))
 def test_ranges_agree_with_a_text_of_zeros_and_ones(data: bytes, start: int, end: int, unit: bytes) -> None:
     client = MachineClient()
@@ -137,6 +138,7 @@ def test_ranges_agree_with_a_text_of_zeros_and_ones(data: bytes, start: int, end
         assert client.call(b"BITPOS", b"b", bit.encode(), *args) == (place + first if place >= 0 else -1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", [b"AND", b"OR", b"XOR", b"DIFF", b"DIFF1", b"ANDOR", b"ONE"])
 def test_bitop_stops_looking_at_strings_that_have_ended(operation: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a long string and many missing keys would take hours on each member."""

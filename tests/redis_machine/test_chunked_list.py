@@ -98,6 +98,7 @@ TestBesideModel: Any = BesideModel.TestCase
 TestBesideModel.settings = settings(max_examples=60, stateful_step_count=30, derandomize=True)
 
 
+@pytest.mark.slow
 @given(st.lists(ELEMENT))
 def test_a_list_can_be_created_from_elements(elements: list[bytes]) -> None:
     assert list(ChunkedList(elements)) == elements

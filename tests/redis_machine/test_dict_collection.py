@@ -50,6 +50,7 @@ def test_a_scan_returns_each_permanent_member_once() -> None:
     assert set(MANY) - set(met) <= {MANY[1]}
 
 
+@pytest.mark.slow
 def test_random_members_do_not_depend_on_the_history() -> None:
     grown = names(MANY[:1000])
     grown.draw(Random(0))  # this creates the index
@@ -63,6 +64,7 @@ def test_random_members_do_not_depend_on_the_history() -> None:
         assert grown.sample(Random(seed), 20) == restored.sample(Random(seed), 20)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [1, 5, WALK_MEMBERS_MAX, WALK_MEMBERS_MAX + 1, 3000])
 def test_all_members_are_equally_likely(length: int) -> None:
     here, chance = names(MANY[:length]), Random(7)

@@ -17,7 +17,7 @@ from tests.redis_machine.side_by_side import MODES, Mode
 from tests.redis_machine.words import DATABASES
 from tests.support.redis_server import start_redis_server
 
-pytestmark = pytest.mark.redis
+pytestmark = [pytest.mark.redis, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")
@@ -33,5 +33,5 @@ def test_changed_cases_have_the_same_replies(redis_port: int) -> None:
 @pytest.mark.parametrize("mode", MODES, ids=lambda mode: mode.name)
 @pytest.mark.parametrize("family", FAMILIES)
 def test_raftkv_and_redis_give_the_same_replies(redis_port: int, family: str, mode: Mode) -> None:
-    tally = play_random(redis_port, REDIS_7, mode, family, MODES.index(mode), 3)
+    tally = play_random(redis_port, REDIS_7, mode, family, MODES.index(mode), 12)
     assert not tally.failures, "\n".join(tally.failures)

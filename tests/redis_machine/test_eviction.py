@@ -104,7 +104,8 @@ def test_the_number_of_deleted_keys_has_a_limit(monkeypatch: pytest.MonkeyPatch)
     assert make_room(client, 10_000) == 2
 
 
-@pytest.mark.parametrize("samples", [1, 2**31 - 1])
+@pytest.mark.long
+@pytest.mark.parametrize("samples", [1, 5, 2**31 - 1])
 @pytest.mark.parametrize("policy", [policy for policy in BY_NAME["redis.eviction_policy"].choices if "-" in policy])
 def test_the_work_for_one_choice_has_a_limit(policy: str, samples: int, monkeypatch: pytest.MonkeyPatch) -> None:
     client = client_with(policy, samples)
@@ -252,6 +253,7 @@ def zipf(keys: int, length: int) -> list[bytes]:
     return Random(1).choices([b"key:%d" % number for number in range(keys)], cum_weights=weights, k=length)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "least_share"), [("allkeys-lru", 0.97), ("allkeys-lfu", 0.97), ("allkeys-random", 0.9)]
 )

@@ -286,7 +286,8 @@ def test_many_expired_keys_are_removed_in_steps_and_invisible_at_once() -> None:
     assert client.call(b"DBSIZE") == 1
 
 
-@settings(max_examples=100, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
+@pytest.mark.long
+@settings(max_examples=300, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 @given(first=st.one_of(list(LINES.values())), sequence=sequences)
 def test_every_command_treats_an_expired_key_as_missing(first: Argv, sequence: list[tuple[int, Argv]]) -> None:
     unswept, clean = MachineClient(), MachineClient()
@@ -306,6 +307,7 @@ def test_every_command_treats_an_expired_key_as_missing(first: Argv, sequence: l
     assert unswept.machine.state_hash() == clean.machine.state_hash()
 
 
+@pytest.mark.slow
 def test_old_deadlines_do_not_pile_up() -> None:
     client = MachineClient()
     for number in range(20_000):

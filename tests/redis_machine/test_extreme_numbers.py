@@ -39,6 +39,7 @@ def after(argv: list[bytes]) -> tuple[MachineClient, object]:
     return client, client.call(*argv)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", LINES)
 def test_nothing_raises_and_the_state_can_be_saved(line: str) -> None:
     argv = words(line)

@@ -244,6 +244,7 @@ def test_case(case: Case) -> None:
 # Geohashes
 
 
+@pytest.mark.slow
 @settings(derandomize=True)
 @given(st.integers(0, 2**26 - 1), st.integers(0, 2**26 - 1))
 def test_longitude_and_latitude_alternate_in_the_bits(x: int, y: int) -> None:
@@ -256,6 +257,7 @@ def test_longitude_and_latitude_alternate_in_the_bits(x: int, y: int) -> None:
     assert geohash.decode(bits) == pytest.approx((longitude, latitude), abs=1e-9)
 
 
+@pytest.mark.slow
 def test_a_search_finds_exactly_the_places_within_the_radius() -> None:
     """There are no places near the poles here, because Redis misses some of them, and so does raftkv."""
     chance, client = Random(7), MachineClient()
@@ -293,6 +295,7 @@ def test_stored_distances_do_not_depend_on_the_c_library(monkeypatch: pytest.Mon
 # The nearest places
 
 
+@pytest.mark.slow
 @settings(derandomize=True)
 @given(st.lists(st.integers(0, 9).map(float), max_size=120), st.integers(1, 60))
 def test_first_in_order_finds_the_smallest_keys(keys: list[float], count: int) -> None:

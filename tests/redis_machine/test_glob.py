@@ -68,6 +68,7 @@ def test_very_long_patterns_are_refused() -> None:
         assert client.call(*argv) == Error("ERR pattern is too long")
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 def test_random_patterns_against_redis() -> None:
     chance = random.Random(7)
@@ -81,6 +82,7 @@ def test_random_patterns_against_redis() -> None:
             assert ours == sorted(filter(glob_matcher(pattern), keys)), pattern
 
 
+@pytest.mark.slow
 def test_the_matcher_for_channels_agrees() -> None:
     chance = random.Random(1)
     for _ in range(5000):

@@ -232,6 +232,7 @@ class Client(MachineClient):
 # Many fields with the same deadline
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hashes", "fields"), [(1, 2500), (500, 5)])
 def test_an_entry_removes_a_limited_number_of_fields_and_all_members_the_same(hashes: int, fields: int) -> None:
     client = Client()
@@ -337,6 +338,7 @@ def memory_after(*lines: str) -> int:
         tracemalloc.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lines", [["HSETEX h EX 99 FIELDS 1 {} xxx"], ["HSET h {} xxx", "HEXPIRE h 99 FIELDS 1 {}"]])
 def test_fields_with_deadlines_need_no_more_memory_than_keys(lines: list[str]) -> None:
     assert memory_after(*lines) <= memory_after("SET {} xxx EX 99")
@@ -355,6 +357,7 @@ def test_the_heap_does_not_grow_with_hashes_that_are_gone() -> None:
 # Snapshots and payloads
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", [5, 1500])
 def test_a_snapshot_has_the_deadlines_of_its_beginning(fields: int) -> None:
     client, random = Client(), Random(1)

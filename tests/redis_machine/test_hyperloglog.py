@@ -70,6 +70,7 @@ def test_counting_goes_on_when_sparse_becomes_dense() -> None:
     assert abs(client.call(b"PFCOUNT", b"h") - 20_000) < 400
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.integers(0, hll.REGISTERS - 1), st.integers(1, 51), max_size=60))
 def test_dense_and_sparse_have_the_same_registers(registers: dict[int, int]) -> None:
     sparse, dense = hll.EMPTY, hll.dense(hll.EMPTY)
@@ -87,6 +88,7 @@ registers = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(registers, registers, st.sampled_from([60, 3000]))
 def test_a_merge_gives_the_same_bytes_as_raising_each_register(
     mine: list[tuple[int, int]], theirs: list[tuple[int, int]], sparse_bytes_max: int
@@ -106,6 +108,7 @@ def test_a_merge_gives_the_same_bytes_as_raising_each_register(
     assert hll.with_merged(one, merged, sparse_bytes_max) == expected
 
 
+@pytest.mark.slow
 def test_a_malformed_value_with_too_many_registers_takes_no_memory() -> None:
     """Two bytes can stand for 16,384 registers. So a string of 2 MB once took 16 GB of memory, on every member and
     again at each restart."""
@@ -145,6 +148,7 @@ def test_adding_many_elements_to_a_long_sparse_value_is_quick(monkeypatch: pytes
     assert reference.call(b"PFCOUNT", b"h") == client.call(b"PFCOUNT", b"h")
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=40))
 def test_random_bytes_do_no_harm(tail: bytes) -> None:
     client = MachineClient()

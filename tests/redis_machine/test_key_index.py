@@ -38,6 +38,7 @@ def test_random_changes(seed: int) -> None:
     check(index, keys)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_random_keys_do_not_depend_on_the_history(seed: int) -> None:
     chance = random.Random(seed)
@@ -148,6 +149,7 @@ def test_long_keys_are_hashed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     assert hashed < 100_000
 
 
+@pytest.mark.slow
 def test_keys_with_the_same_hash_are_ordered_by_name() -> None:
     colliding = [b"".join(parts) for parts in itertools.product([bytes(len(POLYNOMIAL)), POLYNOMIAL], repeat=5)]
     chance = random.Random(0)

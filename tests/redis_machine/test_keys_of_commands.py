@@ -10,6 +10,8 @@ import sys
 from random import Random
 from typing import Any, Final
 
+import pytest
+
 from raftkv.acl.rights import _option_for_other_keys, _overlooked
 from raftkv.commands.command import Command
 from raftkv.commands.keys import keys_of
@@ -99,6 +101,7 @@ def find_way(rounds: int, seed: int) -> list[str]:
     return found
 
 
+@pytest.mark.slow
 def test_commands_use_only_the_keys_that_rules_look_at() -> None:
     assert find_way(rounds=5000, seed=1) == []
 

@@ -31,6 +31,8 @@ from tests.hostile.extremes import MEMBERS, PREPARATION, Extremes
 from tests.redis_machine.casework import MachineClient, context
 from tests.redis_machine.rdb import made
 
+pytestmark = pytest.mark.long
+
 STEPS_MAX = 20_000
 """The lowered limit: ten times the size of a prepared collection."""
 

@@ -39,6 +39,7 @@ def random_number(chance: random.Random) -> bytes:
     return f"{chance.choice(['', '-', '+'])}{whole}.{fraction}{exponent}".encode()
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 def test_sums_equal_those_of_redis() -> None:
     chance = random.Random(11)

@@ -96,6 +96,7 @@ def test_commands_that_accept_any_type(client: MachineClient) -> None:
     assert client.call(b"SET", b"b", b"1", b"XX") == OK
 
 
+@pytest.mark.slow
 def test_any_command_line_gets_a_reply() -> None:
     chance, machine = random.Random(3), RedisMachine()
     names = [spec.name.encode() for spec in SPECS] + [b"", b"foo", b"\xff", b"SET\0"]
@@ -209,6 +210,7 @@ print(seen.hexdigest())
 """
 
 
+@pytest.mark.slow
 def test_the_state_does_not_depend_on_pythons_hash_seed() -> None:
     digests = {_replayed(hash_seed) for hash_seed in ("0", "1", "4711")}
     assert len(digests) == 1
@@ -220,6 +222,7 @@ def _replayed(hash_seed: str) -> str:
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=True).stdout
 
 
+@pytest.mark.slow
 def test_a_restored_member_removes_the_same_expired_keys() -> None:
     """The heap of a restored member has no outdated deadlines. Still, each step must remove the same keys."""
     chance = random.Random(9)

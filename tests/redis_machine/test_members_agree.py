@@ -35,6 +35,8 @@ from tests.redis_machine.casework import START_MS, context
 from tests.redis_machine.differential import LINES, sequences
 from tests.redis_machine.words import KEYS, Argv, key, line
 
+pytestmark = pytest.mark.long
+
 Lines = list[tuple[int, Argv]]
 
 PASSING_MS = (1, 100, 10_000, watches.WATCH_MS)
@@ -199,7 +201,7 @@ LOTS = st.lists(
 )
 
 
-@settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(before=sequences, between=sequences, mixed=LOTS, after=sequences, seed=st.integers(0, 1 << 32))
 def test_members_with_different_histories_agree(
     before: Lines, between: Lines, mixed: Lines, after: Lines, seed: int

@@ -262,6 +262,7 @@ def test_moved_elements_count_as_work() -> None:
     assert client.machine.keyspace.budget.units == 1000
 
 
+@pytest.mark.slow
 def test_a_polygon_with_many_corners_around_many_places_is_refused() -> None:
     client = MachineClient()
     client.call(b"GEOADD", b"g", *(arg for number in range(5000) for arg in (b"1", b"1", b"%d" % number)))
@@ -269,6 +270,7 @@ def test_a_polygon_with_many_corners_around_many_places_is_refused() -> None:
     assert client.call(b"GEOSEARCH", b"g", b"BYPOLYGON", b"4000", *corners) == REPEATED_TOO_OFTEN
 
 
+@pytest.mark.slow
 def test_a_search_finds_each_place_in_a_polygon_once() -> None:
     """Also in polygons around half of the earth, whose middle on the sphere is outside of them."""
     random, client = Random(1), MachineClient()

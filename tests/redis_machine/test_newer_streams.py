@@ -353,6 +353,7 @@ def test_xadd_does_not_walk_through_all_pending_entries(monkeypatch: pytest.Monk
     assert ask(client, "XTRIM s ACKED MAXLEN 0") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "call", ["'XDELEX', 's', 'ACKED', 'IDS', 1, 1", "'XADD', 's', 'DELREF', 'MAXLEN', 9999, '*', 'f', 'v'"]
 )

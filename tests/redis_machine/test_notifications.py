@@ -129,12 +129,14 @@ def test_the_events_of_a_move_have_the_order_of_redis_8_10(line: str, events: li
     assert [text for _, text, _ in entry.published] == events
 
 
+@pytest.mark.long
 @pytest.mark.redis
 @pytest.mark.parametrize("family", FAMILIES)
 def test_random_commands_cause_the_same_events(redis_port: int, family: str) -> None:
     compare(redis_port, family, 1, 10)
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 @pytest.mark.parametrize(
     "text", ["", "KEA", "AKE", "Kx", "Eg$lshzxetd", "xeKEg$", "KEAnm", "n", "KEq", "A", "K$lshz", "Kng"]

@@ -69,6 +69,7 @@ def theirs() -> Iterator[RespConnection]:
         yield connection
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("draw", "adding"),
     [(move, "RPUSH {key} {number}"), (count, "SADD {key} {small}"), (read, "XADD {key} {number} f {small}")],

@@ -124,6 +124,7 @@ def digest(machine: RedisMachine) -> int:
     return sum(machine.digests()) % HASH_MODULUS
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("tiny")
 @pytest.mark.parametrize("seed", range(25))
 def test_members_with_bytes_ropes_or_a_snapshot_agree(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -189,6 +190,7 @@ def chunks(string: Rope) -> list[bytes | bytearray]:
     return [chunk for group in string._groups for chunk in group]
 
 
+@pytest.mark.long
 def test_a_long_string_of_zeros_takes_little_memory() -> None:
     """Five such strings, written by a pipeline of 240 bytes, once took all memory. Every member stopped, and stopped
     again when it replayed the log."""

@@ -251,6 +251,7 @@ def test_the_limit_is_refused_until_all_members_know_scripts() -> None:
     assert isinstance(reply, Error)
 
 
+@pytest.mark.slow
 def test_all_commands_of_a_script_share_one_work_limit(client: Client) -> None:
     client.call(b"SADD", b"s", *(b"%d" % number for number in range(20_000)))
     reply = client.eval("for i = 1, 1000 do redis.call('sunionstore', 'd', 's', 's' .. i) end")
@@ -259,6 +260,7 @@ def test_all_commands_of_a_script_share_one_work_limit(client: Client) -> None:
     assert client.eval("return 1") == 1
 
 
+@pytest.mark.slow
 def test_a_transaction_ends_when_its_scripts_are_too_much_work(client: Client) -> None:
     client.call(b"SADD", b"s", *(b"%d" % number for number in range(20_000)))
     text = b"for i = 1, 80 do redis.call('sunionstore', 'd', 's') end return 1"
@@ -342,6 +344,7 @@ def test_a_script_that_was_long_once_may_be_long_again(client: Client) -> None:
     assert client.machine.steps_of([b"EVALSHA", sha(text), b"0", b"1"], 0) > 80_000
 
 
+@pytest.mark.slow
 def test_a_new_library_has_a_limit_for_its_functions(client: Client) -> None:
     """A library that the cluster has already may have more: older versions have accepted it."""
     text = b"#!lua name=%b\nfor i = 1, 10001 do redis.register_function('%b' .. i, function() return i end) end"
@@ -400,6 +403,7 @@ def test_a_script_changes_a_watched_key(client: Client) -> None:
     assert client.call(*exec_command([[b"SET", b"a", b"2"]], {}, [(0, b"a", stamp)])) != [OK]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", [1, 2])
 def test_scripts_run_through_any_member(at: int) -> None:
     cluster = Cluster(voters=3, newest=True, at=at)
@@ -505,6 +509,7 @@ def test_function_restore_refuses_a_payload_of_dump(client: Client) -> None:
     assert client.call(b"FCALL", b"count", b"0") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [20_000, 300_000])
 @pytest.mark.parametrize(
     "line",

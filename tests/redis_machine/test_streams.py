@@ -248,6 +248,7 @@ def test_reading_a_stream_many_times_in_one_command_counts_as_work(options: str)
 # Details that the comparison with redis-server does not cover
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_a_table_of_pending_entries_behaves_like_a_sorted_dict(seed: int) -> None:
@@ -388,6 +389,7 @@ def test_xclaim_of_ids_with_the_same_hash_is_no_more_work(
     assert Counted.times < 100 * len(ids)
 
 
+@pytest.mark.slow
 def test_restore_cuts_long_nodes(client: MachineClient) -> None:
     """Once, each XCLAIM of a few entries took seconds on all members if RESTORE had brought nodes with a million."""
     client.call(*configure_command({"stream_node_max_entries": 0, "stream_node_max_bytes": 0}))
@@ -442,6 +444,7 @@ def test_copies_of_a_stream_share_groups_and_consumers_that_do_not_change(client
     assert [one[name] is other[name] for name in one] == [False, False, False, True, True]
 
 
+@pytest.mark.slow
 def test_thousands_of_groups_and_consumers_are_listed_while_the_reply_is_being_sent(client: MachineClient) -> None:
     """Once, each command on such a stream looked at every group, and this did not count as work. So a short pipeline of
     COPY could stop all members for hours."""
@@ -476,6 +479,7 @@ def test_groups_and_consumers_count_as_work(client: MachineClient) -> None:
         assert client.machine.steps_of(argv, 0) >= 100
 
 
+@pytest.mark.slow
 def test_a_script_cannot_copy_the_consumers_of_a_group_without_end(client: MachineClient) -> None:
     """COPY shares the groups of a stream, and the next change copies one. Once, only the number of groups counted, so a
     short script could stop all members for an hour."""
@@ -488,6 +492,7 @@ def test_a_script_cannot_copy_the_consumers_of_a_group_without_end(client: Machi
     assert "its commands are too much work" in reply.text
 
 
+@pytest.mark.slow
 def test_a_snapshot_does_not_see_later_changes(client: MachineClient) -> None:
     ask(client, "XGROUP CREATE s g 0 MKSTREAM")
     for number in range(1000):

@@ -10,6 +10,8 @@ from tests.redis_machine.waiting import ClusterSide, MachineSide, RealSide, play
 from tests.redis_machine.waiting_streams import draw_group_step, draw_stream_step
 from tests.support.redis_server import start_redis_server
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def redis_port() -> Iterator[int]:
@@ -18,14 +20,14 @@ def redis_port() -> Iterator[int]:
 
 
 def test_clients_are_served_as_by_a_redis_server(redis_port: int) -> None:
-    _, served = play_all(range(60), MachineSide, lambda: RealSide(redis_port))
-    assert served > 300
+    _, served = play_all(range(100), MachineSide, lambda: RealSide(redis_port))
+    assert served > 500
 
 
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 def test_a_cluster_serves_clients_in_the_same_order(redis_port: int, at: int) -> None:
-    _, served = play_all(range(100, 106), lambda: ClusterSide(at), lambda: RealSide(redis_port))
-    assert served > 30
+    _, served = play_all(range(100, 110), lambda: ClusterSide(at), lambda: RealSide(redis_port))
+    assert served > 50
 
 
 def test_consumers_of_streams_are_served_as_by_a_redis_server(redis_port: int) -> None:

@@ -80,6 +80,7 @@ def client() -> MachineClient:
     return filled()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", READS, ids=bytes.decode)
 def test_a_lazy_reply_equals_a_complete_one(
     line: bytes, client: MachineClient, monkeypatch: pytest.MonkeyPatch
@@ -160,6 +161,7 @@ RARE = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_reading_changes_nothing_and_sees_no_later_changes(seed: int) -> None:
     chance = Random(seed)
@@ -209,6 +211,7 @@ def test_an_iterator_keeps_a_deleted_list_alive() -> None:
     assert list(lazy_items) == NAMES
 
 
+@pytest.mark.slow
 def test_keys_are_listed_while_they_change_and_a_hash_begins() -> None:
     client = MachineClient()
     client.call(b"MSET", *(arg for name in NAMES for arg in (name, b"1")))
@@ -229,6 +232,7 @@ def test_keys_are_listed_while_they_change_and_a_hash_begins() -> None:
     assert type(client.machine.keyspace.databases[0].values) is dict
 
 
+@pytest.mark.slow
 def test_a_deleted_set_is_freed_in_steps_after_its_last_reader() -> None:
     client = filled()
     reply = client.call(b"SMEMBERS", b"s")
@@ -244,6 +248,7 @@ def test_a_deleted_set_is_freed_in_steps_after_its_last_reader() -> None:
         client.advance(0)
 
 
+@pytest.mark.slow
 def test_large_collections_in_a_deleted_database_are_freed_in_steps() -> None:
     client = MachineClient()
     for number in range(lazy_free.LARGE_MEMBERS + 2):

@@ -222,6 +222,7 @@ def _happens(client: Client, line: str) -> None:
         client.call(*words(line))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("key", "line"), _cases(CHANGES))
 def test_commands_that_change_a_watched_key(client: Client, key: str, line: str) -> None:
     for setup in SETUP:
@@ -231,6 +232,7 @@ def test_commands_that_change_a_watched_key(client: Client, key: str, line: str)
     assert client.fails(watched)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("key", "line"), _cases(NO_CHANGES))
 def test_commands_that_do_not_change_a_watched_key(client: Client, key: str, line: str) -> None:
     for setup in SETUP:
@@ -246,6 +248,7 @@ def redis_port() -> Iterator[int]:
         yield port
 
 
+@pytest.mark.slow
 @pytest.mark.redis
 def test_redis_sees_the_same_changes(redis_port: int) -> None:
     judged = [(*case, True) for case in _cases(CHANGES)] + [(*case, False) for case in _cases(NO_CHANGES)]

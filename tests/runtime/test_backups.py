@@ -14,6 +14,8 @@ from raftkv.runtime import backups
 from raftkv.storage.files import Files
 from tests.support.waiting import let_run_until
 
+pytestmark = pytest.mark.slow
+
 
 class Disk(Files):
     def __init__(self):
@@ -108,6 +110,7 @@ async def test_an_entry_that_is_skipped_after_it_was_archived_is_not_restored(tm
     assert value_at(tmp_path) == b"2"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_too_long", [False, True])
 async def test_a_full_disk_leaves_a_gap_only_if_it_lasts_too_long(tmp_path, disk, monkeypatch, is_too_long):
     if is_too_long:

@@ -92,6 +92,7 @@ def test_reasons_why_files_cannot_be_used(tmp_path: Path) -> None:
         make_contexts(TlsSettings(clients="optional", cert_file=str(tmp_path / "missing")))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
 def test_certificates_as_people_save_them(tmp_path: Path, encoding: str, line_end: str) -> None:

@@ -77,6 +77,7 @@ def digests(cluster: Cluster) -> set[bytes]:
     return {replica.machine.state_hash() for replica in cluster.replicas.values()}
 
 
+@pytest.mark.slow
 def test_a_full_cache_goes_on_taking_writes(make_cluster: Callable[..., Cluster]) -> None:
     cluster = cache(make_cluster, voters=3)
     fill(cluster)
@@ -110,6 +111,7 @@ def test_a_lower_limit_deletes_keys_although_nobody_writes(make_cluster: Callabl
     assert 75_000 < data_bytes(cluster.replicas[1]) <= 85_000
 
 
+@pytest.mark.slow
 def test_memory_that_does_not_fall_does_not_cost_all_data(make_cluster: Callable[..., Cluster]) -> None:
     cluster = cache(make_cluster)
     fill(cluster, 200)
@@ -146,6 +148,7 @@ def test_without_keys_that_may_go_writes_are_refused(make_cluster: Callable[...,
     assert client.pipeline("SET a 1", "DBSIZE") == [OK, 1]
 
 
+@pytest.mark.slow
 def test_the_member_with_the_least_room_counts(make_cluster: Callable[..., Cluster]) -> None:
     """Clients talk to member 2, which follows. Only its memory is full."""
     cluster = cache(make_cluster, voters=3, at=2)

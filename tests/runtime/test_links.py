@@ -72,6 +72,7 @@ def test_only_a_link_that_this_member_does_not_end_itself_is_worth_a_warning(pai
     other.event_loop.close()
 
 
+@pytest.mark.slow
 def test_a_member_that_sends_without_a_pause_does_not_keep_the_event_loop(pair: Pair) -> None:
     """Once, a link was read until there was nothing left, and nobody else was served."""
     frames = encode_frame(PROMISE) * (RECEIVE_BYTES // len(encode_frame(PROMISE)) + 1)

@@ -26,6 +26,7 @@ def test_a_line_that_cannot_be_written_ends_nobody(monkeypatch: pytest.MonkeyPat
     log.error("disk_full")
 
 
+@pytest.mark.slow
 def test_an_output_that_nobody_reads_stops_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lines that the pipe does not take wait for a thread, and arrive in order when somebody reads again."""
     receive, send = os.pipe()

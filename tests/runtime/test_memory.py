@@ -52,6 +52,7 @@ print(full, half / full, (gauge.used_bytes() - before) / full)
 """
 
 
+@pytest.mark.slow
 def test_freed_memory_does_not_count_even_if_the_process_keeps_it() -> None:
     """In a process of its own: this one has free memory of other tests, which is used before more is asked for."""
     printed = subprocess.run([sys.executable, "-c", IN_A_NEW_PROCESS], capture_output=True, text=True, check=True)
@@ -61,6 +62,7 @@ def test_freed_memory_does_not_count_even_if_the_process_keeps_it() -> None:
     assert none < 0.1
 
 
+@pytest.mark.slow
 def test_freed_memory_does_not_count_with_another_allocator() -> None:
     """Python then counts no blocks. The estimate of all data tells how much was freed."""
     code = IN_A_NEW_PROCESS.replace("MemoryGauge()", "MemoryGauge(data_bytes=lambda: sum(map(len, held)))")
@@ -109,6 +111,7 @@ print((full - gauge.used_bytes()) / 20_000_000)
 """
 
 
+@pytest.mark.slow
 def test_the_log_does_not_count_when_its_entries_are_gone() -> None:
     """They are few large blocks. Once, a member seemed to use as much memory as before, and deleted keys of a cache."""
     printed = subprocess.run([sys.executable, "-c", WITH_A_LOG], capture_output=True, text=True, check=True)

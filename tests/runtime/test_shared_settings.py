@@ -58,6 +58,7 @@ def slow_checks(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 # ---- through the log
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 @pytest.mark.parametrize("routing", ["forward", "redirect"])
 def test_a_setting_changed_at_one_member_changes_at_all(
@@ -105,6 +106,7 @@ def test_inside_a_transaction_nothing_is_changed(client: Client) -> None:
 # ---- the password
 
 
+@pytest.mark.slow
 def test_the_log_never_holds_the_password(client: Client, cluster: Cluster) -> None:
     client.ask("config set requirepass hunter2")
     replica = cluster.replicas[1]
@@ -118,6 +120,7 @@ def test_the_log_never_holds_the_password(client: Client, cluster: Cluster) -> N
     assert client.call(b"AUTH", shown) == WRONG, "the hash is no password"
 
 
+@pytest.mark.slow
 def test_ten_thousand_clients_that_reconnect_cost_one_slow_check(cluster: Cluster, slow_checks: list[bytes]) -> None:
     first = cluster.connect()
     first.ask("config set requirepass secret")
@@ -127,6 +130,7 @@ def test_ten_thousand_clients_that_reconnect_cost_one_slow_check(cluster: Cluste
     assert slow_checks == [b"secret"]
 
 
+@pytest.mark.slow
 def test_a_wrong_password_that_is_repeated_costs_one_slow_check(cluster: Cluster, slow_checks: list[bytes]) -> None:
     cluster.connect().ask("config set requirepass secret")
     clients = [cluster.connect() for _ in range(20)]
@@ -134,6 +138,7 @@ def test_a_wrong_password_that_is_repeated_costs_one_slow_check(cluster: Cluster
     assert slow_checks == [b"wrong"]
 
 
+@pytest.mark.slow
 def test_a_user_may_have_two_slow_hashes() -> None:
     """Two checks must not make each other begin again for ever."""
     checks = passwords.PasswordCheck()
@@ -146,6 +151,7 @@ def test_a_user_may_have_two_slow_hashes() -> None:
     assert [checks.is_right(b"second", each) for each in hashes] == [False, True]
 
 
+@pytest.mark.slow
 def test_unauthenticated_clients_with_many_connections_keep_nobody_out(cluster: Cluster) -> None:
     """While no client has sent the right password yet, each other one costs a slow check."""
     cluster.connect().ask("config set requirepass secret")
@@ -164,6 +170,7 @@ def test_unauthenticated_clients_with_many_connections_keep_nobody_out(cluster: 
     assert client.receive() == OK
 
 
+@pytest.mark.slow
 def test_others_are_served_during_a_slow_check(cluster: Cluster) -> None:
     setter = cluster.connect()
     setter.ask("config set requirepass secret")
@@ -210,6 +217,7 @@ def test_a_client_that_connected_before_the_member_knew_the_password_must_log_in
 # ---- own and shared values
 
 
+@pytest.mark.slow
 def test_another_value_in_the_own_file_is_logged_and_does_not_count(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster(redis_memory_bytes_max="5000000000", client_requirepass="mine")
     cluster.frontend.log = told = Told()
@@ -235,6 +243,7 @@ def test_another_value_in_the_own_file_is_logged_and_does_not_count(make_cluster
     assert [fields["setting"] for _, fields in told] == ["redis.memory_bytes_max", "client.requirepass"]
 
 
+@pytest.mark.slow
 def test_the_own_file_may_hold_the_same_password(
     make_cluster: Callable[..., Cluster], slow_checks: list[bytes]
 ) -> None:
@@ -249,6 +258,7 @@ def test_the_own_file_may_hold_the_same_password(
     assert [event for event, _ in told if event == "setting_overridden"] == []
 
 
+@pytest.mark.slow
 def test_the_own_file_may_hold_a_hash(make_cluster: Callable[..., Cluster]) -> None:
     client = make_cluster(client_requirepass=hashed(b"secret")).connect()
     assert [client.ask(line) for line in ("ping", "auth wrong", "auth secret")] == [NOAUTH, WRONG, OK]
@@ -257,6 +267,7 @@ def test_the_own_file_may_hold_a_hash(make_cluster: Callable[..., Cluster]) -> N
 # ---- the data directory
 
 
+@pytest.mark.slow
 def test_a_member_that_starts_asks_for_the_password_before_its_log_is_read(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
@@ -290,6 +301,7 @@ def test_a_damaged_file_is_not_the_end(cluster: Cluster, tmp_path: Path) -> None
     assert cluster.connect().ask("ping") == Simple("PONG")
 
 
+@pytest.mark.slow
 def test_an_operator_who_lost_the_password_sets_another_one(cluster: Cluster, tmp_path: Path) -> None:
     cluster.frontend.shared.use_directory(str(tmp_path), run_jobs)
     cluster.connect().ask("config set requirepass lost")
@@ -306,6 +318,7 @@ def test_an_operator_who_lost_the_password_sets_another_one(cluster: Cluster, tm
         assert not file.exists()
 
 
+@pytest.mark.slow
 def test_an_operator_may_remove_the_password_twice(cluster: Cluster, tmp_path: Path) -> None:
     cluster.frontend.shared.use_directory(str(tmp_path), run_jobs)
     for password in ("lost", "lost-again"):
@@ -315,6 +328,7 @@ def test_an_operator_may_remove_the_password_twice(cluster: Cluster, tmp_path: P
         assert cluster.connect().ask("ping") == Simple("PONG")
 
 
+@pytest.mark.slow
 def test_a_new_password_waits_until_there_is_a_leader(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     cluster = make_cluster(voters=3, at=2)
     cluster.frontend.shared.use_directory(str(tmp_path), run_jobs)
@@ -346,6 +360,7 @@ def test_a_member_that_starts_knows_the_users_before_its_log_is_read(
     assert client.pipeline("ping", "auth admin pw", "ping") == [NOAUTH, OK, Simple("PONG")]
 
 
+@pytest.mark.slow
 def test_an_operator_who_has_locked_out_everybody_gets_in_again(cluster: Cluster, tmp_path: Path) -> None:
     cluster.frontend.shared.use_directory(str(tmp_path), run_jobs)
     assert cluster.connect().ask("acl setuser default off -@all") == OK

@@ -120,6 +120,7 @@ async def test_an_error_reply_is_raised_with_its_code(opened: Callable[..., Any]
         assert isinstance(raised.value, YourFault)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "argv", "reason"),
     [
@@ -476,6 +477,7 @@ async def test_the_process_is_left_as_it_is(opened: Callable[..., Any]) -> None:
     assert state() == before
 
 
+@pytest.mark.slow
 def test_importing_raftkv_for_a_machine_does_not_import_the_server() -> None:
     code = "import raftkv, sys; raftkv.StateMachine; sys.exit('trio' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
@@ -547,6 +549,7 @@ async def test_stop_answers_what_is_in_flight(opened: Callable[..., Any]) -> Non
     assert replies == [b"OK"] * 10
 
 
+@pytest.mark.slow
 async def test_a_change_of_the_members_that_has_begun_is_not_denied_at_the_end(opened: Callable[..., Any]) -> None:
     outcome: list[BaseException] = []
     [port] = free_ports(1)
@@ -653,6 +656,7 @@ async def test_a_failed_disk_cancels_the_body_and_is_raised(
 # ---- the page
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("number", "shown"), [(0, "b'hello'\nredis-cli -p"), (1, "leads; b'1'")])
 def test_the_examples_of_the_page_can_be_pasted(tmp_path: Path, number: int, shown: str) -> None:
     page = (Path(__file__).parent.parent.parent / "docs" / "embedding.md").read_text("utf-8")

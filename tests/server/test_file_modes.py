@@ -20,6 +20,7 @@ async def start(data: Path, **settings: object) -> None:
         pass
 
 
+@pytest.mark.slow
 async def test_exposed_files_are_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     data, users, audit = tmp_path / "data", tmp_path / "users.acl", tmp_path / "audit.log"
     settings = {name.replace("_", ".", 1): value for name, value in CertificateAuthority(tmp_path).flags().items()}
@@ -39,6 +40,7 @@ async def test_exposed_files_are_a_warning(tmp_path: Path, caplog: pytest.LogCap
     assert "file_exposed" not in caplog.text
 
 
+@pytest.mark.slow
 def test_an_exposed_settings_file_is_a_warning(tmp_path: Path) -> None:
     file = tmp_path / "raftkv.toml"
     file.touch()

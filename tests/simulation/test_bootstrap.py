@@ -74,6 +74,7 @@ def test_a_complete_cluster_does_not_wait(members: int) -> None:
     assert node(simulation, leader_of(simulation).id).missing_voters == ()
 
 
+@pytest.mark.slow
 def test_a_majority_waits_until_the_last_member_starts() -> None:
     simulation = started(NEVER, 1, 2)
     simulation.run_for(40_000)
@@ -117,6 +118,7 @@ def test_later_elections_need_only_a_majority() -> None:
     assert leader_of(simulation) is not first
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("machine", ["redis", "register"])
 @pytest.mark.parametrize(("timeout_ms", "pause_ms"), [(TIMEOUT_MS, 0), (TIMEOUT_MS, 1000), (NEVER, 10_000)])
 def test_emptied_members_that_have_met_the_data_never_begin(timeout_ms: int, pause_ms: int, machine: str) -> None:
@@ -151,6 +153,7 @@ def test_a_majority_has_all_commands_from_the_first_one_on(member_id: int) -> No
     assert (write.replies, read.replies) == ([b"+OK\r\n"], [b":0\r\n"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_a_cluster_that_waits_for_ever_begins_despite_faults(seed: int) -> None:
     faults = {"lose_data": 4, "crash": 5, "crash_leader": 5, "partition": 5, "pause": 3}

@@ -13,6 +13,8 @@ from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import IMPATIENT, directed, leader_of
 from tests.support.current import current
 
+pytestmark = pytest.mark.slow
+
 TTL_MS = 300
 LATE_MS = 100
 """The members learn this much later that a key has expired."""

@@ -6,6 +6,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.long
+
 PROGRAM = """
 import sys
 from raftkv.raft.node import Node
@@ -27,9 +31,9 @@ def test_a_seed_that_breaks_no_rule() -> None:
 
 
 def test_several_seeds() -> None:
-    done = call("-m", "raftkv.testing", "--seed", "1", "--seeds", "2", "--jobs", "2")
+    done = call("-m", "raftkv.testing", "--seed", "1", "--seeds", "5", "--jobs", "2")
     assert done.returncode == 0, done.stderr
-    assert done.stdout.startswith("2 seeds, 0 failed")
+    assert done.stdout.startswith("5 seeds, 0 failed")
 
 
 def test_a_failure_names_the_seed_the_rule_and_the_command_that_shows_it_again(tmp_path: Path) -> None:

@@ -11,6 +11,8 @@ import pytest
 from raftkv.testing.simulator.simulation import run
 from tests.simulation.runs import first_run
 
+pytestmark = pytest.mark.long
+
 PROGRAM = "import sys; from raftkv.testing.simulator.simulation import run; print(run(int(sys.argv[1])).digest)"
 
 

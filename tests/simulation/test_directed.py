@@ -27,6 +27,7 @@ def wait(simulation: Simulation, *operations: Operation, within_ms: int = 10_000
     simulation.run_until(lambda: all(op.outcome is not None for op in operations), within_ms, "an answer")
 
 
+@pytest.mark.slow
 def test_halves_of_four_members_commit_nothing() -> None:
     simulation = directed(4, IMPATIENT)
     leader = leader_of(simulation)
@@ -69,6 +70,7 @@ def test_a_deposed_leader_answers_when_the_fate_of_its_write_becomes_known() -> 
     check_history(simulation.clients.operations)
 
 
+@pytest.mark.slow
 def test_a_deposed_leader_says_unknown_if_the_fate_stays_unknown() -> None:
     simulation, old, write = deposed_with_a_pending_write(request_timeout_ms=1000)
     wait(simulation, write)
@@ -97,6 +99,7 @@ def test_a_stopped_leader_never_answers_a_stale_read() -> None:
     assert [(read.outcome, read.replies) for read in reads] == [(Outcome.OK, [b"<first><x>"])] * 3
 
 
+@pytest.mark.slow
 def test_an_answer_from_before_a_restart_does_not_reach_another_client() -> None:
     """Seeds 243 and 300 found this bug. After a restart, a member begins again with request number 1."""
     simulation = directed(3, PATIENT)
@@ -124,6 +127,7 @@ def test_an_answer_from_before_a_restart_does_not_reach_another_client() -> None
     assert (write.outcome, write.replies) == (Outcome.OK, [len(b"<another>")])
 
 
+@pytest.mark.slow
 def test_answers_on_any_link_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     answers_on_any_link(monkeypatch)
     with pytest.raises(AssertionError):
@@ -165,6 +169,7 @@ def test_an_expired_key_is_not_returned_and_stays_gone() -> None:
     assert simulation.ask_until_done(new, Kind.READ, [[b"GET", b"t1"]], 1000).replies == [None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "commands"), [(Kind.WRITE, APPEND), (Kind.READ, [[b"GET", b"t1"]])])
 def test_when_all_disks_hang_all_clients_get_an_answer_in_time(kind: Kind, commands: list[list[bytes]]) -> None:
     """The leader stays in office, because heartbeats need no disk. The read needs one, because a key must expire
@@ -198,6 +203,7 @@ def test_a_member_whose_disk_fails_stops_and_the_others_go_on() -> None:
     check_history(simulation.clients.operations)
 
 
+@pytest.mark.slow
 def test_a_member_that_was_cut_off_returns_without_deposing_the_leader() -> None:
     simulation = directed(5, IMPATIENT)
     leader = leader_of(simulation)
@@ -224,6 +230,7 @@ def busy_leader(everybody: bool) -> tuple[Simulation, SimulatedMember]:
     return simulation, leader
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("everybody", [False, True])
 def test_a_busy_leader_stays_leader_and_answers_all_clients(everybody: bool) -> None:
     simulation, leader = busy_leader(everybody)
@@ -236,6 +243,7 @@ def test_a_busy_leader_stays_leader_and_answers_all_clients(everybody: bool) -> 
     assert len(simulation.observed.leaders) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("everybody", [False, True])
 def test_without_liveness_a_busy_leader_would_be_replaced(everybody: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Network, "send_liveness", lambda *_: None)
@@ -264,6 +272,7 @@ def test_closed_links_show_that_a_leader_is_dead() -> None:
     simulation.run_until(lambda: any(member.leads for member in simulation.members.values()), within_ms, "another")
 
 
+@pytest.mark.slow
 def test_a_single_link_that_breaks_deposes_nobody() -> None:
     simulation = directed(5, RaftSettings())
     leader = leader_of(simulation)

@@ -21,6 +21,8 @@ from raftkv.raft.state import Role
 from raftkv.testing.simulator.history import Operation
 from tests.simulation.directing import directed, elect
 
+pytestmark = pytest.mark.slow
+
 SHORTEST_MS, LONGEST_MS = 1000, 5000
 BY_LEASE = RaftSettings(
     election_timeout_ms_min=SHORTEST_MS,

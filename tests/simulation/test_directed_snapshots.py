@@ -56,6 +56,7 @@ def fall_behind(simulation: Simulation) -> tuple[SimulatedMember, SimulatedMembe
     return leader, away, had
 
 
+@pytest.mark.slow
 def test_a_write_that_a_received_snapshot_may_contain_has_an_unknown_outcome() -> None:
     """The leader was lost when all members had the entry. The old leader gets it only as a part of a snapshot."""
     simulation = directed(3, WITHOUT_MEMORY, request_timeout_ms=60_000, snapshots=SnapshotSettings(log_entries_max=2))
@@ -81,6 +82,7 @@ def test_a_write_that_a_received_snapshot_may_contain_has_an_unknown_outcome() -
     check_history(simulation.clients.operations)
 
 
+@pytest.mark.slow
 def test_repeating_such_a_write_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     takes_skipped_writes_for_lost(monkeypatch)
     with pytest.raises(AssertionError):
@@ -110,6 +112,7 @@ def test_a_read_may_wait_for_entries_that_only_a_snapshot_has() -> None:
     assert base_of(away) > had
 
 
+@pytest.mark.slow
 def test_the_log_keeps_the_entries_after_a_snapshot_that_is_being_sent() -> None:
     """Sending the snapshot takes long, and clients write during this time. Without the entries after this snapshot, the
     receiver would need a newer one, and so on for ever."""
@@ -127,12 +130,14 @@ def test_the_log_keeps_the_entries_after_a_snapshot_that_is_being_sent() -> None
     )
 
 
+@pytest.mark.slow
 def test_removing_these_entries_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     cuts_what_a_snapshot_in_progress_needs(monkeypatch)
     with pytest.raises(AssertionError):
         test_the_log_keeps_the_entries_after_a_snapshot_that_is_being_sent()
 
 
+@pytest.mark.slow
 def test_the_log_keeps_these_entries_until_the_receiver_has_them(monkeypatch: pytest.MonkeyPatch) -> None:
     """The receiver needs longer for the entries than the leader needs for the next look at its log. Once, it got one
     snapshot after the other."""
@@ -178,6 +183,7 @@ def test_the_next_leader_sends_its_own_snapshot() -> None:
     simulation.run_until(lambda: replica.applied == len(next_.log), 20_000, "catching up")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [OSError(errno.ENOSPC, "the disk is full"), StorageCorrupt("it is damaged")])
 def test_after_a_disk_error_the_receiver_gets_the_whole_snapshot_again(error: OSError | StorageCorrupt) -> None:
     simulation = directed(3, WITHOUT_MEMORY, snapshots=SnapshotSettings(log_entries_max=2, send_chunk_bytes=20))
@@ -189,6 +195,7 @@ def test_after_a_disk_error_the_receiver_gets_the_whole_snapshot_again(error: OS
     simulation.converge()
 
 
+@pytest.mark.slow
 def test_a_member_that_needs_damaged_entries_gets_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     """The old entries on the leader's disk are damaged. Its memory is sound, but once it stopped."""
     simulation = directed(3, WITHOUT_MEMORY, snapshots=SnapshotSettings(log_entries_max=1_000_000))

@@ -99,6 +99,7 @@ def test_the_order_stays_when_the_leader_changes(waiting: Waiting) -> None:
     assert sorted(waiting.served) == [(ticket, [b"q", job]) for ticket, job in enumerate((b"a", b"b", b"c", b"d"), 1)]
 
 
+@pytest.mark.slow
 def test_a_client_goes_on_waiting_when_the_link_breaks(waiting: Waiting) -> None:
     waiting.wait(waiting.follower_id, 1, "BLPOP q 0")
     waiting.simulation.network.break_link(waiting.leader_id, waiting.follower_id)
@@ -123,6 +124,7 @@ def test_an_entry_names_only_clients_that_it_may_serve(waiting: Waiting) -> None
     assert [waiter.ticket for waiter in batch.waiters] == [1, 2, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "lines",
     [
@@ -197,6 +199,7 @@ def test_a_client_that_stops_waiting_gets_its_reply_when_the_outcome_is_certain(
     assert len(waiting.events) == 2
 
 
+@pytest.mark.slow
 def test_without_a_leader_nobody_waits_for_ever(waiting: Waiting) -> None:
     simulation, alone = waiting.simulation, waiting.follower_id
     waiting.wait(alone, 1, "BLPOP q 0")
@@ -207,6 +210,7 @@ def test_without_a_leader_nobody_waits_for_ever(waiting: Waiting) -> None:
     assert waiting.events == [WaitLost(1, OUTCOME_UNKNOWN), WaitEnded(2, NO_LEADER)]
 
 
+@pytest.mark.slow
 def test_after_a_snapshot_it_may_be_unknown_who_was_served() -> None:
     waiting = Waiting(WITHOUT_MEMORY, snapshots=SnapshotSettings(log_entries_max=3))
     lagging = waiting.follower_id

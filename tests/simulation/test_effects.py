@@ -15,6 +15,8 @@ from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.scenario import draw_scenario
 from raftkv.testing.simulator.simulation import Simulation
 
+pytestmark = pytest.mark.slow
+
 SEEDS = [seed for seed in range(1, 40) if draw_scenario(seed).machine == "redis"][:8]
 NAMES = frozenset({b"append", b"set", b"incr"})
 
@@ -62,6 +64,7 @@ class World:
         return all(replica is not None and not replica.system_machine.outbox.waiting for replica in replicas)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test_durable_effects_happen_at_least_once_and_others_at_most_once(seed: int) -> None:
     World(seed).run()
@@ -87,6 +90,7 @@ def is_broken(seed: int) -> bool:
     return False
 
 
+@pytest.mark.long
 def test_a_leader_that_forgets_the_outbox_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     on_leading = Effects._on_leading
 

@@ -12,6 +12,8 @@ from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import PATIENT, directed, elect, restart
 from tests.simulation.mutants import commits_an_old_term_by_counting
 
+pytestmark = pytest.mark.slow
+
 ONE_BY_ONE = msgspec.structs.replace(PATIENT, append_entries_max=1, inflight_appends_max=1)
 
 

@@ -9,6 +9,8 @@ from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.simulation import Simulation
 
+pytestmark = pytest.mark.slow
+
 FAULTS = {"lose_data": 8, "crash": 5, "crash_leader": 5, "partition": 5, "pause": 3}
 SEEDS = range(8)
 
@@ -24,9 +26,10 @@ def test_no_acknowledged_write_is_lost(seed: int) -> None:
     run(seed)
 
 
+@pytest.mark.long
 def test_writes_would_be_lost_if_such_members_voted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RaftState, "has_forgotten", False)
-    assert "leader completeness" in map(broken_rule, range(20, 80))
+    assert "leader completeness" in map(broken_rule, range(80))
 
 
 def broken_rule(seed: int) -> str | None:

@@ -9,6 +9,8 @@ from raftkv.testing.simulator.scenario import draw_scenario
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import MUTANTS, Kind, Mutant, by_lease
 
+pytestmark = pytest.mark.long
+
 SEEDS = (*range(1, 61), *range(201, 441))
 """The first seeds find nearly all bugs. One seed in fifty finds the rarest bug. Any change of the order of random
 numbers changes which seeds these are."""
@@ -52,6 +54,6 @@ def test_the_simulator_finds_each_bug(
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("seed", range(1, 3))
+@pytest.mark.parametrize("seed", range(1, 9))
 def test_the_simulator_finds_nothing_without_a_bug(kind: Kind, seed: int) -> None:
     Simulation(kind(seed)).run()

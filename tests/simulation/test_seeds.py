@@ -14,8 +14,10 @@ from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import with_failovers, with_full_disks
 from tests.simulation.runs import first_run
 
+pytestmark = pytest.mark.long
 
-@pytest.mark.parametrize("seed", range(1, 31))
+
+@pytest.mark.parametrize("seed", range(1, 201))
 def test_seed(seed: int) -> None:
     report = first_run(seed)
     assert report.operations["ok"] > 0

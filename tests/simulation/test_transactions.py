@@ -3,10 +3,13 @@ raftkv/testing/simulator/transaction_clients.py. mutants.py has bugs that prove 
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import with_transactions
 
 
+@pytest.mark.long
 def test_no_increment_is_lost() -> None:
     executed = refused = 0
     for seed in range(11, 21):

@@ -3,10 +3,13 @@ rules, and mutants.py has the bugs that prove them."""
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import with_waiting_clients
 
 
+@pytest.mark.slow
 def test_no_job_is_lost_or_given_twice() -> None:
     got = empty_handed = 0
     for seed in (11, 12):

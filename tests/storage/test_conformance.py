@@ -100,6 +100,7 @@ def test_appending_nothing_changes_nothing(store: Store) -> None:
     store.check()
 
 
+@pytest.mark.slow
 def test_many_entries_over_many_appends(store: Store) -> None:
     for index in range(1, 200):
         store.append(one(index, index // 50, b"%d" % index * (index % 40)))
@@ -108,6 +109,7 @@ def test_many_entries_over_many_appends(store: Store) -> None:
     store.check()
 
 
+@pytest.mark.slow
 def test_one_append_with_more_entries_than_the_kernel_accepts_buffers(store: Store) -> None:
     store.append(Write(None, [entry(index) for index in range(1, 3001)]))
     store.check()
@@ -161,6 +163,7 @@ def test_a_closed_store_refuses_writes_and_may_be_closed_again(store: Store) -> 
         store.store.append([one(2)])
 
 
+@pytest.mark.slow
 def test_reading_from_another_thread_while_appending_and_replacing(store: Store) -> None:
     """Each entry has its own index and term as data. So the test sees when entries are mixed up."""
 

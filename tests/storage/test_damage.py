@@ -43,6 +43,7 @@ def end_without_padding(data: bytes, end: int) -> int:
     return len(data[:end].rstrip(b"\0"))
 
 
+@pytest.mark.long
 def test_a_log_cut_at_any_byte_keeps_all_complete_batches(tmp_path: Path) -> None:
     ends, states = build(tmp_path, SMALL)
     [path] = map(Path, segments(tmp_path))
@@ -78,6 +79,7 @@ def test_an_incomplete_end_is_cut_off_and_reported(tmp_path: Path) -> None:
     assert (hard_state, entries[-1]) == (states[-2][0], entry(4, 3, b"after"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bits", [0x01, 0x80, 0xFF])
 def test_each_changed_byte_is_noticed_or_harmless(tmp_path: Path, bits: int) -> None:
     ends, states = build(tmp_path, SMALL)
@@ -101,6 +103,7 @@ def test_each_changed_byte_is_noticed_or_harmless(tmp_path: Path, bits: int) -> 
     assert accepted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bits", [0x01, 0xFF])
 def test_each_byte_that_changes_while_the_log_is_open_is_noticed_or_harmless(tmp_path: Path, bits: int) -> None:
     build(tmp_path, SMALL)
@@ -123,6 +126,7 @@ def test_each_byte_that_changes_while_the_log_is_open_is_noticed_or_harmless(tmp
     assert refused > sum(len(found.data) for found in good[1])
 
 
+@pytest.mark.slow
 def test_changed_bytes_in_an_older_segment_are_noticed_or_harmless(tmp_path: Path) -> None:
     _, states = build(tmp_path, [[one(index, 1, b"x" * 700)] for index in range(1, 12)])
     paths = [Path(path) for path in segments(tmp_path)]
@@ -163,6 +167,7 @@ LAST_BATCHES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", LAST_BATCHES.values(), ids=LAST_BATCHES.keys())
 @pytest.mark.parametrize("lead", [0, 37, 400, 470])
 def test_every_subset_of_sectors_of_the_last_batch(tmp_path: Path, data: bytes, lead: int) -> None:
@@ -207,6 +212,7 @@ def test_a_lost_sector_before_a_later_batch_is_refused(tmp_path: Path, batch: in
         open_wal(tmp_path)
 
 
+@pytest.mark.slow
 def test_random_bytes_after_the_last_batch(tmp_path: Path) -> None:
     """The log is refused, or cut without losing a complete batch."""
     ends, states = build(tmp_path, SMALL[:3])
@@ -292,6 +298,7 @@ def test_unknown_versions_are_refused(tmp_path: Path) -> None:
         open_wal(tmp_path)
 
 
+@pytest.mark.slow
 def test_each_changed_byte_of_the_identity_is_noticed_or_harmless(tmp_path: Path) -> None:
     _, states = build(tmp_path, SMALL)
     path = tmp_path / "IDENTITY"

@@ -73,6 +73,7 @@ class FailingDsync(Dsync, FailingFiles):
     pass
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("make", [FailingDsync, FailingFiles], ids=["dsync", "write then sync"])
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EIO], ids=["ENOSPC", "EIO"])
 def test_the_nth_call_fails(tmp_path: Path, error: int, make: type[FailingFiles]) -> None:
@@ -107,6 +108,7 @@ def test_the_nth_call_fails_while_opening_again(tmp_path: Path) -> None:
     assert fail_at > 4
 
 
+@pytest.mark.slow
 def test_failures_of_the_helper_thread_lose_no_data(tmp_path: Path) -> None:
     total = calls_without_failure(tmp_path / "all", prepare_ahead=True)
     for fail_at in range(1, total + 1):
@@ -128,6 +130,7 @@ class FullForAWhileDsync(Dsync, FullForAWhile):
     pass
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EDQUOT], ids=["ENOSPC", "EDQUOT"])
 @pytest.mark.parametrize("make", [FullForAWhileDsync, FullForAWhile], ids=["dsync", "write then sync"])
 @pytest.mark.parametrize("fsync", [True, False], ids=["fsync", "fsync off"])

@@ -6,6 +6,7 @@ import shutil
 import tempfile
 from typing import Any
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -114,4 +115,4 @@ def scatter(path: str, data: bytes, offset: int, arrived: list[bool]) -> None:
 
 
 BesideModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25, derandomize=True)
-TestBesideModel = BesideModel.TestCase
+TestBesideModel = pytest.mark.slow(BesideModel.TestCase)

@@ -83,6 +83,7 @@ def test_removed_entries_cannot_be_read(tmp_path: Path) -> None:
     wal.close()
 
 
+@pytest.mark.slow
 def test_a_snapshot_that_does_not_fit_the_log_empties_the_log(tmp_path: Path) -> None:
     """The log lacks the last entry of a received snapshot: it is too short, or has another term there."""
     for snapshot_position in ((100, 3), (20, 2)):
@@ -171,6 +172,7 @@ class CuttingFails(FailingFiles):
         super().unlink(path)
 
 
+@pytest.mark.slow
 def test_a_crash_at_any_call_leaves_the_state_before_or_after(tmp_path: Path) -> None:
     states = [expected(LOAD[:count]) for count in range(len(LOAD) + 1)]
     for fail_at in range(1, 400):
@@ -266,4 +268,4 @@ class BesideModel(RuleBasedStateMachine):
 
 
 BesideModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25, derandomize=True)
-TestBesideModel = BesideModel.TestCase
+TestBesideModel = pytest.mark.slow(BesideModel.TestCase)

@@ -34,6 +34,7 @@ def test_an_undamaged_log_is_read_once(wal: Wal, tmp_path: Path) -> None:
     assert sum(scrub.check_log(Files(), wal.full_segments())) == sum(used(wal).values())
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_is_found_except_in_the_padding(wal: Wal) -> None:
     path, end = [*used(wal).items()][1]
     data = Path(path).read_bytes()
@@ -50,6 +51,7 @@ def test_every_flipped_byte_is_found_except_in_the_padding(wal: Wal) -> None:
     assert not any(data[at] not in (0, 0xFF) for at in missed)
 
 
+@pytest.mark.slow
 def test_a_file_cut_at_any_byte_is_found(wal: Wal) -> None:
     path, end = [*used(wal).items()][1]
     data = Path(path).read_bytes()

@@ -186,6 +186,7 @@ class Watching(Files):
         super().fsync_directory(directory)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slice_bytes", [1000, 64 << 10, 9 << 20], ids=["small", "usual", "huge"])
 def test_the_amount_of_unsynced_data_is_small_at_any_time(tmp_path: Path, slice_bytes: int) -> None:
     """Otherwise the last sync would write the whole snapshot, and the log would have to wait for it."""

@@ -25,6 +25,8 @@ from tests.storage.snapshots import (
     take,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def _many_calls(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -139,6 +141,7 @@ def test_the_power_fails_at_every_call(tmp_path: Path, sent: bytes) -> None:
     assert check_power(tmp_path, sent, 1 << 30, keep=2) > 20
 
 
+@pytest.mark.long
 def test_the_power_fails_after_a_failed_call(tmp_path: Path, sent: bytes) -> None:
     """For example, the sync of the directory may fail after a rename. An old snapshot must not be deleted before the
     new one is certainly on disk."""

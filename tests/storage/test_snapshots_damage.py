@@ -42,6 +42,7 @@ def damaged(data: bytes) -> list[bytes]:
     return flipped + [data[:cut] for cut in range(len(data))] + [data + b"\0", data + data]
 
 
+@pytest.mark.slow
 def test_every_damaged_byte_and_every_cut_is_found(
     tmp_path: Path, store: SnapshotFiles, info: SnapshotInfo, path: Path
 ) -> None:
@@ -55,6 +56,7 @@ def test_every_damaged_byte_and_every_cut_is_found(
             verify(store, info)
 
 
+@pytest.mark.slow
 def test_a_reader_never_returns_damaged_data(path: Path) -> None:
     """Each slice is checked before it is returned. So all slices before the error are right."""
     header, *rest = frames(path.read_bytes())
@@ -76,6 +78,7 @@ def test_opening_finds_incomplete_files_without_reading_them_completely(tmp_path
             open_store(tmp_path)
 
 
+@pytest.mark.slow
 def test_every_damaged_byte_and_every_cut_is_found_when_received(
     tmp_path: Path, store: SnapshotFiles, info: SnapshotInfo
 ) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -129,5 +130,5 @@ class BesideModel(RuleBasedStateMachine):
         shutil.rmtree(self.directory)
 
 
-TestBesideModel = BesideModel.TestCase
+TestBesideModel = pytest.mark.slow(BesideModel.TestCase)
 TestBesideModel.settings = settings(max_examples=60, stateful_step_count=20, derandomize=True)

@@ -102,6 +102,7 @@ def test_an_emptied_member_is_ready_when_it_has_the_snapshot(three: Cluster) -> 
     assert problem(three, 3) == ""
 
 
+@pytest.mark.slow
 def test_a_member_that_is_to_vote_is_not_ready_without_its_vote(three: Cluster) -> None:
     assert three.connect().ask("RAFT.NODE DEMOTE 3") == OK
     three.advance(200)

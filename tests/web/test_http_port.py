@@ -137,6 +137,7 @@ async def test_who_may_not_see_the_state_has_to_log_in_as_somebody_else(tmp_path
             assert (refused.status, refused.json["error"].split()[0]) == (401, "NOPERM")
 
 
+@pytest.mark.slow
 async def test_a_proxy_does_not_switch_protected_mode_off(tmp_path: Path) -> None:
     signs = [{"X_Forwarded_For": "203.0.113.7"}, {"Forwarded": "for=203.0.113.7"}, {"Host": "203.0.113.1"}]
     async with member(tmp_path) as (server, ask):
@@ -151,12 +152,14 @@ async def test_a_proxy_does_not_switch_protected_mode_off(tmp_path: Path) -> Non
             assert (await ask("/api/login", "POST", {"password": "secret"}, **sign)).status == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_protected", "status"), [(True, 403), (False, 200)])
 async def test_names_for_a_proxy_need_a_password(tmp_path: Path, is_protected: bool, status: int) -> None:
     async with member(tmp_path, http_names="db.example", client_protected_mode=is_protected) as (_, ask):
         assert (await ask("/api/login", "POST", {})).status == status
 
 
+@pytest.mark.slow
 async def test_a_user_ends_no_sessions_of_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(console, "SESSIONS_MAX", 3)
     async with member(tmp_path) as (server, ask):
@@ -165,6 +168,7 @@ async def test_a_user_ends_no_sessions_of_others(tmp_path: Path, monkeypatch: py
         assert [(await ask("/api/state", **token)).status for token in tokens] == [200, 401, 401, 200, 200]
 
 
+@pytest.mark.slow
 async def test_how_a_session_ends(tmp_path: Path) -> None:
     async with member(tmp_path) as (server, ask):
         for rule, status in (("-get", 200), ("off", 401), ("resetpass >new", 401)):
@@ -222,6 +226,7 @@ async def test_errors_of_the_cluster_reach_the_page(tmp_path: Path) -> None:
         assert (await ask("/api/nothing", **token)).status == 404
 
 
+@pytest.mark.slow
 async def test_unauthenticated_clients_cannot_take_all_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with member(tmp_path) as (_, ask):
         assert (await ask("/livez", "POST", b"x" * (http_port.BODY_BYTES_MAX + 1))).status == 413
@@ -235,6 +240,7 @@ async def test_unauthenticated_clients_cannot_take_all_room(tmp_path: Path, monk
             each.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", unauthenticated_http.WAYS)
 async def test_unauthenticated_clients_do_not_stop_a_health_check(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: unauthenticated_http.Way

@@ -76,6 +76,7 @@ def test_each_alert_is_seen_to_fire_and_to_stay_quiet() -> None:
         assert re.search(rf"alertname: {name}}}\n", text), f"{name} is never quiet"
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed (Debian's package prometheus)")
 def test_alerts(cluster: Cluster, tmp_path: Path) -> None:
     """They fire as deploy/prometheus/alerts_test.yml says. With the metrics of a healthy cluster, all stay quiet."""

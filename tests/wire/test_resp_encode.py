@@ -111,12 +111,14 @@ def test_a_value_that_is_no_reply_is_refused(value: Any) -> None:
 doubles = st.floats(allow_nan=False, allow_infinity=False)
 
 
+@pytest.mark.slow
 @steady
 @given(doubles)
 def test_a_double_comes_back_exactly(number: float) -> None:
     assert struct.pack("d", float(double_text(number))) == struct.pack("d", number)
 
 
+@pytest.mark.slow
 @steady
 @given(st.recursive(
     st.none() | st.integers(-(2**63), 2**63 - 1) | st.binary() | st.booleans() | doubles,
@@ -192,6 +194,7 @@ HUGE: list[Any] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resp3", [False, True])
 @pytest.mark.parametrize("reply", HUGE, ids=lambda reply: type(reply).__name__)
 def test_a_huge_reply_is_encoded_in_pieces(reply: Any, resp3: bool) -> None:
@@ -208,6 +211,7 @@ def test_a_huge_reply_is_encoded_in_pieces(reply: Any, resp3: bool) -> None:
 ENTRY_ID = 1526919030474 << 64 | 55
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resp3", [False, True])
 @pytest.mark.parametrize(
     ("words", "count"),

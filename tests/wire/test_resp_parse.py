@@ -72,6 +72,7 @@ def all_ways(data: bytes) -> Outcome:
     return outcome
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("data", "expected"),
     [
@@ -191,6 +192,7 @@ def test_cut_in_two_anywhere() -> None:
         assert run(RequestParser(), [STREAM[:cut]]) == run(without_hot_path(), [STREAM[:cut]])
 
 
+@pytest.mark.slow
 def test_any_byte_replaced() -> None:
     """Nothing that is not canonical gets through the hot path."""
     for position in range(len(STREAM)):
@@ -312,6 +314,7 @@ odd_bits = st.sampled_from([
 streams = st.lists(st.one_of(odd_bits, commands.map(lambda argv: command(*argv)), st.binary(max_size=8))).map(b"".join)
 
 
+@pytest.mark.slow
 @steady
 @given(st.lists(commands))
 def test_what_was_encoded_comes_back(argvs: list[list[bytes]]) -> None:
@@ -320,6 +323,7 @@ def test_what_was_encoded_comes_back(argvs: list[list[bytes]]) -> None:
     assert run(RequestParser(), chop(data, 4096)) == (argvs, None)
 
 
+@pytest.mark.slow
 @steady
 @given(streams, st.lists(st.integers(1, 6000), min_size=1, max_size=5), st.integers(1, 5))
 @example(b"*1\r\n$1\r\na\r\x00PING\n", [1], 1)
@@ -335,6 +339,7 @@ def test_any_bytes(data: bytes, sizes: list[int], commands_max: int) -> None:
     assert run(without_hot_path(), [data]) == outcome
 
 
+@pytest.mark.slow
 @steady
 @given(st.lists(commands, min_size=1, max_size=4), st.data())
 def test_one_wrong_byte(argvs: list[list[bytes]], data: st.DataObject) -> None:
@@ -343,6 +348,7 @@ def test_one_wrong_byte(argvs: list[list[bytes]], data: st.DataObject) -> None:
     assert run(RequestParser(), [bytes(stream)]) == run(without_hot_path(), chop(bytes(stream), 1000))
 
 
+@pytest.mark.slow
 def test_a_command_that_is_too_large_is_read_to_its_end_and_not_kept() -> None:
     """The commands around it are served."""
     large = command(b"SET", b"k", b"x" * 50_000)
@@ -369,6 +375,7 @@ def test_the_largest_command(arguments: int) -> None:
         assert [type(argv) for argv in parser.parse(10)] == [kind]
 
 
+@pytest.mark.slow
 def test_what_waits_is_parsed_portion_by_portion() -> None:
     """A client that does not read its replies may send for long. Its bytes are not copied again for each feed and each
     call, and no call works on much of them."""

@@ -29,6 +29,7 @@ def test_known_bytes_of_a_listpack() -> None:
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=100, derandomize=True)
 @given(elements=elements)
 def test_packed_elements_are_unpacked_unchanged(elements: list[bytes]) -> None:
@@ -60,6 +61,7 @@ UNPACKERS: dict[str, tuple[Callable[[bytes], Any], bytes]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", UNPACKERS)
 def test_damaged_data_is_refused_or_read(name: str) -> None:
     """Change each byte to values with a special meaning, remove it, double it, and cut the data at each length. No

@@ -27,6 +27,7 @@ def test_the_check_value() -> None:
     assert crc64(b"") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("distance", DISTANCES)
 @pytest.mark.parametrize("blocks", [1, 2, 3, 5])
 @pytest.mark.parametrize("more", [-1, 0, 1, 7, 8, 9])

@@ -18,6 +18,7 @@ def test_known_bytes() -> None:
     assert decompress(b"\x02abc\x40\x02\x00!", 8) == b"abcabca!"
 
 
+@pytest.mark.slow
 @settings(max_examples=500, derandomize=True)
 @given(packed=st.binary(max_size=40), length=st.integers(1, 400))
 def test_random_bytes_are_unpacked_or_refused(packed: bytes, length: int) -> None:

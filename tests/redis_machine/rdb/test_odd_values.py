@@ -6,6 +6,8 @@ from __future__ import annotations
 from collections import Counter
 from random import Random
 
+import pytest
+
 from raftkv.commands.replies import OK, Reply
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.redis.engine.values import type_name
@@ -15,7 +17,9 @@ from tests.redis_machine.casework import START_MS, context
 from tests.redis_machine.rdb.made import OLD_FORMS, length, payload, string, tampered
 from tests.redis_machine.rdb.test_streams import entry_id, stream
 
-INPUTS = 2000
+pytestmark = pytest.mark.long
+
+INPUTS = 6000
 
 READS = {
     "string": ["GETRANGE k 1 -2", "BITCOUNT k", "PFCOUNT k"],

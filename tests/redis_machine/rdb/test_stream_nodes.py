@@ -73,6 +73,7 @@ def told(client: Any) -> dict[str, object]:
     return {name: found[name.encode()] for name in TOLD}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_nodes_end_where_they_end_in_redis(redis: RespConnection, seed: int) -> None:
     drawn, one, other = Drawn(seed), MachineClient(), MachineClient()

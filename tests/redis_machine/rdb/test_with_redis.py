@@ -114,6 +114,7 @@ FEW = settings(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", FILLINGS)
 def test_dump_gives_the_same_bytes_and_restore_the_same_value(redis: RespConnection, kind: str) -> None:
     @FEW
@@ -184,6 +185,7 @@ def test_collections_without_an_order_can_be_exchanged(
     assert redis.call(b"OBJECT", b"ENCODING", b"theirs") == b"hashtable"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [21, 60, 250, 4000, 20_000])
 def test_strings_that_redis_has_compressed(redis: RespConnection, ours: MachineClient, size: int) -> None:
     chance = Random(size)
@@ -223,6 +225,7 @@ SMALL = Thresholds(
 )
 
 
+@pytest.mark.slow
 def test_handmade_payloads_with_small_thresholds(redis: RespConnection, ours: MachineClient) -> None:
     ours.machine.keyspace.thresholds = SMALL
     try:
@@ -261,6 +264,7 @@ def announces_too_much(whole: bytes) -> bool:
     return whole[0] in (2, 3, 4, 5) and whole[1] in (0x80, 0x81) and whole[2:4] != b"\0\0"
 
 
+@pytest.mark.slow
 def test_random_damage_is_judged_as_by_redis(redis: RespConnection, ours: MachineClient) -> None:
     """One difference is known, and does not occur here: Redis accepts a listpack whose backward lengths are longer than
     needed."""
