@@ -8,6 +8,7 @@ leader counted.
 from __future__ import annotations
 
 from raftkv.raft.messages import AppendReply, HeartbeatReply, SnapshotReply, VoteReply, VoteRequest
+from raftkv.raft.state import FORGOTTEN
 from raftkv.testing.simulator.invariants.base import Invariant
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.wire.peer import PeerMessage
@@ -36,6 +37,8 @@ class DurablePromises(Invariant):
         if member.disk.hard_state.term > term:
             return  # the disk already has a newer term, so the member can never vote in this term again
         durable = member.disk.votes.get(term)
+        if durable == FORGOTTEN:
+            return  # it has learned of its lost data right after it had voted. This mark forbids any further vote
         self.require(
             durable == candidate,
             f"member {member.id} votes for {candidate} in term {term}, but its disk has a vote for {durable}",
