@@ -137,8 +137,11 @@ async def test_dynamic_config(tmp_path: Path) -> None:
         await server.remove_server(9)
         with pytest.raises(LastServer):
             await server.remove_server(server.id)
-        with trio.move_on_after(0.1):
-            await server.add_server(2, "127.0.0.1:2")  # nobody is there: it stays a learner, and harms nobody
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(server.add_server, 2, "127.0.0.1:2")  # nobody is there: it stays a learner
+            await let_run_until("it is a member", lambda: 2 in server.members)
+            await server.write("PUT", "key", "value")  # now the change is committed, too
+            nursery.cancel_scope.cancel()
         assert list(server.members) == [server.id, 2]
         await server.remove_server(2)
         assert list(server.members) == [server.id]

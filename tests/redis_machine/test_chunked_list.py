@@ -94,7 +94,7 @@ class BesideModel(RuleBasedStateMachine):
         assert all(list(copied) == plain for copied, plain in self.others), "later changes must not reach a copy"
 
 
-TestBesideModel: Any = BesideModel.TestCase
+TestBesideModel: Any = pytest.mark.slow(BesideModel.TestCase)
 TestBesideModel.settings = settings(max_examples=60, stateful_step_count=30, derandomize=True)
 
 

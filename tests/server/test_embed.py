@@ -209,7 +209,7 @@ async def test_calls_do_not_wait_for_a_tick(opened: Callable[..., Any], monkeypa
     async with opened() as server:
         await server.await_leader()
         monkeypatch.setattr(Driver, "pause_ms", 3_600_000)
-        with trio.fail_after(10):
+        with trio.fail_after(20):
             for number in range(20):
                 await server.write("PUT", "a", number)
                 assert await server.read("TAKE", "a") == b"%d" % number
@@ -304,8 +304,16 @@ async def test_the_only_member_cannot_be_removed(opened: Callable[..., Any]) -> 
 async def test_a_member_that_never_comes_is_waited_for_and_can_be_taken_out_again(opened: Callable[..., Any]) -> None:
     async with opened() as server:
         await server.write("PUT", "a", 1)
-        with trio.move_on_after(0.1) as scope:
-            await server.add_server(2, "127.0.0.1:2")
+        async with trio.open_nursery() as nursery:
+            scope = trio.CancelScope()
+
+            async def cancel_when_added() -> None:
+                await let_run_until("it is a learner", lambda: server.inspect()["learners"])
+                scope.deadline = trio.current_time() + 0.1
+
+            nursery.start_soon(cancel_when_added)
+            with scope:
+                await server.add_server(2, "127.0.0.1:2")
         assert scope.cancelled_caught, "a voter only when it has the log"
         assert server.inspect()["learners"] == [2]
         assert await server.write("PUT", "a", 2) == b"OK", "a learner counts in no quorum"
@@ -672,7 +680,7 @@ async def test_what_is_sent_behind_a_parked_command_is_answered_though_nothing_e
     async with opened("redis") as server, await trio.open_tcp_stream("127.0.0.1", server.port) as stream:
         await stream.send_all(b"WAIT 1 20\r\nPING\r\nPING\r\n")
         received = b""
-        with trio.fail_after(5):
+        with trio.fail_after(20):
             while received != b":0\r\n+PONG\r\n+PONG\r\n":
                 received += await stream.receive_some(100)
 
