@@ -61,8 +61,11 @@ quick: env ## run the quick tests, in about a minute; or some of them: make quic
 test: env ## run all but the long tests; or any that you name: make test ARGS="tests/raft -k vote"
 	@$(PYTEST) $(or $(ARGS),$(PARALLEL) $(WORKERS) -m "not long")
 
+# Some long tests assert how long real members let a client wait. So they run alone, after those that compute.
+# The exit code 5 means that ARGS has left no test.
 test-long: env ## run the long tests: mutants, random runs, killed members, hostile clients
-	@$(PYTEST) $(PARALLEL) $(WORKERS) -m long $(ARGS)
+	@$(PYTEST) $(PARALLEL) $(CORES) -m "long and not processes" $(ARGS); first=$$?; \
+		$(PYTEST) -m "long and processes" $(ARGS); [[ $$first$$? =~ ^(00|05|50)$$ ]]
 
 test-pure: env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled.py)
 	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
