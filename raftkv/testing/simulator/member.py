@@ -166,6 +166,11 @@ class SimulatedMember:
     def is_busy(self) -> bool:
         return self._schedule.now_us < self._busy_until_us
 
+    def is_delayed_from(self, peer: int) -> bool:
+        """Whether `Network.delay` holds back the messages of `peer`."""
+        link = self._links.get(peer)
+        return link is not None and self._schedule.now_us < link.streams[peer].delayed_until_us
+
     @property
     def snapshot_index(self) -> int:
         """The last entry before the log."""

@@ -55,6 +55,7 @@ class LinkStream:
 
     def __init__(self, floor_us: int) -> None:
         self.floor_us = floor_us
+        self.delayed_until_us = 0
         self.arrives_until_us = 1 << 62
         self.stalled: list[PeerMessage | bytes] = []
         self.parser = FrameParser()
@@ -114,7 +115,7 @@ class Network:
         link = self._links.get(_pair(sender, receiver))
         if link is not None:
             stream = link.streams[sender]
-            stream.floor_us = max(stream.floor_us, self._schedule.now_us + duration_us)
+            stream.floor_us = stream.delayed_until_us = max(stream.floor_us, self._schedule.now_us + duration_us)
 
     def heal_all(self) -> None:
         for sender, receiver in sorted(self._cut):

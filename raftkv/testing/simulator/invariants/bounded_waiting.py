@@ -1,7 +1,8 @@
 """Every request to a running member is answered within a bounded time, if only with an error.
 
 This rule is raftkv's own; the paper has no such sentence. The bound is generous: a command may wait for a leader,
-travel to that leader, wait there, and do all of this a second time. While a leader is busy, clients wait.
+travel to that leader, wait there, and do all of this a second time. While a leader is busy, clients wait. They also
+wait while only its liveness heartbeats arrive, because their member cannot tell these two cases apart.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class BoundedWaiting(Invariant):
         leader = self.observed.members.get(member.replica.leader_id or 0) if member.replica else None
         if number != oldest:
             waited_ms = 0
-        elif leader is None or not leader.is_busy:
+        elif leader is None or not (leader.is_busy or member.is_delayed_from(leader.id)):
             waited_ms += member.awake_ms - seen_ms
         self._waited[member.id] = oldest, waited_ms, member.awake_ms
         self.require(waited_ms <= self._limit_ms, f"operation {oldest} has waited {waited_ms} ms at {member.id}")
