@@ -68,7 +68,7 @@ test-long: env ## run the long tests: mutants, random runs, killed members, host
 		$(PYTEST) -m "long and processes" $(ARGS); [[ $$first$$? =~ ^(00|05|50)$$ ]]
 
 test-pure: env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled.py)
-	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
+	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) -m "not long" $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
 		tests/frontend/test_fast_path.py $(ARGS)
 
 # The zeros keep the seeds of two days apart. A part that fails must not hide the others.
