@@ -27,6 +27,10 @@ def test_a_member_votes_and_learns_in_the_same_step_that_it_has_lost_data() -> N
     assert first_run(10249).operations["ok"] > 0
 
 
+def test_a_history_that_needs_two_of_many_writes_that_nobody_has_seen() -> None:
+    assert first_run(11812).operations["unknown"] > 0
+
+
 def test_commands_that_are_deferred_are_executed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Entries end at random commands, while leaders change. Clients send no pipelines, because the checker takes a
     pipeline for one step."""

@@ -78,7 +78,18 @@ def is_linearizable(operations: Sequence[KeyOperation]) -> bool:
     value appears in no reply. This is allowed, because such an operation may never have been executed."""
     seen = b"\n".join(repr(op.replies).encode() for op in operations if op.replies is not None)
     traced = [op for op in operations if op.replies is not None or _may_have_been_seen(op, seen)]
-    return _search(traced) or (len(traced) < len(operations) and _search(operations))
+    unseen = [_without_values(op) for op in operations if op.replies is None and not _may_have_been_seen(op, seen)]
+    return _search(traced) or (bool(unseen) and _search(traced + unseen))
+
+
+def _without_values(operation: KeyOperation) -> KeyOperation:
+    """Of a value that no reply shows, only the length matters. The model does not know the length of a time to live.
+    So most such operations become equal, and the search need not try all their combinations."""
+    commands = tuple(
+        (*argv[:2], b"?" * len(argv[2]), *(b"?" for _ in argv[3:])) if argv[2:] and not argv[2].isdigit() else argv
+        for argv in operation.commands  # a number stays, because INCR may count on from it
+    )
+    return msgspec.structs.replace(operation, commands=commands)
 
 
 def _may_have_been_seen(operation: KeyOperation, seen: bytes) -> bool:
