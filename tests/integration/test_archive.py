@@ -151,6 +151,11 @@ def test_a_damaged_part_is_named_and_everything_before_it_can_be_used(accident, 
     assert len(values_at(archive, str(accident.first))) == 303
 
 
+def is_pruned(archive):
+    backups, logs = sorted(archive.glob("*/*.backup")), sorted(archive.glob("*/*.log"))
+    return 3 <= len(backups) <= 4 and int(logs[0].name[17:33]) > int(backups[0].name[:16])
+
+
 def test_a_machine_of_your_own_and_old_backups_that_go(tmp_path):
     archive, counter = tmp_path / "archive", "tests.machine.declared_examples:Counter"
     more = ("--machine-class", counter, "--backup-every", "100ms", "--backup-keep", "3")
@@ -164,11 +169,10 @@ def test_a_machine_of_your_own_and_old_backups_that_go(tmp_path):
                 return member.log_text().count("backup_made") >= 6
 
             wait_until("there were six backups", has_pruned)
+            wait_until("old backups and their entries are gone", lambda: is_pruned(archive))
             client("INCR", "b")
         assert member.terminate() == 0  # the last write goes into the archive, too
     backups = sorted(archive.glob("*/*.backup"))
-    assert 3 <= len(backups) <= 4
-    assert int(min(archive.glob("*/*.log")).name[17:33]) > int(backups[0].name[:16])
     assert "--machine MODULE:CLASS" in raftkv("restore", archive, "--data", tmp_path / "new", code=2)
     assert "INCR b" in raftkv("history", archive, "--machine", counter, "--keys", "b")
     backups[-1].write_bytes(backups[-1].read_bytes()[:-1])  # the backup before it is used
