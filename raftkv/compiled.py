@@ -8,8 +8,8 @@ A function with the decorator `has_compiled` is the one to read and to change. I
 the same name, this native version is called instead. It does the usual cases, and passes all others on to the Python
 function. Both must give the same results (`tests/test_compiled.py`).
 
-Members with and without compiled code share a cluster. So thresholds, costs, versions and the other rules of the
-replicated state stand only in Python. GET and SET are the only commands with a native version.
+Members with and without compiled code share a cluster. So costs, versions and the other rules of the replicated state
+stand only in Python. Decision 0031 names the exceptions.
 """
 
 from __future__ import annotations

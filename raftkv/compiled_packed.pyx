@@ -3,7 +3,7 @@
 """Containers that keep a few short strings in one block of memory. Read `redis/engine/packed.py` first.
 
 One byte before each element has its length. The containers know no command, no threshold and no encoding. Each method
-does what the method of the same name does in `redis/types/`, or in a dict.
+does what the method of the same name does in `redis/types/`, or in a dict. Three native versions follow them.
 """
 
 from cpython.bytes cimport PyBytes_AsString, PyBytes_AsStringAndSize, PyBytes_FromStringAndSize, PyBytes_Size
@@ -434,3 +434,76 @@ cdef list _in_order(Packed packed, Py_ssize_t first, Py_ssize_t behind, bint wit
         name = PyBytes_FromStringAndSize(pairs[place].name, pairs[place].length)
         found.append((pairs[place].score, name) if with_scores else name)
     return found
+
+
+# ---- native versions of HSET, SADD and RPUSH (`compiled.py`), only for a new key
+
+python = {}
+"""Name -> the Python function. `has_compiled` fills this."""
+
+cdef object _hash_form = None, _set_form = None, _list_form = None, _are_integers = None
+
+
+cdef dict _values_lacking(db, key):
+    """Return the values of the database, if a write only has to store this new key there."""
+    values = db.values
+    return values if type(values) is dict and key not in <dict>values and not db.has_observers else None
+
+
+cdef Packed _with_room(form, list argv):
+    """Return an empty container, or None if the arguments behind the key do not fit into one."""
+    cdef Py_ssize_t size = _bytes_for(argv[2:])
+    return form() if 0 <= size <= BYTES_MAX else None
+
+
+def hset(db, list argv not None):
+    """This repeats the threshold of `Hash.set_all`."""
+    global _hash_form
+    cdef Py_ssize_t number, longest = 0, added = 0
+    if _hash_form is None:
+        _hash_form = python["hset"].__globals__["Hash"].packed_form
+    cdef dict values = None if len(argv) % 2 else _values_lacking(db, argv[1])
+    cdef Packed made = None if values is None else _with_room(_hash_form, argv)
+    if made is None:
+        return python["hset"](db, argv)
+    for number in range(2, len(argv), 2):
+        added += _put(made, argv[number], argv[number + 1])
+        longest = max(longest, PyBytes_Size(argv[number]), PyBytes_Size(argv[number + 1]))
+    thresholds = db.keyspace.thresholds
+    made.compact = added <= thresholds.hash_max_listpack_entries and longest <= thresholds.hash_max_listpack_value
+    values[argv[1]] = made
+    return added
+
+
+def sadd(db, list argv not None):
+    """This repeats the threshold of `Set.add_all`."""
+    global _set_form, _are_integers
+    cdef Py_ssize_t number
+    if _set_form is None:
+        kind = python["sadd"].__globals__["Set"]
+        _set_form, _are_integers = kind.packed_form, kind.add_all.__globals__["are_integers"]
+    cdef dict values = _values_lacking(db, argv[1])
+    cdef Packed made = None if values is None else _with_room(_set_form, argv)
+    if made is None:
+        return python["sadd"](db, argv)
+    for number in range(2, len(argv)):
+        if _find(made, argv[number]) < 0:
+            _splice(made, made.size, False, argv[number])
+    made.compact = _are_integers(argv[2:]) and made.count <= db.keyspace.thresholds.set_max_intset_entries
+    values[argv[1]] = made
+    return made.count
+
+
+def rpush(db, list argv not None):
+    global _list_form
+    cdef Py_ssize_t number
+    if _list_form is None:
+        _list_form = python["rpush"].__globals__["List"].packed_form
+    cdef dict values = _values_lacking(db, argv[1])
+    cdef Packed made = None if values is None else _with_room(_list_form, argv)
+    if made is None:
+        return python["rpush"](db, argv)
+    for number in range(2, len(argv)):
+        _splice(made, made.size, False, argv[number])
+    values[argv[1]] = made
+    return made.count

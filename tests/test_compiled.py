@@ -27,6 +27,7 @@ from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import NO_END
 from raftkv.redis.engine import database as database_module
 from raftkv.redis.engine import lazy_free
+from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.math import geohash, hll
 from raftkv.redis.rdb import listpack
@@ -280,6 +281,30 @@ def test_commands(entries: list[tuple[bool, list[list[bytes]], dict[int, int]]])
         python, native = a_machine(0), a_machine(1)
         for index, entry in enumerate(entries, 1):
             assert native(index, *entry) == python(index, *entry)
+
+
+ADDED = st.sampled_from([b"", b"f", b"1", b"2", b"-3", b"01", b"ab", b"abc", bytes(255), bytes(256)])
+
+
+@given(
+    st.sampled_from([("hset", b"HSET"), ("sadd", b"SADD"), ("rpush", b"RPUSH")]),
+    st.lists(ADDED, min_size=2, max_size=12)
+    | st.integers(62, 66).map(lambda count: [*map(b"%d".__mod__, range(count))]),
+    st.builds(
+        Thresholds,
+        hash_max_listpack_entries=st.integers(0, 4),
+        hash_max_listpack_value=st.integers(0, 3),
+        set_max_intset_entries=st.integers(0, 4),
+    ),
+)
+def test_new_collections(names: tuple[str, bytes], added: list[bytes], thresholds: Thresholds) -> None:
+    outcomes = []
+    for handler in compiled.NATIVE_VERSIONS[names[0]]:
+        machine = RedisMachine()
+        machine.keyspace.thresholds, db = thresholds, machine.keyspace.databases[0]
+        replies = [handler(db, [names[1], key, *added]) for key in (b"once", b"twice", b"twice")]
+        outcomes.append((replies, [(type(value), list(value.pieces())) for value in db.values.values()]))
+    assert outcomes[0] == outcomes[1]
 
 
 STREAM_LINES = """XADD s * f v; XADD s * f v; XADD s * f v; XADD s * f 1 g 2; XADD s * f; XADD s *; XADD s 5-5 f v;

@@ -13,6 +13,7 @@ from raftkv.commands.numbers import INT64_MAX, INT64_MIN, parse_integer
 from raftkv.commands.refusals import NOT_FINITE, WOULD_OVERFLOW
 from raftkv.commands.replies import OK, Error, LazyItems, MapReply, Pairs, Reply, as_replies, wrong_arity
 from raftkv.commands.specs import Specs
+from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import FIELDS_COPIED_PER_UNIT
 from raftkv.redis.engine.values import LISTED_MAX
@@ -51,6 +52,7 @@ def _set_field(db: Database, name: bytes, target: Hash, field: bytes, value: byt
 
 
 @command("hset", -4, "write denyoom fast", keys="RW update")
+@has_compiled
 def hset(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) % 2:
         return wrong_arity(argv[0].lower().decode())

@@ -13,6 +13,7 @@ from raftkv.commands.numbers import INT64_MIN
 from raftkv.commands.refusals import INDEX_OUT_OF_RANGE, NO_SUCH_KEY, SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, LazyItems, Reply, as_replies, wrong_arity
 from raftkv.commands.specs import Specs
+from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_PER_UNIT
 from raftkv.redis.engine.values import LISTED_MAX
@@ -42,6 +43,7 @@ def lpush(db: Database, argv: list[bytes]) -> Reply:
 
 
 @command("rpush", -3, "write denyoom fast", keys="RW insert")
+@has_compiled
 def rpush(db: Database, argv: list[bytes]) -> Reply:
     name, elements = argv[1], argv[2:]
     target = db.fetch_to_add(name, List, elements)

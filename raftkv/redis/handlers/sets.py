@@ -12,6 +12,7 @@ from typing import Final
 from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import LazyItems, Reply, SetReply, as_replies
 from raftkv.commands.specs import Specs
+from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.engine.versions import DRAWN_PLACES_SINCE
@@ -27,6 +28,7 @@ command: Final = Specs("set", acl="set")
 
 
 @command("sadd", -3, "write denyoom fast", keys="RW insert")
+@has_compiled
 def sadd(db: Database, argv: list[bytes]) -> Reply:
     name, members = argv[1], argv[2:]
     target = db.fetch_to_add(name, Set, members)

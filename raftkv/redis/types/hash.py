@@ -35,7 +35,8 @@ class Hash(DictCollection[bytes]):
         return "listpack" if self.is_compact else "hashtable"
 
     def set_all(self, pairs: list[bytes], thresholds: Thresholds) -> int:
-        """Set fields. `pairs` has field and value in turn. Return how many fields are new."""
+        """Set fields. `pairs` has field and value in turn. Return how many fields are new. The native version of HSET
+        repeats the threshold."""
         added = self.put_all(pairs)
         if self.is_compact and (
             len(self) > thresholds.hash_max_listpack_entries or longest(pairs) > thresholds.hash_max_listpack_value

@@ -46,7 +46,7 @@ class Set(DictCollection[Any]):
         return "intset" if self.is_compact else "hashtable"
 
     def add_all(self, names: list[bytes], thresholds: Thresholds) -> int:
-        """Add members. Return how many are new."""
+        """Add members. Return how many are new. The native version of SADD repeats the threshold."""
         added = self.put_all(names)
         if added and self.is_compact:
             self.is_compact = len(self) <= thresholds.set_max_intset_entries and are_integers(names)
