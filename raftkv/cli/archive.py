@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -15,7 +15,7 @@ from raftkv import config
 from raftkv.cli.backup import progress_bar
 from raftkv.cli.moments import is_moment, moment_of, shown_date
 from raftkv.cli.tables import print_line, warn
-from raftkv.commands.glob import PATTERN_BYTES_MAX
+from raftkv.commands.glob import PATTERN_BYTES_MAX, glob_matcher
 from raftkv.datadir.backup import TAKE_ANOTHER
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE
@@ -110,6 +110,14 @@ def pattern_of(text: str) -> bytes:
     if len(pattern := os.fsencode(text)) > PATTERN_BYTES_MAX:
         raise typer.BadParameter(f"a pattern has at most {PATTERN_BYTES_MAX} bytes")
     return pattern
+
+
+def keys_matcher(texts: Sequence[str]) -> Callable[[bytes], bool]:
+    """Return the test whether KEYS would list a key for one of these patterns. Raises BadParameter."""
+    if "*" in texts:
+        return lambda _key: True  # as a pattern, it does not match the empty name
+    matchers = [glob_matcher(pattern_of(text)) for text in texts]
+    return lambda key: any(fits(key) for fits in matchers)
 
 
 def shown_args(args: Sequence[bytes]) -> str:

@@ -441,7 +441,7 @@ def restore(
       raftkv restore backups --until 14:05 --data data/new3
       raftkv restore backups --before FLUSHALL --keys 'orders:*' --into :7001 --dry-run
     """
-    from raftkv.cli.archive import machine_maker, pattern_of, state_at
+    from raftkv.cli.archive import keys_matcher, machine_maker, state_at
     from raftkv.cli.options import full_address
     from raftkv.cli.restore import new_member, restore_file, restore_replayed
     from raftkv.cli.take_back import check_cluster, take_back
@@ -449,10 +449,10 @@ def restore(
     if keys or into or replace or dry_run:
         if not (keys and into):
             raise typer.BadParameter("to write into a running cluster, give both --keys PATTERN and --into HOST:PORT")
-        pattern, address = pattern_of(keys), full_address(into)
+        fits, address = keys_matcher([keys]), full_address(into)
         check_cluster(address, password)
         replay = state_at(source, until, before, machine_maker(machine, config))
-        raise typer.Exit(0 if take_back(replay, pattern, address, password, replace=replace, dry_run=dry_run) else 1)
+        raise typer.Exit(0 if take_back(replay, fits, address, password, replace=replace, dry_run=dry_run) else 1)
     member = new_member(data, member_id, members, peer_port, cluster_id)
     flags = [*(("--config", str(config)) if config else ()), *(("--machine-class", machine) if machine else ())]
     if source.is_dir() or until or before:

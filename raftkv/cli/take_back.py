@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -18,7 +19,6 @@ from raftkv.cli.archive import reached, shown_args
 from raftkv.cli.migration import import_file
 from raftkv.cli.tables import print_line, print_table
 from raftkv.client.connection import background_tasks
-from raftkv.commands.glob import glob_matcher
 from raftkv.errors import YourFault
 from raftkv.migration.carrier import Carrier
 from raftkv.migration.exporting import export
@@ -44,15 +44,17 @@ def check_cluster(address: str, password: str) -> None:
     trio.run(ping)
 
 
-def take_back(replay: Replay, pattern: bytes, address: str, password: str, *, replace: bool, dry_run: bool) -> bool:
-    """Return whether nothing had to be left out. Raises YourFault and NotDone."""
+def take_back(
+    replay: Replay, fits: Callable[[bytes], bool], address: str, password: str, *, replace: bool, dry_run: bool
+) -> bool:
+    """Write the keys that `fits` accepts. Return whether nothing had to be left out. Raises YourFault and NotDone."""
     if not isinstance(replay.machine, RedisMachine):
         raise YourFault(
             f"the state machine {replay.machine.name!r} has no keys of Redis. Restore a new cluster with --data, and"
             " read there what you need"
         )
     keyspace = replay.machine.keyspace
-    count = _keep_only(keyspace, pattern)
+    count = _keep_only(keyspace, fits)
     if not count:
         raise YourFault(f"no key matches at {reached(replay)}. Nothing was changed. `raftkv history` finds the moment")
     print_line(f"keys that match at {reached(replay)}: {count:,}")
@@ -68,9 +70,8 @@ def take_back(replay: Replay, pattern: bytes, address: str, password: str, *, re
         return import_file(rdb, address, password, replace)
 
 
-def _keep_only(keyspace: Keyspace, pattern: bytes) -> int:
+def _keep_only(keyspace: Keyspace, fits: Callable[[bytes], bool]) -> int:
     """Remove all other keys, and the scripts and functions. Return how many keys are left."""
-    fits = glob_matcher(pattern)
     keyspace.scripts = ScriptStore()
     for db in keyspace.databases:
         for key in [key for key in db.values if not fits(key) or db.is_due(key)]:
