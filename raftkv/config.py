@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import difflib
+import os
 import re
 import tomllib
 import typing
@@ -23,7 +24,7 @@ from pathlib import Path
 import msgspec
 
 from raftkv import old_names
-from raftkv.errors import ConfigError, Unavailable
+from raftkv.errors import ConfigError, Unavailable, YourFault
 from raftkv.settings import (
     BY_NAME,
     FRAME_SLACK_BYTES,
@@ -53,6 +54,10 @@ _BY_FLAG = {word: s for s in SETTINGS for word in (s.dashed, s.alias, s.name) if
 _SECTIONS = list(dict.fromkeys(setting.section for setting in SETTINGS))
 
 
+class NoHome(YourFault):
+    """A path begins with ~, and the system knows no home directory, as in some containers."""
+
+
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Given:
     """One value as the user wrote it: text, or also a number and others in a file. `source`: the file, variable or
@@ -66,7 +71,11 @@ class _Given:
     def value(self) -> object:
         try:
             raw = _read_text(self.setting, self.raw) if isinstance(self.raw, str) else self.raw
+            if self.setting.unit == "path" and isinstance(raw, str):
+                raw = with_home(raw)
             return msgspec.convert(raw, self.setting.type, str_keys=True)
+        except NoHome as error:
+            raise self.wrong(str(error)) from None
         except (msgspec.ValidationError, ValueError):
             # `from None`: the message of msgspec has the value, which may be a secret.
             raise self.wrong(f"must be {self.setting.expects}") from None
@@ -110,6 +119,33 @@ def overridden(settings: Settings, texts: Mapping[str, str]) -> Settings:
             with contextlib.suppress(ConfigError):
                 values[name] = _Given(BY_NAME[name], "cluster", text).value()
     return _assemble(values)
+
+
+def with_home(path: str) -> str:
+    """Replace a leading ~ by the home directory, as a shell does. No shell does it in a file, or in --data=~/a. Raises
+    NoHome.
+
+    Versions up to 0.3.0 make a folder with the name ~. If the path has something there, it stays: otherwise a member
+    would start without its data or its archive.
+    """
+    if not path.startswith("~"):
+        return path
+    if _is_in_use(Path(path)):
+        return f"./{path}"
+    expanded = os.path.expanduser(path)  # ~name stays an ordinary name if there is no such user
+    if expanded.partition("/")[0] == "~":
+        raise NoHome("begins with ~, but this user has no home directory. Write the whole path")
+    return expanded
+
+
+def _is_in_use(path: Path) -> bool:
+    """An empty folder is not: its owner may have moved the files to the home directory."""
+    try:
+        return any(path.iterdir())
+    except (FileNotFoundError, NotADirectoryError):
+        return os.path.lexists(path)
+    except OSError:  # we cannot look, so it may be
+        return True
 
 
 def _assemble(values: Mapping[str, object]) -> Settings:
@@ -170,10 +206,12 @@ def _from_file(path: Path | str | None) -> Iterator[_Given]:
     source = str(path)
     text = ""
     try:
-        text = text_files.read(source).decode()
+        text = text_files.read(with_home(source)).decode()
         tables = tomllib.loads(_HARD_SPACES.sub(lambda found: found[1] or " ", text))
     except IsADirectoryError as error:
         raise ConfigError(source, "file", source, "is a folder. Name a settings file in it") from error
+    except NoHome as error:
+        raise ConfigError(source, "file", source, str(error)) from error
     except OSError as error:
         raise Unavailable(source, "file", source, f"cannot be read: {error.strerror}") from error
     except ValueError as error:

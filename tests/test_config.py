@@ -347,3 +347,61 @@ BAD_ADDRESSES = [
 def test_bad_addresses(text: str) -> None:
     with pytest.raises(ValueError, match=r"\S"):
         split_address(text)
+
+
+# ---- the home directory ----
+
+PATHS = [setting for setting in SETTINGS if setting.unit == "path"]
+
+
+@pytest.fixture
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    (tmp_path / "home").mkdir()
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    monkeypatch.chdir(tmp_path)
+    return tmp_path / "home"
+
+
+@pytest.mark.parametrize("setting", PATHS, ids=lambda setting: setting.name)
+def test_a_tilde_is_the_home_directory_in_every_source(setting: Setting, home: Path) -> None:
+    write(home, f'[{setting.section}]\n{setting.key} = "~/b"')
+    for settings in (
+        load(None, {setting.variable: "~/b"}, {}),
+        load(None, {}, {setting.dashed: "~/b"}),
+        load("~/test.toml", {}, {}),
+        with_values({setting.name: "~/b"}, "test"),
+    ):
+        assert setting.get(settings) == str(home / "b")
+
+
+@pytest.mark.parametrize("name", ["node.data_dir", "backup.directory"])
+def test_files_in_a_folder_named_tilde_stay_in_use_until_they_are_moved(name: str, home: Path) -> None:
+    old, new = home.parent / "~" / "b", home / "b"
+    old.mkdir(parents=True)
+    (old / "log").touch()
+    new.mkdir()
+    (new / "other").touch()
+    assert old.samefile(str(BY_NAME[name].get(load(None, {}, {name: "~/b"}))))
+    (old / "log").rename(new / "log")
+    assert BY_NAME[name].get(load(None, {}, {name: "~/b"})) == str(new)
+
+
+def test_a_file_in_a_folder_named_tilde_stays_in_use(home: Path) -> None:
+    old = home.parent / "~" / "users"
+    old.parent.mkdir()
+    old.touch()
+    assert old.samefile(load(None, {}, {"client.users_file": "~/users"}).client.users_file)
+
+
+@pytest.mark.usefixtures("home")
+@pytest.mark.parametrize("path", ["./~/b", "a/~/b", "~no such user/b"])
+def test_other_tildes_are_names(path: str) -> None:
+    assert load(None, {}, {"data": path}).node.data_dir == path
+
+
+@pytest.mark.usefixtures("home")
+def test_a_tilde_without_a_home_directory_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("HOME")
+    monkeypatch.setattr("os.getuid", lambda: 2**31 - 7)  # as in a container with any user number
+    assert "no home directory" in refused(flags={"data": "~/b"}).reason
+    assert "no home directory" in refused(Path("~/test.toml")).reason
