@@ -14,11 +14,12 @@ import re
 import zoneinfo
 from collections.abc import Iterable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import typer
 
-from raftkv.replay.replay import Moment
+if TYPE_CHECKING:
+    from raftkv.replay.replay import Moment
 
 FORMS: Final = "14:05, 'yesterday 14:05:30', '2030-01-31 14:05Z', '10m ago', @UNIXTIME, or the number of an entry"
 _UNIX_DIGITS_MAX: Final = 11
@@ -95,6 +96,8 @@ def is_moment(text: str) -> bool:
 
 def moment_of(text: str, now: datetime | None = None) -> Moment:
     """A time of day alone means its last occurrence. Raises BadParameter."""
+    from raftkv.replay.replay import Moment  # It needs Linux. `raftkv status` uses this file on all systems.
+
     words = _words(text)
     if _match(_ENTRY, words):
         return Moment(index=int(words))

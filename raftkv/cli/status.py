@@ -1,4 +1,4 @@
-"""``raftkv status``: ask all members for RAFT.STATUS, and show the cluster as two tables.
+"""``raftkv status``: ask all members for RAFT.STATUS, and show the cluster as two tables and a line on its archive.
 
 The first table shows each member as it sees itself. The second shows the followers as the leader sees them. Members
 that the user has not named are found through the others. Each member is asked in a thread of its own, so several
@@ -10,11 +10,13 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from typing import Any
 
 import typer
 from rich.text import Text
 
+from raftkv.cli.moments import described
 from raftkv.cli.options import explained, full_address
 from raftkv.cli.tables import Cell, print_line, print_table
 from raftkv.client.blocking import BlockingConnection
@@ -22,14 +24,16 @@ from raftkv.client.protocol import Unreachable
 from raftkv.errors import ProtocolError, RaftkvError
 
 ROLE_STYLES = {"leader": "bold green", "follower": "cyan", "candidate": "yellow", "pre-candidate": "yellow"}
+OLD_ARCHIVE_S = 300
+"""An archive that lacks the writes of a longer time is behind. web/page.js has the same number."""
 
 Status = Mapping[str, Any]
 
 
 def show_status(addresses: Sequence[str], password: str, timeout_s: float, *, as_json: bool = False) -> bool:
     """Print the state of all members. Returns whether a member knows a leader."""
-    answers = fetch_all([full_address(address) for address in addresses], password, timeout_s)
-    answers |= fetch_all(unasked(answers), password, timeout_s)
+    answers = fetch_all([full_address(address) for address in addresses], password, timeout_s, with_archive=True)
+    answers |= fetch_all(unasked(answers), password, timeout_s, with_archive=True)
     if as_json:
         print_json(
             {at: each if isinstance(each, Mapping) else {"error": explained(each)} for at, each in answers.items()}
@@ -49,6 +53,9 @@ def show_tables(answers: Mapping[str, Status | RaftkvError]) -> None:
     if leader is not None and leader.get("peers"):
         print_line(f"\nfollowers, as leader {leader.get('id')} sees them")
         _show_followers(leader)
+    archives = (each.get("archive") for each in (leader, *answers.values()) if isinstance(each, Mapping))
+    if archive := next(filter(None, archives), None):
+        _show_archive(archive)
     if all(isinstance(answer, Unreachable) for answer in answers.values()):
         typer.secho(
             "No member answers. If one runs at another address, name its client port (HOST:PORT). `raftkv dev` starts a"
@@ -58,21 +65,44 @@ def show_tables(answers: Mapping[str, Status | RaftkvError]) -> None:
         )
 
 
-def fetch(address: str, password: str, timeout_s: float) -> Status:
-    """The status of one member (RAFT.STATUS). Raises RaftkvError."""
+def fetch(address: str, password: str, timeout_s: float, *, with_archive: bool = False) -> Status:
+    """The status of one member (RAFT.STATUS), and perhaps the field "archive". Raises RaftkvError."""
     with BlockingConnection(address, timeout_s, password) as connection:
         reply = connection.call("RAFT.STATUS")
-    if not isinstance(reply, dict):
-        raise ProtocolError(f"RAFT.STATUS answered {type(reply).__name__}, not a map")
-    return reply
+        if not isinstance(reply, dict):
+            raise ProtocolError(f"RAFT.STATUS answered {type(reply).__name__}, not a map")
+        return reply | {"archive": _fetch_archive(connection)} if with_archive else reply
 
 
-def fetch_all(addresses: Sequence[str], password: str, timeout_s: float) -> dict[str, Status | RaftkvError]:
+def _fetch_archive(connection: BlockingConnection) -> Status | None:
+    """What a member knows about the archive. None: it does not say. The rest of its status counts all the same."""
+    try:
+        lines = str(connection.call("INFO", "persistence")).splitlines()
+        info = {name: value for name, _, value in (line.partition(":") for line in lines)}
+        if info["backup_enabled"] == "0":
+            return {"enabled": False}
+        return {
+            "enabled": True,
+            "member": int(info["backup_member"]) or None,
+            "safe_index": int(info["backup_safe_index"]),
+            "safe_time": int(info["backup_safe_time"]) or None,
+            "safe_age_seconds": int(info["backup_safe_age_seconds"]),
+            "problem": info["backup_problem"] or None,
+        }
+    except (Unreachable, KeyError, ValueError):
+        return None
+    except RaftkvError as error:
+        return {"error": explained(error)}
+
+
+def fetch_all(
+    addresses: Sequence[str], password: str, timeout_s: float, *, with_archive: bool = False
+) -> dict[str, Status | RaftkvError]:
     """The status of each address, or the error that came instead."""
 
     def one(address: str) -> Status | RaftkvError:
         try:
-            return fetch(address, password, timeout_s)
+            return fetch(address, password, timeout_s, with_archive=with_archive)
         except RaftkvError as error:
             return error
 
@@ -121,6 +151,20 @@ def _show_followers(leader: Status) -> None:
         for peer in leader["peers"]
     ]
     print_table(columns, rows, right=("id", "match", "next", "lag", "heard"))
+
+
+def _show_archive(archive: Status) -> None:
+    typer.echo()
+    if not archive.get("enabled"):
+        print_line(f"archive: unknown: {archive['error']}" if "error" in archive else "archive: none")
+        return
+    safe_s, age_s, problem = archive["safe_time"], archive["safe_age_seconds"], archive["problem"]
+    # The age is the member's: the clock of this machine may be wrong.
+    safe = safe_s and f"safe until {described(1000 * safe_s, datetime.fromtimestamp(safe_s + age_s, UTC))}"
+    writer = f"member {archive['member']} writes it" if archive["member"] else "no member writes it"
+    trouble = f"backups fail: {problem}" if problem else "backups are behind" if age_s > OLD_ARCHIVE_S else ""
+    facts = (safe or "no backup yet", writer, trouble)
+    print_line(f"archive: {'; '.join(filter(None, facts))}", "red" if trouble else "")
 
 
 def _cell(row: Mapping[str, Any], key: str) -> str:

@@ -8,7 +8,7 @@ const HISTORY_S = SHOWN_S.at(-1);
 const GAP_S = 10; // a member without figures for so long was not there
 const WRONG_CLOCK_MS = 1000;
 const FAR_BEHIND = 1000;
-const OLD_ARCHIVE_S = 300;
+const OLD_ARCHIVE_S = 300; // as in cli/status.py
 const OWN_COMMANDS = /^(raft\.|info$|slowlog|latency|hello$|ping$|client|command|config|cluster)/i; // of tools, not of applications
 const byId = (id) => document.getElementById(id);
 const known = new Map(); // id -> member, as it has answered last: a dead member had a past, too
@@ -165,13 +165,22 @@ function judge(members, alive, leader) {
   const dead = members.filter((member) => !member.status);
   const full = alive.filter((member) => member.info.disk_is_full === "1");
   const wrong = alive.filter((member) => Math.abs(member.status.clock_offset_ms) > WRONG_CLOCK_MS);
-  if (!leader) setHealth("bad", "no leader: writes wait");
-  else if (full.length) setHealth("bad", `disk full: member ${full.map((member) => member.id).join(", ")}`);
-  else if (dead.length) setHealth("warn", `member ${dead.map((member) => member.id).join(", ")} does not answer`);
-  else if (wrong.length) setHealth("warn", `wrong clock: member ${wrong.map((member) => member.id).join(", ")}`);
-  else if (leader.info.backup_problem) setHealth("warn", `backups fail: ${leader.info.backup_problem}`);
-  else if (Number(leader.info.backup_safe_age_seconds) > OLD_ARCHIVE_S) setHealth("warn", "backups are behind");
+  const ids = (some) => some.map((member) => member.id).join(", ");
+  const { info } = leader ?? alive[0];
+  const problems = [
+    !leader && "no leader: writes wait",
+    full.length && `disk full: member ${ids(full)}`,
+    dead.length && `member ${ids(dead)} does not answer`,
+    wrong.length && `wrong clock: member ${ids(wrong)}`,
+    info.backup_problem ? `${backupTrouble(info)}: ${info.backup_problem}` : backupTrouble(info),
+  ].filter(Boolean);
+  if (problems.length) setHealth(!leader || full.length ? "bad" : "warn", problems.join(" · "));
   else setHealth("good", members.length === 1 ? "healthy" : `all ${members.length} members are healthy`);
+}
+
+function backupTrouble(info) {
+  if (info.backup_problem) return "backups fail";
+  return Number(info.backup_safe_age_seconds) > OLD_ARCHIVE_S ? "backups are behind" : "";
 }
 
 function showTiles(alive, leader) {
@@ -193,11 +202,14 @@ function showTiles(alive, leader) {
   ];
   if (source.info.backup_enabled === "1") {
     const safeS = Number(source.info.backup_safe_time);
-    const about = `${age(Number(source.info.backup_safe_age_seconds))} ago, by member ${source.info.backup_member}`;
-    tiles.push(["Backed up until", ...(safeS ? [new Date(1000 * safeS).toLocaleTimeString("en-GB"), about] : ["–", "no backup yet"])]);
+    const trouble = backupTrouble(source.info);
+    const writer = Number(source.info.backup_member) ? `, by member ${source.info.backup_member}` : "";
+    const about = safeS ? `${age(Number(source.info.backup_safe_age_seconds))} ago${writer}` : "no backup yet";
+    const until = safeS ? new Date(1000 * safeS).toLocaleTimeString("en-GB") : "–";
+    tiles.push(["Backed up until", until, trouble ? `${about}; ${trouble}` : about, trouble && "warn"]);
   }
-  byId("tiles").replaceChildren(...tiles.map(([name, value, about]) =>
-    element("div", { className: "tile" }, element("span", {}, name), element("strong", {}, value), element("small", {}, about)),
+  byId("tiles").replaceChildren(...tiles.map(([name, value, about, kind = ""]) =>
+    element("div", { className: `tile ${kind}` }, element("span", {}, name), element("strong", {}, value), element("small", {}, about)),
   ));
 }
 

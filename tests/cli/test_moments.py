@@ -11,7 +11,6 @@ import typer
 from raftkv.cli import moments
 from raftkv.cli.moments import is_moment, moment_of, shown_date
 from raftkv.replay.replay import Moment
-from raftkv.runtime.clock import iso_date
 
 NOW = datetime.fromisoformat("2030-03-31T12:00+02:00")  # summer time began this night
 
@@ -55,7 +54,7 @@ MEANINGS = {
     "2030-03-31T11:00+02:00": ["an hour ago", "3600000ms ago"],
     "2030-03-30T11:00+01:00": ["1d ago", "a day ago"],
     "2030-03-17T17:46:40.123Z": [
-        *("@1900000000.123", "1900000000.123000", "1900000000123-3", iso_date(1900000000.123)),
+        *("@1900000000.123", "1900000000.123000", "1900000000123-3", "2030-03-17T17:46:40.123000Z"),
         *("17 Mar 2030 18:46:40.123", "4711:M 17 Mar 2030 18:46:40.123", "[Sun Mar 17 18:46:40.123000 2030]"),
         "2030-03-17T18:46:40,123000000+01:00",
     ],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import socket
 
@@ -9,6 +10,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftkv.cli.commands import app
+from raftkv.cli.moments import shown_date
 from tests.cli.fake_member import HELLO, member, peer, status
 from tests.support.ports import free_ports
 
@@ -132,3 +134,49 @@ def test_a_bad_address_is_exit_code_2() -> None:
     code, output = run("7001")
     assert code == 2
     assert "'7001' is not host:port, such as :7001 for a port of this machine" in output
+
+
+def info(**changes: object) -> str:
+    fields = {"enabled": 1, "member": 2, "safe_index": 40, "safe_time": 1_900_000_000, "safe_age_seconds": 7}
+    return "".join(f"backup_{name}:{value}\r\n" for name, value in (fields | {"problem": ""} | changes).items())
+
+
+@pytest.mark.parametrize(
+    ("reply", "end"),
+    [
+        (info(), ", 7 s ago); member 2 writes it"),
+        (info(safe_age_seconds=600), ", 10 min ago); member 2 writes it; backups are behind"),
+        (info(problem="/b: Not a directory"), "; backups fail: /b: Not a directory"),
+        (info(safe_time=0, member=0), "archive: no backup yet; no member writes it"),
+        ("backup_enabled:0\r\n", "archive: none"),
+        (Exception("NOPERM no 'info' for this user"), "archive: unknown: NOPERM no 'info' for this user"),
+        ("loading:0\r\n", "1h02m"),  # a member of 0.2.0
+    ],
+)
+def test_the_archive_has_a_line_and_does_not_change_the_exit_code(reply: object, end: str) -> None:
+    with member({"HELLO": HELLO, "RAFT.STATUS": status(1, leader=1), "INFO": reply}) as address:
+        code, output = run(address)
+    assert code == 0
+    assert row(output, address)[2] == "leader"
+    assert output.endswith(f"{end}\n")
+
+
+def test_the_line_on_the_archive_is_the_leaders_and_json_has_that_of_each_member() -> None:
+    with (
+        member({"HELLO": HELLO, "RAFT.STATUS": status(2, leader=1), "INFO": info(safe_time=5)}) as follower,
+        member({"HELLO": HELLO, "RAFT.STATUS": status(1, leader=1), "INFO": info(problem="\x1b[2J")}) as leader,
+    ):
+        output = run(follower, leader)[1]
+        answers = json.loads(run(follower, leader, "--json")[1])
+    assert f"archive: safe until {shown_date(1_900_000_000_000)} (" in output
+    assert "\x1b" not in output
+    assert list(answers) == [follower, leader]
+    assert answers[leader]["archive"]["problem"] == "\x1b[2J"
+    assert answers[follower]["archive"] == {
+        "enabled": True,
+        "member": 2,
+        "safe_index": 40,
+        "safe_time": 5,
+        "safe_age_seconds": 7,
+        "problem": None,
+    }
