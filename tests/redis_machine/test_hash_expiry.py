@@ -29,6 +29,7 @@ from tests.redis_machine.casework import (
     run_on_machine,
     words,
 )
+from tests.redis_machine.test_new_options import executed
 
 FAR = 4_000_000_000
 """A Unix time in the year 2096."""
@@ -399,6 +400,10 @@ PAYLOADS = {
     ),
     "Redis, large": with_footer(b"\x18" + _DATE + b"\x02\x01\x01a\xc0\x01\0\x01b\xc0\x02", 14),
     "Valkey": with_footer(b"\x16\x02\x01a\xc0\x01" + _DATE + b"\x01b\xc0\x02" + b"\xff" * 8, 80),
+    "candidate, large": with_footer(b"\x16\x02\x81" + _DATE[::-1] + b"\x01a\xc0\x01\0\x01b\xc0\x02", 12),
+    "candidate, small": with_footer(
+        b"\x17\x1d\x1d\0\0\0\x06\0\x81a\x02\x01\x01\xf4" + _DATE + b"\t\x81b\x02\x02\x01\0\x01\xff", 12
+    ),
 }
 """a = 1 ends at FAR, and b = 2 never."""
 
@@ -416,6 +421,11 @@ def test_payloads_with_deadlines(form: str) -> None:
     assert client.call(b"RESTORE", b"late", b"0", payload) == OK
     assert client.ask("HGETALL h") == client.ask("HGETALL late") == {b"b": b"2"}
     assert client.ask("DUMP h")[-FOOTER_BYTES] == 10, "without deadlines, Redis 7.0 can read it"
+
+
+@pytest.mark.parametrize("form", ["candidate, large", "candidate, small"])
+def test_old_entries_refuse_payloads_of_release_candidates(form: str) -> None:
+    assert executed([b"RESTORE", b"new", b"0", PAYLOADS[form]], 11) == (Error("ERR Bad data format"), True)
 
 
 def test_a_large_hash_is_dumped_with_its_deadlines() -> None:

@@ -73,6 +73,7 @@ COMMANDS_OF_VERSION: Final = {
         """,
         Kind.READ: "digest hexpiretime hpexpiretime hpttl httl sdiffcard sunioncard",
     },
+    12: {},
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 

@@ -51,5 +51,8 @@ CLAIM_WITHOUT_MINIMUM_SINCE: Final = 11
 OLDEST_FIRST_SINCE: Final = 11
 """Clients that wait for the same key are served oldest first, even if they want different things."""
 
-NEWEST: Final = 11
-"""Version 11 is that of raftkv 0.3.0."""
+CANDIDATE_HASHES_SINCE: Final = 12
+"""RESTORE reads hashes with fields that expire as the release candidates of Redis 7.4 wrote them."""
+
+NEWEST: Final = 12
+"""Version 11 is that of raftkv 0.3.0. No release has version 12 yet."""

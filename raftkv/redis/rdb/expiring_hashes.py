@@ -1,4 +1,4 @@
-"""Hashes with fields that expire, in three forms. Dates are milliseconds since 1970.
+"""Hashes with fields that expire, in five forms. Dates are milliseconds since 1970.
 
 ========================  ==========================================================================================
 HASH_WITH_DATES           count, then field, value, date (8 bytes; -1 for none). Valkey writes it
@@ -6,6 +6,8 @@ HASH_WITH_TIMES           first date (8 bytes), count, then time, field, value. 
                           otherwise 1 + the milliseconds after the first date
 HASH_LISTPACK_WITH_DATES  first date, then a listpack of field, value, date (0 for none). Redis relies on its order: by
                           dates, and fields without one at the end
+CANDIDATE_HASH            count, then date (a length; 0 for none), field, value
+CANDIDATE_HASH_LISTPACK   as HASH_LISTPACK_WITH_DATES, without the first date
 ========================  ==========================================================================================
 """
 
@@ -32,13 +34,14 @@ def dated_fields(reader: FieldReader, type_number: int) -> Iterator[DatedField]:
     if type_number == type_numbers.HASH_WITH_DATES:
         for _ in range(reader.count()):
             yield reader.string(), reader.string(), _checked(_date(reader), none=-1)
-    elif type_number == type_numbers.HASH_WITH_TIMES:
-        first_ms = _date(reader)
+    elif type_number in (type_numbers.HASH_WITH_TIMES, type_numbers.CANDIDATE_HASH):
+        first_ms = _date(reader) if type_number == type_numbers.HASH_WITH_TIMES else 1
         for _ in range(reader.count()):
             time = reader.length()
             yield reader.string(), reader.string(), _checked(first_ms + time - 1) if time else None
     else:
-        _date(reader)
+        if type_number == type_numbers.HASH_LISTPACK_WITH_DATES:
+            _date(reader)
         elements = reader.members(listpack.unpack)
         if len(elements) % 3:
             raise Malformed("the last field is incomplete")

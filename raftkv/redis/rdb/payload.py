@@ -11,7 +11,7 @@ from typing import Final
 
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Value
-from raftkv.redis.engine.versions import NEWEST, NEWEST_PAYLOADS_SINCE
+from raftkv.redis.engine.versions import CANDIDATE_HASHES_SINCE, NEWEST, NEWEST_PAYLOADS_SINCE
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
@@ -69,12 +69,14 @@ def value_of(
     """Return the value in a payload, as this version of the machine reads it. Raises WrongFooter or Malformed."""
     check_footer(payload, machine_version)
     reader = FieldReader(payload, members_max, date_ahead_ms, 0, on_members, on_unpacked, machine_version)
-    type_number = reader.byte()
+    type_number = type_numbers.meant(reader.byte(), _version_of(payload))
     unknown = _NOT_IN_VERSION_1 if machine_version == 1 else _NOT_IN_VERSION_10
     if machine_version < NEWEST_PAYLOADS_SINCE and type_number in unknown:
         raise Malformed("a type of a newer version")
-    if type_number == type_numbers.HASH_WITH_DATES and _version_of(payload) < _NEWEST_VERSION:
-        raise Malformed("a type that only test versions of Redis 7.4 had, with another layout than in Valkey")
+    if type_number in type_numbers.CANDIDATE_HASHES and (
+        machine_version < CANDIDATE_HASHES_SINCE or _version_of(payload) >= type_numbers.VERSION_OF_VALKEY
+    ):
+        raise Malformed("a type of the release candidates of Redis 7.4")
     return read_value(type_number, reader, thresholds)
 
 

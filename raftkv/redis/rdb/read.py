@@ -127,7 +127,7 @@ def _hash_of(pairs: list[tuple[bytes, bytes]], thresholds: Thresholds, *, sees_l
 
 def _expiring_hash(reader: FieldReader, thresholds: Thresholds, type_number: int) -> Hash:
     fields = list(dated_fields(reader, type_number))
-    sees_lengths = type_number != type_numbers.HASH_LISTPACK_WITH_DATES
+    sees_lengths = type_number not in (type_numbers.HASH_LISTPACK_WITH_DATES, type_numbers.CANDIDATE_HASH_LISTPACK)
     plain = _hash_of([(field, value) for field, value, _ in fields], thresholds, sees_lengths=sees_lengths)
     deadlines = {field: date_ms - reader.date_ahead_ms for field, _, date_ms in fields if date_ms is not None}
     return ExpiringHash(dict(plain.members), deadlines, is_compact=plain.is_compact)

@@ -36,11 +36,24 @@ STREAMS: Final = (STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5)
 HASH_WITH_DATES: Final = 22
 HASH_WITH_TIMES: Final = 24
 HASH_LISTPACK_WITH_DATES: Final = 25
-EXPIRING_HASHES: Final = (HASH_WITH_DATES, HASH_WITH_TIMES, HASH_LISTPACK_WITH_DATES)
-"""Hashes with fields that expire: of Valkey 9, and in two forms of Redis 7.4."""
+CANDIDATE_HASH: Final = 256 + HASH_WITH_DATES
+CANDIDATE_HASH_LISTPACK: Final = 23
+CANDIDATE_HASHES: Final = (CANDIDATE_HASH, CANDIDATE_HASH_LISTPACK)
+"""Of the release candidates of Redis 7.4. The first one is written as 22, too: see `meant`."""
+
+EXPIRING_HASHES: Final = (HASH_WITH_DATES, HASH_WITH_TIMES, HASH_LISTPACK_WITH_DATES, *CANDIDATE_HASHES)
+"""Hashes with fields that expire: of Valkey 9, and in the forms of Redis 7.4."""
+
+VERSION_OF_VALKEY: Final = 80
+"""From this version of RDB on, Valkey gives the numbers its own meaning."""
 
 PLAIN: Final = 1
 """A node of LIST_QUICKLIST_2 that is a single element."""
 
 PACKED: Final = 2
 """A node of LIST_QUICKLIST_2 that is a listpack of elements."""
+
+
+def meant(number: int, version: int) -> int:
+    """Return the type that the writer of this version of RDB means by a number."""
+    return CANDIDATE_HASH if number == HASH_WITH_DATES and version < VERSION_OF_VALKEY else number
