@@ -7,6 +7,7 @@ import os
 import signal
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -14,19 +15,22 @@ import trio
 from rich.console import Console
 from rich.table import Table
 
+from raftkv.cli.archive import shown_args
 from raftkv.cli.backup import check_new, fetch_backup, progress_bar
 from raftkv.cli.options import full_address
 from raftkv.cli.tables import escape, print_line
 from raftkv.client.connection import background_tasks
 from raftkv.errors import NotDone, YourFault
 from raftkv.migration.append_only import AppendOnlyFiles, check, files_at
-from raftkv.migration.applying import ImportWriter, key_counts_in, position_to_apply
+from raftkv.migration.applying import ImportWriter, count_keys, position_to_apply
 from raftkv.migration.carrier import Carrier, Position
 from raftkv.migration.exporting import Server, export
 from raftkv.migration.following import Follower
 from raftkv.migration.loading import Loader, Report, delete_half
-from raftkv.migration.rdb_file import BESIDE, RdbFile
+from raftkv.migration.own_keys import check_replacing
+from raftkv.migration.rdb_file import BESIDE, Key, RdbFile
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
+from raftkv.migration.wording import counted
 from raftkv.storage.files import Files
 
 SHOW_S = 0.25
@@ -57,7 +61,7 @@ def import_file(path: Path, at: str, password: str, replace: bool) -> bool:
     if newer:
         print_line(newer)
     if files.left_bytes:
-        _warn(f"The last command of {paths[-1]} is incomplete, and was left out ({files.left_bytes} bytes)")
+        _warn(f"The last command of {paths[-1]} is incomplete, and was left out ({counted(files.left_bytes, 'byte')})")
     if len(paths) == 1 and not files.commands and files.copy is not None and files.copy.newer == BESIDE:
         _warn(
             f"{path} has only the beginning of an append-only file. Newer changes are in the .incr.aof file that was"
@@ -70,18 +74,26 @@ async def _load(file: RdbFile, address: str, password: str, replace: bool) -> Re
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery)
         state = await carrier.open()
+        if state is not None and state.position.source:
+            raise YourFault(
+                f"this cluster follows {state.position.source}. Complete that first: raftkv import"
+                f" {state.position.source} --until-synced"
+            )
+        if replace:
+            await check_replacing(carrier, _names_in_first_database(file.path))
         if state is not None:
-            if state.position.source:
-                raise YourFault(
-                    f"this cluster follows {state.position.source}. Complete that first: raftkv import"
-                    f" {state.position.source} --until-synced"
-                )
             await delete_half(carrier, state.position)
         with progress_bar("importing", file.size_bytes) as on_bytes:
             loader = Loader(file, carrier, replace=replace, deadline_of=_if_not_over, position=Position())
             report = await loader.load(on_bytes)
         await carrier.finish()
         return report
+
+
+def _names_in_first_database(path: str) -> Iterator[bytes]:
+    with RdbFile(path) as file:
+        file.verify(lambda _: None)
+        yield from (record.name for record in file.records() if isinstance(record, Key) and record.database == 0)
 
 
 async def _execute(
@@ -91,12 +103,12 @@ async def _execute(
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery)
         await position_to_apply(carrier, source, replace=replace)
-        applier = ImportWriter(carrier, Position(source=source))
+        applier = ImportWriter(carrier, Position(source=source), _warn)
         with progress_bar("importing", files.size_bytes) as on_bytes:
             await files.execute(applier, source, on_bytes)
         await applier.finish()
-        keys = sum((await key_counts_in(carrier)).values())
-    told = f"{applier.commands} newer commands were carried out. The cluster has {keys} keys"
+        keys = await count_keys(carrier)
+    told = f"Carried out {counted(applier.commands, 'newer command')}. The cluster has {counted(keys, 'key')}"
     if applier.is_in_transaction:
         told += ". The last transaction has no end, and was left out"
     return applier.report, told
@@ -115,10 +127,10 @@ def follow_redis(url: str, at: str, password: str, replace: bool, until_synced: 
     if follower.report.loaded or follower.report.skipped:  # an import that goes on from an earlier one loads no keys
         _show(follower.report, None)
     if follower.copied_again:
-        print_line(f"{follower.copied_again} keys were copied again, because the cluster has refused commands for them")
+        print_line(f"Copied {counted(follower.copied_again, 'key')} again, because the cluster has refused commands")
     print_line(
-        f"The import is complete, with {follower.commands} commands that came after the copy. Your applications can use"
-        " the cluster now"
+        f"The import is complete, with {counted(follower.commands, 'command')} that came after the copy. Your"
+        " applications can use the cluster now"
     )
     return follower.report.is_complete
 
@@ -138,10 +150,10 @@ async def _follow(
         if finish and not position.history:
             raise YourFault(f"the cluster has no complete copy of {source}, so there is nothing to finish")
         link = ReplicaLink(source, directory, position.history, position.offset)
-        follower = Follower(link, carrier, position, replace=replace)
+        follower = Follower(link, carrier, position, replace=replace, warn=_warn)
         if not finish and not position.is_ending:
             nursery.start_soon(link.run)
-            nursery.start_soon(_show_progress, link, follower)
+            nursery.start_soon(_show_progress, link, follower, until_synced)
             nursery.start_soon(_end_on_signal, nursery, link, follower)
             if until_synced:
                 nursery.start_soon(_end_when_synced, link, follower)
@@ -173,12 +185,12 @@ async def _end_on_signal(nursery: trio.Nursery, link: ReplicaLink, follower: Fol
             PROGRESS.print("completing the import. Press Ctrl-C again to stop at once")
 
 
-async def _show_progress(link: ReplicaLink, follower: Follower) -> None:
+async def _show_progress(link: ReplicaLink, follower: Follower, until_synced: bool) -> None:
     """Show on the error output how far the import is: all the time on a terminal, and otherwise each new state."""
     before = ""
     with PROGRESS.status("") if PROGRESS.is_terminal else contextlib.nullcontext() as status:
         while True:
-            state, details = _progress(link, follower)
+            state, details = _progress(link, follower, until_synced)
             if status is not None:
                 status.update(escape(f"{state}{details}"))
             elif state != before:
@@ -187,7 +199,7 @@ async def _show_progress(link: ReplicaLink, follower: Follower) -> None:
             await trio.sleep(SHOW_S)
 
 
-def _progress(link: ReplicaLink, follower: Follower) -> tuple[str, str]:
+def _progress(link: ReplicaLink, follower: Follower, until_synced: bool) -> tuple[str, str]:
     """Return what the import is doing, and the numbers."""
     if follower.is_finishing:
         return "correcting the times to live", ""
@@ -198,8 +210,8 @@ def _progress(link: ReplicaLink, follower: Follower) -> tuple[str, str]:
     if not follower.is_following:
         return f"waiting for a copy of the data of {link.source}", f": {link.copied_bytes // 1_000_000} MB"
     # Short, because a terminal with 80 columns cuts off the rest.
-    numbers = f" ({max(0, follower.behind_bytes)} bytes behind, {follower.commands} commands)"
-    return "following. Stop your applications, then press Ctrl-C", numbers
+    numbers = f" ({counted(max(0, follower.behind_bytes), 'byte')} behind, {counted(follower.commands, 'command')})"
+    return "following" if until_synced else "following. Stop your applications, then press Ctrl-C", numbers
 
 
 def _warn(text: str) -> None:
@@ -243,7 +255,7 @@ def export_file(
     finally:
         with contextlib.suppress(OSError):
             part.unlink()
-    print_line(f"{keys} keys are in {path}")
+    print_line(f"{counted(keys, 'key')} {'is' if keys == 1 else 'are'} in {path}")
 
 
 def _if_not_over(deadline_ms: int) -> int | None:
@@ -261,7 +273,7 @@ def _show(report: Report, took_s: float | None) -> None:
     for name, count in report.loaded.most_common():
         table.add_row(str(count), name)
     for reason, count in report.skipped.most_common():
-        names = ", ".join(name.decode(errors="backslashreplace") for name in report.samples[reason] if name)
+        names = ", ".join(shown_args([name]) for name in report.samples[reason] if name)
         table.add_row(
             f"[yellow]{count}[/]", f"[yellow]left out:[/] {escape(reason)}{escape(f' ({names} ...)' if names else '')}"
         )

@@ -1,7 +1,7 @@
 """``raftkv restore --keys PATTERN --into HOST:PORT``: write keys of an earlier moment into a running cluster.
 
 The keys take the way of all data from elsewhere: an RDB file, and `raftkv import`. So large values travel in parts, and
-a failover on the way does no harm.
+a failover on the way does no harm. The cluster's own keys stay as they are (`migration/own_keys.py`).
 """
 
 from __future__ import annotations
@@ -17,11 +17,13 @@ import trio
 
 from raftkv.cli.archive import reached, shown_args
 from raftkv.cli.migration import import_file
-from raftkv.cli.tables import print_line, print_table
+from raftkv.cli.tables import print_line, print_table, warn
 from raftkv.client.connection import background_tasks
 from raftkv.errors import YourFault
-from raftkv.migration.carrier import Carrier
+from raftkv.migration.carrier import STATE_KEY, Carrier
 from raftkv.migration.exporting import export
+from raftkv.migration.own_keys import STREAM, check_replacing, left_by_import, own_keys
+from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.values import type_name
@@ -54,9 +56,17 @@ def take_back(
             " read there what you need"
         )
     keyspace = replay.machine.keyspace
-    count = _keep_only(keyspace, fits)
+    temporary, warning = left_by_import(keyspace.databases[0].values.get(STATE_KEY))
+    if warning:
+        warn(warning)
+    _keep_only(keyspace, fits, temporary)
+    has_spared = trio.run(_spare_own_keys, keyspace, address, password, replace)
+    count = sum(len(db.values) for db in keyspace.databases)
     if not count:
-        raise YourFault(f"no key matches at {reached(replay)}. Nothing was changed. `raftkv history` finds the moment")
+        raise YourFault(
+            f"no {'other ' * has_spared}key matches at {reached(replay)}. Nothing was changed. `raftkv history` finds"
+            " the moment"
+        )
     print_line(f"keys that match at {reached(replay)}: {count:,}")
     if dry_run:
         trio.run(_show_plan, keyspace, address, password, replace)
@@ -70,13 +80,39 @@ def take_back(
         return import_file(rdb, address, password, replace)
 
 
-def _keep_only(keyspace: Keyspace, fits: Callable[[bytes], bool]) -> int:
-    """Remove all other keys, and the scripts and functions. Return how many keys are left."""
+def _keep_only(keyspace: Keyspace, fits: Callable[[bytes], bool], temporary: set[tuple[int, bytes]]) -> None:
+    """Remove all other keys, the `temporary` ones, and the scripts and functions."""
     keyspace.scripts = ScriptStore()
     for db in keyspace.databases:
-        for key in [key for key in db.values if not fits(key) or db.is_due(key)]:
+        for key in [key for key in db.values if not fits(key) or db.is_due(key) or (db.number, key) in temporary]:
             db.remove(key)
-    return sum(len(db.values) for db in keyspace.databases)
+
+
+async def _spare_own_keys(keyspace: Keyspace, address: str, password: str, replace: bool) -> bool:
+    """Remove the keys that the running cluster must keep, and name them. Return whether there were any.
+
+    The stream of changes of the restored moment may still have consumers, even if the setting no longer names it. So it
+    comes back only if it is gone.
+    """
+    db = keyspace.databases[0]
+    async with background_tasks() as nursery:
+        carrier = Carrier([address], password, nursery)
+        await carrier.open()
+        titles = {name: own.title for name, own in own_keys(carrier).items() if name in db.values}
+        for _, name in stream_keys(keyspace):
+            if name in db.values and name not in titles and (carrier.stream is None or await _exists(carrier, name)):
+                titles[name] = f"{STREAM.title} at that moment"
+        for name, title in titles.items():
+            db.remove(name)
+            print_line(f"{shown_args([name])} stays as it is: {title}")
+        if replace:
+            await check_replacing(carrier, db.values)
+    return bool(titles)
+
+
+async def _exists(carrier: Carrier, name: bytes) -> bool:
+    [count] = await carrier.ask(("EXISTS", name))
+    return bool(count)
 
 
 async def _show_plan(keyspace: Keyspace, address: str, password: str, replace: bool) -> None:

@@ -4,6 +4,7 @@
     rdb_file     read the keys of an RDB file
     values       a key of such a file as commands
     carrier      carry commands to a cluster: in order, and each exactly once
+    own_keys     the keys of the cluster itself, which stay as they are
     loading      load a whole RDB file into a cluster
     applying     load a copy, and execute the commands that came after it
     append_only  read copy and commands from the append-only files of a Redis
@@ -11,6 +12,7 @@
     following    apply what this Redis does, until applications switch over
     deadlines    keep keys from expiring in the cluster meanwhile
     exporting    write a backup as an RDB file
+    wording      numbers in messages
 
 Everything that goes into a cluster goes through ordinary commands. So it works from any machine, with any member.
 """

@@ -4,7 +4,7 @@ The commands come from a running Redis (`following.py`), or from its append-only
 executed in their order. The state of the import (`Position`) is stored with them, so each is executed exactly
 once.
 
-The source decides when keys and fields expire (deadlines.py).
+The source decides when keys and fields expire (deadlines.py). It cannot change the cluster's own keys (own_keys.py).
 
 Newer servers have commands that the cluster refuses. The names of their keys are kept with the position (`again`), and
 told at the end. If a command reads such a key, its other keys become wrong, too.
@@ -14,7 +14,8 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Awaitable, Callable, Container, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 import hiredis
@@ -23,11 +24,13 @@ import msgspec
 from raftkv.commands.keys import keys_of
 from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position
-from raftkv.migration.deadlines import SLEEP_MS, WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, asleep, with_sleeping_deadlines
+from raftkv.migration.deadlines import WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, Sleep, with_sleeping_deadlines
 from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Loader, Report
 from raftkv.migration.newer_commands import as_known
+from raftkv.migration.own_keys import find_stream, own_keys, spared, streams_in_doubt
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import key_counts
+from raftkv.migration.wording import counted
 from raftkv.redis.registry import COMMANDS
 from raftkv.wire.arguments import NOTHING_YET
 
@@ -56,6 +59,15 @@ async def key_counts_in(carrier: Carrier) -> dict[int, int]:
     return key_counts(keyspace)
 
 
+async def count_keys(carrier: Carrier) -> int:
+    """Return how many keys the cluster has, without its own. Raises NotDone."""
+    count = sum((await key_counts_in(carrier)).values())
+    for name, own in own_keys(carrier).items():
+        with suppress(CommandError):  # the user may have no right for the stream of changes
+            count -= await carrier.ask(("TYPE", name)) == [own.type_name.encode()]
+    return count
+
+
 async def position_to_apply(carrier: Carrier, source: str, *, replace: bool) -> Position:
     """Connect to the cluster, and return where to go on. Raises YourFault if the cluster has other data, unless
     `replace`, and NotDone."""
@@ -68,7 +80,7 @@ async def position_to_apply(carrier: Carrier, source: str, *, replace: bool) -> 
                 f"this cluster follows {state.position.source}, and not {source}. With --replace, all its data are"
                 " replaced"
             )
-        if await key_counts_in(carrier):
+        if await count_keys(carrier):
             raise YourFault(
                 f"the cluster has keys already, but the changes of {source} need the same keys as there. With"
                 " --replace, all data of the cluster are replaced"
@@ -82,32 +94,40 @@ class ImportWriter:
     report: what became of the copy's keys, and what was left out since then.
     commands: how many commands of the source were executed.
     is_in_transaction: whether the newest transaction has no end yet.
+    warn: is told how many keys are deleted, before that happens.
     """
 
-    def __init__(self, carrier: Carrier, position: Position) -> None:
+    def __init__(self, carrier: Carrier, position: Position, warn: Callable[[str], object] = lambda _: None) -> None:
         self.report = Report()
         self.commands = 0
-        self._carrier, self._position = carrier, position
+        self._carrier, self._position, self._warn = carrier, position, warn
         self._begin_reading()
 
     async def clear(self) -> None:
         """Delete all data of the cluster, and begin anew."""
+        await streams_in_doubt(self._carrier)  # a user who could not find the stream afterwards is refused here
+        if keys := await count_keys(self._carrier):
+            self._warn(f"deleting all data of the cluster first: {counted(keys, 'key')}")
         self._position = Position(source=self._position.source)
         self._begin_reading()
         batch = [ImportCommand(0, args, self._position) for args in ([b"FLUSHALL"], [b"FUNCTION", b"FLUSH"])]
         await self._carrier.carry(batch)
+        await find_stream(self._carrier)
 
     async def load(self, file: RdbFile, history: str, offset: int, on_bytes: Callable[[int], object]) -> None:
         """Replace all data of the cluster by those of a file. history, offset: the position of its newest command.
         `on_bytes` is called as by `Loader`."""
         await self.clear()
-        loader = Loader(file, self._carrier, replace=True, deadline_of=asleep, position=self._position)
+        loader = Loader(file, self._carrier, replace=True, deadline_of=self._sleep.asleep, position=self._position)
         self.report = await loader.load(on_bytes)
-        position = Position(None, self._position.source, history, offset, file.stream_database)
+        position = Position(
+            None, self._position.source, history, offset, file.stream_database, far_days=self._sleep.far_days
+        )
         await self._store(position)
         self._advance(position)
 
     def _begin_reading(self) -> None:
+        self._sleep = Sleep(self._position.far_days)
         self._reader = hiredis.Reader(notEnoughData=NOTHING_YET)
         self._read = self._position
         """The position after the newest command that was read. Those in `_pending` are not executed yet."""
@@ -147,19 +167,39 @@ class ImportWriter:
         name, before = args[0].upper(), self._read
         database = int(args[1]) if name == b"SELECT" else before.database
         offset = before.offset + _command_bytes(args)
-        read = self._read = Position(None, before.source, history, offset, database, before.again)
+        commands: list[list[bytes]] = []
+        again = dict.fromkeys(before.again)
         if name in (b"MULTI", b"EXEC"):
             self.is_in_transaction = name == b"MULTI"
             self._before_transaction = len(self._pending)
         elif name not in _NOT_FOR_US:
-            commands = as_known(args)
             if name == b"SWAPDB" and b"0" in args:  # it would move our own key, too
                 self._pending.append(ImportCommand(0, [b"DEL", STATE_KEY], before))
-            date_ms = int(time.time() * 1000)
-            for number, each in enumerate(commands, 1):  # the last one completes the command of the source
-                position = read if number == len(commands) else before
-                self._pending.append(ImportCommand(database, with_sleeping_deadlines(each, date_ms), position))
+            commands = list(self._translated(database, args, again))
             self._bytes += sum(map(len, args))
+        far_days = self._sleep.far_days
+        self._read = Position(None, before.source, history, offset, database, tuple(again), far_days=far_days)
+        for number, each in enumerate(commands, 1):  # the last one completes the command of the source
+            self._pending.append(ImportCommand(database, each, self._read if number == len(commands) else before))
+
+    def _translated(self, database: int, args: list[bytes], again: dict[bytes, None]) -> Iterator[list[bytes]]:
+        """Yield what the cluster executes for a command of the source. Add keys that become wrong to `again`."""
+        own, date_ms = own_keys(self._carrier), int(time.time() * 1000)
+        for each in as_known(args):
+            kept = spared(own, database, each)
+            if kept.own is not None:
+                self.report.skip(f"command for a key with the name of {own[kept.own].title}", kept.own)
+            if kept.wrong:
+                self._note_wrong(again, kept.wrong, _NOT_AGAIN)
+            if kept.args:
+                yield with_sleeping_deadlines(kept.args, date_ms, self._sleep)
+
+    def _note_wrong(self, again: dict[bytes, None], keys: Sequence[bytes], reason: str) -> None:
+        """Add keys with a wrong value to `again`, or report them if it is full."""
+        if keys and len(again) + len(keys) <= AGAIN_MAX:
+            again |= dict.fromkeys(keys)
+        else:
+            self.report.skip(reason, keys[0] if keys else b"")
 
     async def leave_out_transaction(self) -> None:
         """Nothing more comes, so the newest transaction may have no end. Execute what came before."""
@@ -173,15 +213,9 @@ class ImportWriter:
         again: dict[bytes, None] = dict.fromkeys(self._read.again)
         for command, outcome in zip(batch, await self._carrier.carry(batch), strict=True):
             if isinstance(outcome, CommandError):
-                keys, reason = _keys(command.args), _reason(command.args, outcome)
+                self._note_wrong(again, _keys(command.args), _reason(command.args, outcome))
             elif again and (keys := _keys(command.args, read_from=again)):
-                reason = _NOT_AGAIN
-            else:
-                continue
-            if keys and len(again) + len(keys) <= AGAIN_MAX:
-                again |= dict.fromkeys(keys)
-            else:
-                self.report.skip(reason, keys[0] if keys else b"")
+                self._note_wrong(again, keys, _NOT_AGAIN)
         self.commands += len(batch)
         if len(again) == len(self._read.again):
             self._advance(self._read)
@@ -200,6 +234,8 @@ class ImportWriter:
         """Wake all deadlines, and end the import. Applications may use the cluster meanwhile."""
         for name in self._position.again:
             self.report.skip(_NOT_AGAIN, name)
+        for loss in self._sleep.losses():
+            self.report.skip(loss, b"")
         self._position = msgspec.structs.replace(self._position, is_ending=True)
         await self._store(self._position)
         [keyspace] = await self._carrier.ask(("INFO", "keyspace"))
@@ -212,16 +248,16 @@ class ImportWriter:
 
     async def _scan(self, database: int, wake: Callable[[int, list[bytes]], Awaitable[None]], *options: object) -> None:
         """Call `wake` with all keys of a database, some at a time."""
-        cursor = b"0"
+        cursor, own = b"0", {} if database else own_keys(self._carrier)
         while True:
             [(cursor, keys)] = await self._ask(database, [("SCAN", cursor, *options)])
-            await wake(database, keys)
+            await wake(database, [key for key in keys if key not in own])
             if cursor == b"0":
                 return
 
     async def _wake_keys(self, database: int, keys: list[bytes]) -> None:
         deadlines = await self._ask(database, [("PEXPIRETIME", key) for key in keys])
-        if sleeping := _sleeping(keys, deadlines):
+        if sleeping := self._sleeping(keys, deadlines):
             await self._correct(database, [[b"EVAL", WAKE_SCRIPT, b"%d" % len(sleeping), *sleeping]])
 
     async def _wake_fields(self, database: int, keys: list[bytes]) -> None:
@@ -232,7 +268,7 @@ class ImportWriter:
             cursors = {key: cursor for key, (cursor, _) in pages.items() if cursor != b"0"}
             named = {key: args[::2] for key, (_, args) in pages.items() if args}
             questions = [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields) for key, fields in named.items()]
-            found = zip(named, map(_sleeping, named.values(), await self._ask(database, questions)), strict=True)
+            found = zip(named, map(self._sleeping, named.values(), await self._ask(database, questions)), strict=True)
             scripts = [[b"EVAL", WAKE_FIELDS_SCRIPT, b"1", key, *sleeping] for key, sleeping in found if sleeping]
             await self._correct(database, scripts)
 
@@ -244,9 +280,8 @@ class ImportWriter:
             if isinstance(outcome, CommandError):
                 raise NotDone(f"the times to live cannot be corrected: {outcome}")
 
-
-def _sleeping(names: list[bytes], deadlines: list[int]) -> list[bytes]:
-    return [name for name, deadline_ms in zip(names, deadlines, strict=True) if deadline_ms >= SLEEP_MS]
+    def _sleeping(self, names: list[bytes], deadlines: list[int]) -> list[bytes]:
+        return [name for name, deadline_ms in zip(names, deadlines, strict=True) if self._sleep.is_asleep(deadline_ms)]
 
 
 def _keys(args: list[bytes], read_from: Container[bytes] | None = None) -> list[bytes]:

@@ -52,6 +52,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True):
     history, offset, database: where we are in its commands (`following.py`). While its keys are loaded, `history` is
         empty.
     again: names of keys that have to be copied again at the end (`following.py`).
+    far_days: the days of deadlines that only look as if they slept (`deadlines.py`).
     is_ending: whether nothing more is to come from the source.
     """
 
@@ -62,6 +63,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True):
     database: int = 0
     again: tuple[bytes, ...] = ()
     is_ending: bool = False
+    far_days: tuple[int, ...] = ()
 
 
 class ImportCommand(NamedTuple):
@@ -73,11 +75,21 @@ class ImportCommand(NamedTuple):
 
 
 class State(msgspec.Struct):
-    """What STATE_KEY contains, as JSON. importer: a random text for each importing process. batch: counts up."""
+    """What STATE_KEY contains, as JSON. importer: a random text for each importing process. batch: counts up.
+    stream: `Carrier.stream`."""
 
     importer: str
     batch: int
     position: Position
+    stream: bytes | None = None
+
+
+def state_of(text: bytes) -> State | None:
+    """Read the value of STATE_KEY. None: no import has written it."""
+    try:
+        return msgspec.json.decode(text, type=State)
+    except msgspec.DecodeError:
+        return None
 
 
 class Unanswered:
@@ -93,6 +105,9 @@ class Carrier:
     """Carries commands to the cluster to which `addresses` belong. nursery: where its connection runs."""
 
     def __init__(self, addresses: Sequence[str], password: str, nursery: trio.Nursery) -> None:
+        self.stream: bytes | None = None
+        """The name of the cluster's stream of changes. Empty: it has none. None: unknown (`own_keys.py`)."""
+
         self._addresses = [complete_address(address) for address in addresses]
         self._password = password
         self._tls = context_from_variables()
@@ -114,11 +129,16 @@ class Carrier:
         """Connect. Return what an earlier import has left, if it was not completed. Raises NotDone and YourFault."""
         await self.ask(("PING",))
         self._left = self._found
-        try:
-            return None if self._found is None else msgspec.json.decode(self._found, type=State)
-        except msgspec.DecodeError as error:
+        state = None if self._found is None else state_of(self._found)
+        if state is None and self._found is not None:
             name = STATE_KEY.decode()
-            raise YourFault(f"the cluster has a key {name} that no import has written. Rename or delete it") from error
+            raise YourFault(f"the cluster has a key {name} that no import has written. Rename or delete it")
+        try:
+            [settings] = await self.ask(("CONFIG", "GET", "notify-stream"))
+            self.stream = settings.get(b"notify-stream", b"").partition(b" ")[0]
+        except CommandError:
+            self.stream = state.stream if state is not None and state.position.history else None
+        return state
 
     async def ask(self, *commands: Command) -> list[Any]:
         """Return the replies to commands that may be repeated. Raises NotDone, and CommandError if one is refused."""
@@ -136,7 +156,7 @@ class Carrier:
             return []
         await self._check_databases({command.database for command in batch})
         self._batch += 1
-        state = msgspec.json.encode(State(self._importer, self._batch, batch[-1].position))
+        state = msgspec.json.encode(State(self._importer, self._batch, batch[-1].position, self.stream))
         outcomes = await self._commit(batch, state)
         if not isinstance(outcomes, _Refusal):
             return outcomes
@@ -187,6 +207,7 @@ class Carrier:
                     if isinstance(watched, RaftkvError):
                         self._disconnect("cannot watch a key")
                     return [reply[place] for place in places]
+                _check_right(replies[-3])
                 refusal = _refusal(reply, [replies[1 + place] for place in places])
                 self._disconnect("has refused a transaction")
             except (NotDone, OutcomeUnknown) as error:
@@ -209,8 +230,9 @@ class Carrier:
                 connection = await self._open(leader)
         try:
             _, self._found = await connection.call_all([("WATCH", STATE_KEY), ("GET", STATE_KEY)])
-        except BaseException:
+        except BaseException as error:
             connection.close("cannot watch a key")
+            _check_right(error)
             raise
         self._connection, self._has_connected = connection, True
         return connection
@@ -244,6 +266,16 @@ class _Refusal(NamedTuple):
 
     errors: list[CommandError | None]
     whole: CommandError
+
+
+def _check_right(reply: object) -> None:
+    """Raise YourFault if this reply to a command for STATE_KEY says that the user lacks a right."""
+    if isinstance(reply, CommandError) and reply.code == "NOPERM":
+        name = STATE_KEY.decode()
+        raise YourFault(
+            f"{reply}. The user must be able to watch, read, set and delete the key {name}, in which raftkv notes how"
+            f" far it has written. The rule for this key is ~{name}"
+        )
 
 
 def _transaction(batch: Sequence[ImportCommand], state: bytes | None) -> tuple[list[Command], list[int]]:

@@ -14,8 +14,12 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from typing import IO, Final, Literal
 
+from raftkv.commands.numbers import INT64_MAX
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE
+from raftkv.migration.carrier import STATE_KEY
+from raftkv.migration.own_keys import left_by_import
+from raftkv.migration.wording import counted
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.crc64 import crc64
@@ -82,7 +86,10 @@ def export(
             raise YourFault(f"{backup} has the data of the machine {file.meta.machine!r}, and not of Redis commands")
         if server != "older" and (only_functions or not _has_field_deadlines(file)):
             server = "older"
-        with closing(_RdbWriter(output, file.meta, server)) as writer:
+        left_out, warning = left_by_import(None if only_functions else _import_state(file))
+        if warning:
+            warn(warning)
+        with closing(_RdbWriter(output, file.meta, server, left_out)) as writer:
             for kind, data in file.slices():
                 on_bytes(len(data))
                 if kind == MACHINE:
@@ -93,10 +100,21 @@ def export(
                             writer.take(SnapshotEnd(keys=0))
             keys = writer.finish()
     if writer.dated_fields and server == "older":
-        warn(f"the times to live of {writer.dated_fields} fields of hashes are lost. These fields will never expire")
+        warn(f"{counted(writer.dated_fields, 'field')} of hashes will never expire: the file cannot say when")
     elif server != "older":
         warn(f"fields of hashes have times to live, so the file needs {_NEEDS[server]} or newer. For others, see --for")
     return keys
+
+
+def _import_state(file: SnapshotFile) -> object:
+    """Return the value of STATE_KEY, or None."""
+    for kind, data in file.slices():
+        for record in records_in(data) if kind == MACHINE and STATE_KEY in data else ():
+            if isinstance(record, ShortStrings) and record.database == 0 and STATE_KEY in record.names:
+                return record.values[record.names.index(STATE_KEY)]
+            if isinstance(record, ValuePieces) and (record.database, record.name) == (0, STATE_KEY):
+                return b"".join(record.content)
+    return None
 
 
 def _has_field_deadlines(file: SnapshotFile) -> bool:
@@ -111,20 +129,20 @@ def _has_field_deadlines(file: SnapshotFile) -> bool:
 
 
 class _RdbWriter:
-    """Writes the records of a snapshot as records of an RDB file."""
+    """Writes the records of a snapshot as records of an RDB file. `left_out`: (database, name) of keys to skip."""
 
-    def __init__(self, output: IO[bytes], meta: SnapshotMeta, server: Server) -> None:
+    def __init__(self, output: IO[bytes], meta: SnapshotMeta, server: Server, left_out: set[tuple[int, bytes]]) -> None:
         header, self._hash_type = _FORMS[server]
         self.dated_fields = 0
         """How many fields had a deadline."""
 
-        self._meta = meta
+        self._meta, self._left_out = meta, left_out
         self._output = output
         self._date_ahead_ms = meta.taken_ms - meta.time_ms
         self._parts: list[bytes] = [header]
         self._size = self._checksum = 0
         self._database = -1
-        self._keys = self._keys_expired = 0
+        self._keys = self._keys_left_out = 0
         self._keys_told: int | None = None
         self._large: dict[tuple[int, bytes], _LargeValue] = {}
         self._streams: dict[tuple[int, bytes], list[bytes]] = {}
@@ -138,7 +156,12 @@ class _RdbWriter:
         if isinstance(record, ShortStrings):
             deadlines_ms = record.deadlines_ms
             for place, (name, text) in enumerate(zip(record.names, record.values, strict=True)):
+                if self._left_out and (record.database, name) in self._left_out:
+                    self._keys_left_out += 1
+                    continue
                 self._put_key(record.database, name, deadlines_ms.get(place), type_numbers.STRING, encoded_string(text))
+        elif isinstance(record, ValuePieces) and (record.database, record.name) in self._left_out:
+            self._keys_left_out += not record.more
         elif isinstance(record, ValuePieces):
             self._take_pieces(record)
         elif isinstance(record, Scripts):
@@ -150,7 +173,7 @@ class _RdbWriter:
 
     def finish(self) -> int:
         """Write the end. Return the number of keys. Raises StorageCorrupt if the snapshot was incomplete."""
-        if self._keys_told != self._keys + self._keys_expired:
+        if self._keys_told != self._keys + self._keys_left_out:
             raise StorageCorrupt(f"the backup is incomplete: it has {self._keys} of {self._keys_told} keys")
         self._put(END)
         self._flush()
@@ -189,7 +212,7 @@ class _RdbWriter:
             if large.count:
                 self._put_key(*place, record.deadline_ms, large.type_number, large.head, encoded_length(large.count))
             else:
-                self._keys_expired += 1
+                self._keys_left_out += 1
             large.body.seek(0)
             while data := large.body.read(WRITTEN_BYTES):
                 self._put(data)
@@ -200,7 +223,7 @@ class _RdbWriter:
             self._put(DATABASE, encoded_length(database))
             self._database = database
         if deadline_ms is not None:
-            self._put(EXPIRES_MS, (deadline_ms + self._date_ahead_ms).to_bytes(8, "little", signed=True))
+            self._put(EXPIRES_MS, min(deadline_ms + self._date_ahead_ms, INT64_MAX).to_bytes(8, "little", signed=True))
         self._put(bytes((type_number,)), encoded_string(name), *value)
         self._keys += 1
 

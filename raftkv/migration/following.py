@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import os
 import tempfile
+from collections.abc import Callable
 
 import msgspec
 import trio
@@ -19,8 +20,8 @@ import trio
 from raftkv.errors import YourFault
 from raftkv.migration.applying import ImportWriter, key_counts_in
 from raftkv.migration.carrier import Carrier, ImportCommand, Position
-from raftkv.migration.deadlines import asleep
 from raftkv.migration.loading import Loader
+from raftkv.migration.own_keys import own_keys, spared
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import CONNECTION_ERRORS, Copy, ReplicaLink, copy_keys
 
@@ -33,9 +34,17 @@ class Follower(ImportWriter):
     synced: set when the cluster has everything that we have received.
     """
 
-    def __init__(self, link: ReplicaLink, carrier: Carrier, position: Position, *, replace: bool = False) -> None:
+    def __init__(
+        self,
+        link: ReplicaLink,
+        carrier: Carrier,
+        position: Position,
+        *,
+        replace: bool = False,
+        warn: Callable[[str], object] = lambda _: None,
+    ) -> None:
         """`replace`: whether a source with another history may replace what we have from the old one."""
-        super().__init__(carrier, position)
+        super().__init__(carrier, position, warn)
         self.loaded_bytes = self.copy_bytes = 0
         self.copied_again = 0
         self._link, self._replace = link, replace
@@ -94,15 +103,16 @@ class Follower(ImportWriter):
             except (*CONNECTION_ERRORS, YourFault):
                 return
             file.flush()
-            databases = await key_counts_in(self._carrier)
-            await self._carrier.carry([ImportCommand(number, [b"UNLINK", *names], position) for number in databases])
+            for number in await key_counts_in(self._carrier):
+                if args := spared(own_keys(self._carrier), number, [b"UNLINK", *names]).args:
+                    await self._carrier.carry([ImportCommand(number, args, position)])
             with RdbFile(file.name) as copy:
-                loader = Loader(copy, self._carrier, replace=True, deadline_of=asleep, position=position)
+                loader = Loader(copy, self._carrier, replace=True, deadline_of=self._sleep.asleep, position=position)
                 report = await loader.load(lambda _: None)
         self.copied_again = len(names)
         self.report.skipped += report.skipped
         self.report.samples |= report.samples
-        self._advance(msgspec.structs.replace(position, again=()))
+        self._advance(msgspec.structs.replace(position, again=(), far_days=self._sleep.far_days))
         await self._store(self._position)
 
     def _take(self, args: list[bytes], history: str) -> None:
@@ -143,8 +153,7 @@ class Follower(ImportWriter):
         try:
             file = RdbFile(copy.path)
             await trio.to_thread.run_sync(file.verify, lambda _: None)  # the link must go on receiving
-            if file.may_have_unknown_types:
-                await trio.to_thread.run_sync(file.find_end)
+            await trio.to_thread.run_sync(file.find_end)
         except YourFault as error:
             problem = str(error).removeprefix(copy.path).partition(". ")[0]  # the rest is advice for other cases
             raise YourFault(f"the copy from {self._link.source}{problem}. The cluster keeps its data") from error

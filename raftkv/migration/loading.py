@@ -17,6 +17,7 @@ import msgspec
 from raftkv.errors import CommandError
 from raftkv.migration import values
 from raftkv.migration.carrier import Carrier, ImportCommand, Position
+from raftkv.migration.own_keys import STATE, STREAM, own_keys
 from raftkv.migration.rdb_file import WITHOUT_COPY, Key, RdbFile, RdbLibrary, Record, Unknown
 from raftkv.redis.rdb import Malformed
 
@@ -26,7 +27,8 @@ BATCH_BYTES_MAX: Final = 512 * 1024
 
 EXISTS: Final = "exists already"
 EXPIRED: Final = "has expired"
-MALFORMED: Final = "damaged value"
+_NO_LOSS: Final = {EXISTS, EXPIRED, STREAM.title, STATE.title}
+"""The last two are in the export of a cluster. They mean nothing to another cluster, or at another moment."""
 
 SAMPLES_MAX: Final = 3
 _EXISTS: Final = re.compile("BUSYKEY |ERR Library '.*' already exists")
@@ -48,7 +50,7 @@ class Report(msgspec.Struct):
     @property
     def is_complete(self) -> bool:
         """Whether the cluster now has everything that the file has and that has not expired."""
-        return not self.skipped.keys() - {EXISTS, EXPIRED}
+        return not self.skipped.keys() - _NO_LOSS
 
     def skip(self, reason: str, name: bytes) -> None:
         self.skipped[reason] += 1
@@ -81,6 +83,7 @@ class Loader:
         """(type, name) for each command."""
 
         self._bytes = 0
+        self._own = own_keys(carrier)
 
     async def load(self, on_bytes: Callable[[int], object]) -> Report:
         """Load everything. `on_bytes` is called with the number of bytes that were done since the last call. Raises
@@ -100,7 +103,7 @@ class Loader:
         if isinstance(record, Key):
             await self._load_key(record)
         elif isinstance(record, Unknown):
-            lost = f"value of the unknown type {record.type_number}, and all keys behind it in the file"
+            lost = f"{record.title}, and all keys behind it in the file"
             self.report.skip(f"{lost}. To get them, {WITHOUT_COPY}", record.name)
         elif isinstance(record, RdbLibrary):
             options = [b"REPLACE"] if self._replace else []
@@ -112,21 +115,29 @@ class Loader:
         deadline_ms = None if key.deadline_ms is None else self._deadline_of(key.deadline_ms)
         if key.value.reason:
             self.report.skip(key.value.reason, key.name)
+        elif key.database == 0 and (own := self._own.get(key.name)):
+            is_exported = values.TYPE_NAMES[key.value.type_number] == own.type_name and not self._position.source
+            self.report.skip(own.title if is_exported else f"has the name of {own.title}", key.name)
         elif key.deadline_ms is not None and deadline_ms is None:
             self.report.skip(EXPIRED, key.name)
-        elif values.is_large(key.value):
-            await self._flush()
-            await self._load_in_parts(key, deadline_ms)
         else:
             try:
-                args = values.whole(self._file.data, key, deadline_ms, self._deadline_of, replace=self._replace)
+                await self._load_value(*values.with_member_deadlines(self._file.data, key), deadline_ms)
             except Malformed as error:
-                self.report.skip(f"{MALFORMED}: {error}", key.name)
-            else:
-                if args is None:
-                    self.report.skip(EXPIRED, key.name)
-                else:
-                    self._add(values.TYPE_NAMES[key.value.type_number], key.name, key.database, args)
+                number = key.value.type_number % 256
+                self.report.skip(f"value of the type {number} that raftkv cannot read: {error}", key.name)
+
+    async def _load_value(self, data: bytes, key: Key, deadline_ms: int | None) -> None:
+        """Raises Malformed."""
+        if values.is_large(key.value):
+            await self._flush()
+            await self._load_in_parts(data, key, deadline_ms)
+        elif args := values.whole(data, key, deadline_ms, self._deadline_of, replace=self._replace):
+            self._add(values.TYPE_NAMES[key.value.type_number], key.name, key.database, args)
+        else:
+            self.report.skip(EXPIRED, key.name)
+        if key.value.loss:
+            self.report.skip(key.value.loss, key.name)
 
     def _add(self, type_name: str, name: bytes, database: int, args: list[bytes]) -> None:
         self._pending.append(ImportCommand(database, args, self._position))
@@ -141,11 +152,12 @@ class Loader:
             if outcome is None or (isinstance(outcome, CommandError) and _EXISTS.match(str(outcome))):
                 self.report.skip(EXISTS, name)
             elif isinstance(outcome, CommandError):
-                self.report.skip(str(outcome), name)
+                self.report.skip(f"{type_name} that the cluster has refused: {outcome}", name)
             else:
                 self.report.loaded[type_name] += 1
 
-    async def _load_in_parts(self, key: Key, deadline_ms: int | None) -> None:
+    async def _load_in_parts(self, data: bytes, key: Key, deadline_ms: int | None) -> None:
+        """Raises Malformed, and then leaves no part of the value."""
         if not self._replace:
             _, exists, _ = await self._carrier.ask(("SELECT", key.database), ("EXISTS", key.name), ("SELECT", 0))
             if exists:
@@ -154,7 +166,7 @@ class Loader:
         half = msgspec.structs.replace(self._position, half=(key.database, key.name))
         batch, size = [ImportCommand(key.database, [b"UNLINK", key.name], half)], 0
         try:
-            for args in values.parts(self._file.data, key, deadline_ms, self._deadline_of):
+            for args in values.parts(data, key, deadline_ms, self._deadline_of):
                 batch.append(ImportCommand(key.database, args, half))
                 size += sum(map(len, args))
                 if len(batch) >= BATCH_COMMANDS_MAX or size >= BATCH_BYTES_MAX:
@@ -162,11 +174,10 @@ class Loader:
                     batch, size = [], 0
             # The last command only tells that the key is complete.
             await self._carry_parts([*batch, ImportCommand(key.database, [b"EXISTS", key.name], self._position)])
-        except Malformed as error:
-            self.report.skip(f"{MALFORMED}: {error}", key.name)
+        except Malformed:
             await self._carrier.carry([ImportCommand(key.database, [b"UNLINK", key.name], self._position)])
-        else:
-            self.report.loaded[values.TYPE_NAMES[key.value.type_number]] += 1
+            raise
+        self.report.loaded[values.TYPE_NAMES[key.value.type_number]] += 1
 
     async def _carry_parts(self, batch: list[ImportCommand]) -> None:
         """Raises Malformed if a command is refused."""

@@ -36,6 +36,8 @@ def as_known(args: Arguments) -> list[Arguments]:
             end = 2 * (parse_integer(count) or 0)
             options = _unconditional(rest[end:])
             return [[b"SET", *rest[at : at + 2], *options] for at in range(0, end, 2)]
+        case [b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT", *_]:
+            return [args[:3]]
         case [b"XADD", *_]:
             return _without_producer(args)
         case [b"XIDMPRECORD", *_]:

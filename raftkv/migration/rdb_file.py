@@ -11,6 +11,9 @@ The record of a key is: type, key, value. Other records may come before it, with
 with how much it was used. The value has the same bytes as in the payload of DUMP. So most values are not decoded here.
 The reader only finds out where they end (`_ValueWalk`).
 
+A number means what the writer of the file means by it: Redis and Valkey have given some numbers different meanings.
+Redis Enterprise and KeyDB add records of their own.
+
 The file is mapped into memory. So it may be larger than the memory, and a long value can be read piece by piece.
 """
 
@@ -26,12 +29,10 @@ from raftkv.migration.source_file import HOW_TO_GET_ONE, map_file, no_redis_file
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader
+from raftkv.redis.types.expiring_hash import DATE_MS_MAX
 
 _HEADER_BYTES: Final = 9
 _HEADER: Final = re.compile(rb"(REDIS|VALKEY)([0-9]+)")
-_KNOWN: Final = {b"REDIS": 14, b"VALKEY": 80}
-"""The newest versions whose types are all known: those of Redis 8.8 and Valkey 9. Valkey 8 writes the files of Redis
-7.2."""
 
 WITHOUT_COPY: Final = (
     "let the server write commands (CONFIG SET aof-use-rdb-preamble no, CONFIG SET appendonly yes), and import its"
@@ -42,23 +43,38 @@ WITHOUT_COPY: Final = (
 _CHECKSUM_SINCE: Final = 5
 _CHECKSUM_BYTES: Final = 8
 _CHECKED_BYTES: Final = 1 << 20
+_MARK_BYTES: Final = 40
+_MARK: Final = re.compile(rb"[0-9a-f]{%d}" % _MARK_BYTES)
+"""What redis-cli leaves behind the end."""
+
+CUT_DEADLINES: Final = "times to live of fields beyond the year 4199: they end in that year"
+
+_MEMORY_USED: Final = 107
+"""Redis Enterprise writes it before each key."""
+
+_SLOT_IMPORT = _KEY_METADATA = 243
+"""In Valkey, the slots that a server is taking over. In Redis, what modules have attached to the next key."""
 
 _SLOT_INFO, _FUNCTION, _MODULE_DATA, _IDLE, _FREQUENCY = 244, 245, 247, 248, 249
 _AUXILIARY, _SIZES, _EXPIRES_MS, _EXPIRES_S, _DATABASE, _END = 250, 251, 252, 253, 254, 255
-_LENGTHS_AFTER: Final = {_SLOT_INFO: 3, _SIZES: 2, _IDLE: 1}
+_LENGTHS_AFTER: Final = {_SLOT_INFO: 3, _SIZES: 2, _IDLE: 1, _MEMORY_USED: 1}
 """Operation code -> how many lengths follow. They tell nothing that is needed here."""
 
 BEHIND, BESIDE = "behind", "beside"
 _NEWER: Final = {b"aof-preamble": BEHIND, b"aof-base": BESIDE}
 """Fields that Redis writes into the copy at the beginning of an append-only file: before version 7.0, and since."""
 
+_MEMBER, _MEMBER_DEADLINE = b"keydb-subexpire-key", b"keydb-subexpire-when"
+"""Behind a key, KeyDB writes these two fields for each of its members that expires."""
+
 _MODULE_2: Final = 7
+_MODULE_CLASS_BYTES: Final = 4
 _ARRAY, _ARRAY_STRINGS = 28, (0, 3)
 _ONE_STRING: Final = frozenset(
     {
         type_numbers.STRING, type_numbers.HASH_ZIPMAP, type_numbers.LIST_ZIPLIST, type_numbers.SET_INTSET,
         type_numbers.ZSET_ZIPLIST, type_numbers.HASH_ZIPLIST, type_numbers.HASH_LISTPACK, type_numbers.ZSET_LISTPACK,
-        type_numbers.SET_LISTPACK,
+        type_numbers.SET_LISTPACK, type_numbers.CANDIDATE_HASH_LISTPACK,
     }
 )  # fmt: skip
 """Types whose value is a single string."""
@@ -86,6 +102,7 @@ class Value(NamedTuple):
     compressed: (start, end) of each compressed string in it.
     plain_bytes: its size without compression.
     reason: why raftkv cannot have this value, or empty.
+    loss: what raftkv cannot have of it, or empty.
     """
 
     type_number: int
@@ -93,16 +110,22 @@ class Value(NamedTuple):
     end: int
     compressed: list[tuple[int, int]]
     plain_bytes: int
-    reason: str
+    reason: str = ""
+    loss: str = ""
 
 
 class Key(NamedTuple):
-    """A key with its value. deadline_ms: the date at which it expires, or None."""
+    """A key with its value.
+
+    deadline_ms: the date at which it expires, or None.
+    member_deadlines: member -> the date at which it expires, if these dates are no part of the value.
+    """
 
     database: int
     name: bytes
     deadline_ms: int | None
     value: Value
+    member_deadlines: dict[bytes, int] | None = None
 
 
 class RdbLibrary(NamedTuple):
@@ -118,11 +141,13 @@ class RdbScript(NamedTuple):
 
 
 class Unknown(NamedTuple):
-    """The last record that can be read. Its value has a type that raftkv does not know, so nobody can tell where the
-    value ends, and where the next record begins."""
+    """A record that raftkv cannot read. Nobody can tell where it ends, and where the next record begins.
+
+    name: of its key, or empty. title: what to call it in a message.
+    """
 
     name: bytes
-    type_number: int
+    title: str
 
 
 Record = Key | RdbLibrary | RdbScript | Unknown
@@ -150,7 +175,11 @@ class RdbFile:
         if header is None or len(header[0]) < _HEADER_BYTES:
             raise no_redis_file(path, self.data)
         self.version = int(header[2])
-        self.may_have_unknown_types = self.version > _KNOWN[header[1]]
+        self._is_of_valkey = self.version >= type_numbers.VERSION_OF_VALKEY
+        self._checked_bytes = 0
+        """Where the RDB file ends, once `verify` has found a right checksum there. Such a file is not damaged."""
+
+        self._record_at = self.at
 
     def __enter__(self) -> Self:
         return self
@@ -167,6 +196,8 @@ class RdbFile:
         number of bytes that were read since the last call."""
         if self.version < _CHECKSUM_SINCE or self._is_sound(self.size_bytes, on_bytes):
             return self.size_bytes
+        if _MARK.fullmatch(self.data[-_MARK_BYTES:]) and self._is_sound(self.size_bytes - _MARK_BYTES, on_bytes):
+            return self.size_bytes - _MARK_BYTES
         end = self.find_end()
         if not self._is_sound(end, lambda _: None):
             raise self._damaged("its checksum is wrong")
@@ -174,12 +205,13 @@ class RdbFile:
 
     def find_end(self) -> int:
         """Read all records, and return where they end: something may stand behind them. Raises YourFault, also if there
-        is a value of an unknown type."""
+        is a record that raftkv cannot read."""
         for record in self.records():
             if isinstance(record, Unknown):
+                doubt = "" if self._checked_bytes else ", or the file is damaged"
                 raise YourFault(
-                    f"{self.path} has a value of the unknown type {record.type_number}: its server is newer than this"
-                    f" raftkv, or the file is damaged. For a newer server, {WITHOUT_COPY}"
+                    f"{self.path} has a {record.title}: its server is newer than this raftkv or of another kind{doubt}."
+                    f" To get its keys, {WITHOUT_COPY}"
                 )
         end, self.at = self.at, _HEADER_BYTES
         if end > self.size_bytes:
@@ -198,32 +230,38 @@ class RdbFile:
             piece = self.data[at : min(at + _CHECKED_BYTES, end)]
             checksum = crc64(piece, checksum)
             on_bytes(len(piece))
+        if checksum == told:
+            self._checked_bytes = size_bytes
         return checksum == told
 
     def records(self) -> Iterator[Record]:
         """Yield everything that the file has. Raises YourFault."""
         try:
             yield from self._records()
-        except IndexError as error:
-            raise self._damaged("its end is missing") from error
-        except Malformed as error:
-            raise self._damaged(f"near byte {self.at}, {error}") from error
+        except (IndexError, Malformed) as error:
+            problem = str(error) if isinstance(error, Malformed) else "its end is missing"
+            if not self._checked_bytes:
+                where = f"near byte {self.at}, " if isinstance(error, Malformed) else ""
+                raise self._damaged(where + problem) from error
+            at = self._record_at
+            yield Unknown(b"", f"record of the type {self.data[at]} in an unknown form (at byte {at})")
 
     def _records(self) -> Iterator[Record]:
         data, database, deadline_ms = self.data, 0, None
         while True:
             code = data[self.at]
+            if code == _END:
+                self.at += 1 + (_CHECKSUM_BYTES if self.version >= _CHECKSUM_SINCE else 0)
+                if self.at < self._checked_bytes:
+                    raise Malformed("the records end before the file")
+                return
+            self._record_at = self.at
             self.at += 1
-            if code < _SLOT_INFO:
-                name, start = self._string()
-                value = _ValueWalk(data, start).value(code)
-                if value is None:
-                    yield Unknown(name, code)
+            if code < _SLOT_IMPORT and code != _MEMORY_USED:
+                record = self._key(code, database, deadline_ms)
+                yield record
+                if isinstance(record, Unknown):
                     return
-                if value.end > self.size_bytes:
-                    raise IndexError
-                self.at = value.end
-                yield Key(database, name, deadline_ms, value)
                 deadline_ms = None
             elif code == _EXPIRES_MS:
                 deadline_ms = int.from_bytes(self._take(8), "little", signed=True)
@@ -253,11 +291,41 @@ class RdbFile:
                 walk.skip_lengths(2)
                 walk.skip_module_fields()
                 self.at = walk.at
-            elif code == _END:
-                self.at += _CHECKSUM_BYTES if self.version >= _CHECKSUM_SINCE else 0
-                return
+            elif code == _SLOT_IMPORT and self._is_of_valkey:
+                walk = _ValueWalk(data, self._string()[1])
+                walk.skip_lengths(2 * walk.length())
+                self.at = walk.at
+            elif code == _KEY_METADATA:
+                walk = _ValueWalk(data, self.at)
+                for _ in range(walk.length()):
+                    walk.at += _MODULE_CLASS_BYTES
+                    walk.skip_module_fields()
+                self.at = walk.at
             else:
                 raise Malformed(f"a record has the unknown kind {code}")
+
+    def _key(self, code: int, database: int, deadline_ms: int | None) -> Key | Unknown:
+        """Read the rest of a record that begins with the type of a value."""
+        name, start = self._string()
+        value = _ValueWalk(self.data, start).value(type_numbers.meant(code, self.version))
+        if value is None:
+            return Unknown(name, f"value of the unknown type {code}")
+        if value.end >= self.size_bytes:
+            raise IndexError
+        self.at = value.end
+        member_deadlines = self._member_deadlines() if self.data[self.at] == _AUXILIARY else None
+        return Key(database, name, deadline_ms, value, member_deadlines)
+
+    def _member_deadlines(self) -> dict[bytes, int]:
+        """Read the fields of KeyDB that stand at `at`."""
+        found, reader = {}, FieldReader(self.data, at=self.at)
+        while reader.byte() == _AUXILIARY and reader.string() == _MEMBER:
+            member = reader.string()
+            is_complete = reader.byte() == _AUXILIARY and reader.string() == _MEMBER_DEADLINE
+            if not is_complete or (date_ms := parse_integer(reader.string())) is None:
+                raise Malformed("the time to live of a member is missing")
+            found[member], self.at = date_ms, reader.at
+        return found
 
     def _take(self, count: int) -> bytes:
         self.at += count
@@ -296,7 +364,7 @@ class _ValueWalk:
 
     def value(self, type_number: int) -> Value | None:
         """Go to the end of the value at `at`. None: the type is not known."""
-        start, reason = self.at, ""
+        start, reason, loss = self.at, "", ""
         if type_number in _ONE_STRING:
             self.skip_strings(1)
         elif type_number in _STRINGS_FOR_EACH:
@@ -320,8 +388,10 @@ class _ValueWalk:
             for _ in range(self.length()):
                 self.skip_strings(2)
                 self.at += _DATE_BYTES
-        elif type_number == type_numbers.HASH_WITH_TIMES:
-            self.at += _DATE_BYTES
+                if int.from_bytes(self.data[self.at - _DATE_BYTES : self.at], "little", signed=True) > DATE_MS_MAX:
+                    loss = CUT_DEADLINES
+        elif type_number in (type_numbers.HASH_WITH_TIMES, type_numbers.CANDIDATE_HASH):
+            self.at += _DATE_BYTES if type_number == type_numbers.HASH_WITH_TIMES else 0
             for _ in range(self.length()):
                 self.skip_lengths(1)
                 self.skip_strings(2)
@@ -336,7 +406,7 @@ class _ValueWalk:
             self.skip_module_fields()
         else:
             return None
-        return Value(type_number, start, self.at, self._compressed, self.at - start + self._saved_bytes, reason)
+        return Value(type_number, start, self.at, self._compressed, self.at - start + self._saved_bytes, reason, loss)
 
     def length(self) -> int:
         length, self.at = _length(self.data, self.at)

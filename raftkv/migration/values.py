@@ -16,7 +16,7 @@ from operator import itemgetter
 from typing import Final, cast
 
 from raftkv.commands.replies import stream_id_text
-from raftkv.migration.rdb_file import Key, Value
+from raftkv.migration.rdb_file import CUT_DEADLINES, Key, Value
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb import listpack, type_numbers, ziplist
 from raftkv.redis.rdb.expiring_hashes import dated_fields
@@ -24,7 +24,8 @@ from raftkv.redis.rdb.fields import FieldReader, encoded_length, encoded_string
 from raftkv.redis.rdb.payload import payload_of, with_footer
 from raftkv.redis.rdb.read import read_value, text_score
 from raftkv.redis.rdb.streams import read_stream
-from raftkv.redis.types.expiring_hash import ExpiringHash
+from raftkv.redis.types.expiring_hash import DATE_MS_MAX, ExpiringHash
+from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.stream import Stream
 from raftkv.redis.types.stream_groups import ConsumerGroup
 
@@ -46,6 +47,24 @@ TYPE_NAMES: Final = {
     **dict.fromkeys(type_numbers.STREAMS, "stream"),
 }
 """Number of a type -> its name, as TYPE replies it."""
+
+
+def with_member_deadlines(data: bytes, key: Key) -> tuple[bytes, Key]:
+    """Return a key whose value includes its `member_deadlines`, and the bytes that have this value. `data`: the file.
+    Raises Malformed."""
+    deadlines, number = key.member_deadlines, key.value.type_number
+    if not deadlines:
+        return data, key
+    if TYPE_NAMES[number] != "hash":
+        loss = f"times to live of the members of a {TYPE_NAMES[number]}: they never expire"
+        return data, key._replace(value=key.value._replace(loss=loss))
+    members = cast(Hash, read_value(number, FieldReader(data, at=key.value.start), Thresholds())).members
+    data = encoded_length(len(members)) + b"".join(
+        encoded_string(field) + encoded_string(text) + deadlines.get(field, -1).to_bytes(8, "little", signed=True)
+        for field, text in members.items()
+    )
+    loss = CUT_DEADLINES if max(deadlines.values()) > DATE_MS_MAX else ""
+    return data, key._replace(value=Value(type_numbers.HASH_WITH_DATES, 0, len(data), [], len(data), loss=loss))
 
 
 def is_large(value: Value) -> bool:

@@ -106,7 +106,8 @@ def test_append_only_files(tmp_path: Path) -> None:
 
 def test_a_running_redis_is_followed_while_everything_dies(tmp_path: Path) -> None:
     """The connection, the leader and the import itself die in turn. Each INCR is executed once."""
-    with start_redis_server() as port, Client(port) as redis, Cluster(tmp_path) as cluster:
+    backlog = ("--repl-backlog-size", "100mb")  # on a busy machine, the second import needs long to start
+    with start_redis_server(*backlog) as port, Client(port) as redis, Cluster(tmp_path) as cluster:
         fill(redis, KEYS // 10)
         leader = cluster.wait_leader()
         follower = next(member for member in cluster if member is not leader)

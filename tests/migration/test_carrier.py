@@ -85,6 +85,8 @@ class Member:
         match command:
             case [b"RAFT.STATUS"]:
                 return {"leader_address": "", "peers": []}
+            case [b"CONFIG", *_]:
+                return {}
             case [b"GET", key]:
                 return self.data.get(key)
             case [b"SET", key, value]:

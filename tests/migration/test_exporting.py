@@ -102,7 +102,7 @@ def test_streams_get_the_form_of_redis_7(tmp_path: Path) -> None:
     [
         ("redis", b"REDIS0012", "needs Redis 7.4"),
         ("valkey", b"VALKEY080", "needs Valkey 9"),
-        ("older", b"REDIS0010", "the times to live of 702 fields of hashes are lost"),
+        ("older", b"REDIS0010", "702 fields of hashes will never expire"),
     ],
 )
 def test_fields_with_deadlines(

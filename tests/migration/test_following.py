@@ -16,7 +16,7 @@ from raftkv.client.connection import background_tasks
 from raftkv.errors import YourFault
 from raftkv.migration.applying import AGAIN_MAX
 from raftkv.migration.carrier import STATE_KEY, Carrier, Position
-from raftkv.migration.deadlines import SLEEP_MS, WAKE_SCRIPT, asleep, with_sleeping_deadlines
+from raftkv.migration.deadlines import SLEEP_MS, WAKE_SCRIPT, Sleep, with_sleeping_deadlines
 from raftkv.migration.following import Follower
 from raftkv.migration.loading import BATCH_COMMANDS_MAX
 from raftkv.migration.newer_commands import as_known
@@ -57,14 +57,14 @@ START = Position(source="redis://old:6379", history="h", offset=1000)
     ],
 )
 def test_deadlines_sleep(line: str, expected: str) -> None:
-    assert b" ".join(with_sleeping_deadlines(line.encode().split(), NOW_MS)).decode() == expected
+    assert b" ".join(with_sleeping_deadlines(line.encode().split(), NOW_MS, Sleep())).decode() == expected
 
 
 def test_deadlines_wake() -> None:
     """Also those that applications have set meanwhile stay right, and it does no harm to wake them twice."""
     carrier = MachineCarrier()
     carrier.call(0, "MSET", "a", "1", "lasting", "1", "new", "1")
-    carrier.call(0, "PEXPIREAT", "a", str(asleep(9_999_999_999_999)))
+    carrier.call(0, "PEXPIREAT", "a", str(SLEEP_MS + 9_999_999_999_999))
     carrier.call(0, "PEXPIREAT", "new", "8888888888888")
     for _ in range(2):
         carrier.call(0, "EVAL", WAKE_SCRIPT, "4", "a", "lasting", "new", "missing")
@@ -184,7 +184,7 @@ def test_the_source_decides_when_fields_expire() -> None:
     followed, late = Followed(), 9_999_999_999_999
     followed("HSETEX", "dumped", "PXAT", str(late), "FIELDS", "1", "f", "1")
     followed.receive(encode_command([b"RESTORE", b"dumped", b"0", followed("DUMP", "dumped"), b"REPLACE"]))
-    assert followed("HPEXPIRETIME", "dumped", "FIELDS", "1", "f") == [asleep(late)]
+    assert followed("HPEXPIRETIME", "dumped", "FIELDS", "1", "f") == [SLEEP_MS + late]
     many = " ".join(f"{number} 1" for number in range(600))
     followed.send("SELECT 2", "HSETEX h PXAT 5 FIELDS 2 ends 1 renewed 1", f"HPEXPIREAT h {late} GT FIELDS 1 renewed")
     followed.send(f"HSETEX h FIELDS 600 {many} PXAT {late}", "HSET h lasts 1")
@@ -194,6 +194,63 @@ def test_the_source_decides_when_fields_expire() -> None:
     assert followed("HPEXPIRETIME", "h", "FIELDS", "600", *many.split()[::2], database=2) == [late] * 600
     assert followed("HPEXPIRETIME", "dumped", "FIELDS", "1", "f") == [late]
     assert followed.follower.report.is_complete
+
+
+FAR = [9_999_999_999_999, 32_503_680_000_000, 2**45 - 1, 2**45, 36_000_000_000_000, 64_060_588_800_000, 2**46 - 1]
+
+
+def test_far_deadlines_stay_as_they_are() -> None:
+    """Also if another process ends the import, and a third one does so again."""
+    followed, of_keys = Followed(), [*FAR, 2**46, 253_402_300_799_000, 2**53 + 1, 2**63 - 1]
+    followed.send(*(f"SET {date} v PXAT {date}" for date in of_keys))
+    followed.send(*(f"HSETEX h PXAT {date} FIELDS 1 {date} v" for date in FAR))
+    followed.send(f"SET sooner v PXAT {2**45}", f"PEXPIREAT sooner {FAR[0]} LT")
+    position = followed.carrier.steps[-1].position
+    for _ in range(2):
+        next_one = Follower(cast(ReplicaLink, followed.link), cast(Carrier, followed.carrier), position)
+        trio.run(next_one.finish)
+    assert [followed("PEXPIRETIME", str(date)) for date in of_keys] == of_keys
+    assert followed("HPEXPIRETIME", "h", "FIELDS", str(len(FAR)), *map(str, FAR)) == FAR
+    assert followed("PEXPIRETIME", "sooner") == FAR[0]
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [[f"HSETEX h PXAT {2**50} FIELDS 1 f v"], [f"SET a v PXAT {FAR[0]}", f"SET b v PXAT {FAR[0] + 2**45}"]],
+    ids=["too late for a field", "looks like another that sleeps"],
+)
+def test_a_deadline_that_changes_is_told(lines: list[str]) -> None:
+    followed = Followed()
+    followed.send(*lines)
+    trio.run(followed.follower.finish)
+    [reason] = followed.follower.report.skipped
+    assert reason.startswith("times to live")
+    assert followed("DBSIZE") == len(lines)
+
+
+@pytest.mark.parametrize(
+    ("lines", "keys", "again"),
+    [
+        (["DEL a changes"], [], ()),
+        (["UNLINK changes"], [b"a"], ()),
+        (["MSET changes 1 b changes"], [b"a", b"b"], ()),
+        (["SET changes 1", "PEXPIREAT changes 1", "XADD changes 9-9 f v", "XGROUP CREATE changes g 0"], [b"a"], ()),
+        (["RENAME changes b"], [b"a"], (b"b",)),
+        (["RENAME a changes"], [b"a"], (b"a",)),
+        (["COPY a changes REPLACE"], [b"a"], ()),
+        (["SELECT 1", "SET changes 1", "COPY changes changes DB 0 REPLACE", "COPY changes b DB 0"], [b"a", b"b"], ()),
+        (["SET b changes"], [b"a", b"b"], ()),
+    ],
+)
+def test_the_source_cannot_change_the_stream_of_changes(lines: list[str], keys: list[bytes], again: Any) -> None:
+    followed = Followed()
+    followed.carrier.stream = b"changes"
+    followed("XADD", "changes", "1-1", "event", "set")
+    before = followed("DUMP", "changes")
+    followed.send("SET a 1", *lines, "DEL none")
+    assert (followed("DUMP", "changes"), followed("TTL", "changes")) == (before, -1)
+    assert sorted(followed("KEYS", "?")) == keys
+    assert followed.carrier.steps[-1].position.again == again
 
 
 def test_a_command_that_becomes_several_may_be_interrupted() -> None:

@@ -34,6 +34,7 @@ class MachineCarrier:
     def __init__(self) -> None:
         self.client = MachineClient()
         self.steps: list[ImportCommand] = []
+        self.stream = b""
 
     async def carry(self, steps: Sequence[ImportCommand]) -> list[Any]:
         self.steps += steps
@@ -133,9 +134,55 @@ def test_everything_that_is_no_value(tmp_path: Path) -> None:
     assert carrier.call(0, "FCALL", "f", "0") == 1
 
 
+def member_times(times: dict[bytes, bytes]) -> bytes:
+    """Return the fields that KeyDB writes behind a key."""
+    fields = [(b"keydb-subexpire-key", member, b"keydb-subexpire-when", date) for member, date in times.items()]
+    return b"".join(b"\xfa%b%b\xfa%b%b" % tuple(map(string, each)) for each in fields)
+
+
+def test_times_to_live_that_raftkv_cannot_have_are_named(tmp_path: Path) -> None:
+    members = key(b"set", payload(2, strings(b"a", b"b"))) + member_times({b"a": b"%d" % LATE_MS})
+    fields = b"\x16" + string(b"hash") + length(1) + string(b"f") + string(b"1") + struct.pack("<q", 2**50)
+    report = load(MachineCarrier(), store(tmp_path, rdb(80, members, fields)))
+    assert (report.loaded, report.is_complete) == ({"set": 1, "hash": 1}, False)
+    assert report.samples == {
+        "times to live of the members of a set: they never expire": [b"set"],
+        "times to live of fields beyond the year 4199: they end in that year": [b"hash"],
+    }
+
+
+@pytest.mark.parametrize(
+    ("version", "record"),
+    [
+        (80, b"\xf3" + string(b"job") + length(2) + length(0) + length(5) + length(16383) * 2),
+        (13, b"\xf3" + length(1) + b"name" + b"\x02\x07\x05" + string(b"text") + b"\0"),
+        (12, b"\x6b" + length(92)),
+    ],
+    ids=["slots that Valkey imports", "metadata of a module", "memory in Redis Enterprise"],
+)
+def test_records_of_other_writers(tmp_path: Path, version: int, record: bytes) -> None:
+    report = load(MachineCarrier(), store(tmp_path, rdb(version, record, key(b"a", WORD), record, key(b"b", WORD))))
+    assert (report.loaded, report.skipped) == ({"string": 2}, {})
+
+
+@pytest.mark.parametrize("behind", [b"", b"5d1f0e57" * 5], ids=["alone", "with a mark"])
+@pytest.mark.parametrize(
+    "record",
+    [b"\xf6\x01x", b"\x63\xc9", b"\x01\x01k\x3f", b"\x00\x01k\x01v\xff\x00", b"\x19\x01k" + bytes(8) + b"\x01x"],
+    ids=["unknown kind", "no name", "too long", "too short", "wrong inside"],
+)
+def test_a_file_with_a_right_checksum_is_not_damaged(tmp_path: Path, record: bytes, behind: bytes) -> None:
+    report = load(MachineCarrier(), store(tmp_path, rdb(12, key(b"a", WORD), record) + behind))
+    [reason] = report.skipped
+    assert f"of the type {record[0]} " in reason
+    assert "damaged" not in reason
+    assert report.loaded["string"]
+    assert not report.is_complete
+
+
 @pytest.mark.parametrize("in_parts", [False, True], ids=["whole", "in parts"])
 def test_hashes_whose_fields_expire(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_parts: bool) -> None:
-    """Redis 7.4 and Valkey 9 write them."""
+    """The type 22 of Valkey is not that of Redis. The cluster gets neither, so it needs no new version for them."""
     if in_parts:
         monkeypatch.setattr(values, "PART_BYTES", 2)
     one, two, ended = (string(field) + string(b"1") for field in (b"f", b"g", b"ended"))
@@ -146,13 +193,22 @@ def test_hashes_whose_fields_expire(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         12,
         b"\x18" + string(b"large") + first + length(3) + b"\0" + two + late + one + b"\x01" + ended,
         b"\x19" + string(b"small") + date + string(small),
+        b"\x16" + string(b"large candidate") + length(3) + b"\x81" + date[::-1] + one + b"\0" + two + b"\5" + ended,
+        b"\x17" + string(b"small candidate") + string(small),
+    )
+    of_valkey = rdb(
+        80,
         b"\x16" + string(b"of Valkey") + length(3) + one + date + two + b"\xff" * 8 + ended + first,
         b"\x16" + string(b"gone") + length(1) + ended + first,
     )
+    times = {b"ended": b"5", b"f": b"%d" % LATE_MS}
+    of_keydb = rdb(9, b"\x04" + string(b"of KeyDB") + length(3) + one + two + ended + member_times(times))
     carrier = MachineCarrier()
-    assert load(carrier, store(tmp_path, content)).is_complete
-    assert carrier.call(0, "DBSIZE") == 3
-    for name in ("large", "small", "of Valkey"):
+    for each in (content, of_valkey, of_keydb):
+        assert load(carrier, store(tmp_path, each)).is_complete
+    assert carrier.call(0, "DBSIZE") == 6
+    assert not [step for step in carrier.steps if step.args[0] == b"RESTORE" and step.args[3][0] in (22, 23)]
+    for name in ("large", "small", "large candidate", "small candidate", "of Valkey", "of KeyDB"):
         assert carrier.call(0, "HGETALL", name) == {b"f": b"1", b"g": b"1"}
         assert carrier.call(0, "HPEXPIRETIME", name, "FIELDS", 2, "f", "g") == [LATE_MS, -1]
 
