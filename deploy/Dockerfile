@@ -4,11 +4,11 @@
 # This image has a C compiler, which makes raftkv faster.
 FROM python:3.12 AS build
 COPY . /source
-RUN pip wheel --no-cache-dir --wheel-dir /wheels /source
+RUN pip wheel --no-cache-dir --wheel-dir /wheels "/source[s3,age]"
 
 FROM python:3.12-slim
 RUN --mount=type=bind,from=build,source=/wheels,target=/wheels \
-    pip install --no-cache-dir --no-index --find-links /wheels raftkv \
+    pip install --no-cache-dir --no-index --find-links /wheels "raftkv[s3,age]" \
     && useradd --system --uid 999 --home-dir /data raftkv \
     && install -d -o raftkv -g raftkv /data /secret
 USER raftkv

@@ -615,10 +615,15 @@ class BackupSettings:
 
     directory: str = _setting(
         "",
-        "Directory for the archive, best on a disk or a bucket that all members have mounted. One member writes it,"
+        "Where the archive is: s3://BUCKET/PREFIX, or a directory that all members have mounted. One member writes it,"
         " and another one takes over if it fails. Empty: this member never writes an archive.",
         "path",
         pattern=PATH_PATTERN,
+    )
+    encrypt_to: str = _setting(
+        "",
+        "Public keys of age (age1...), with commas between them. Each of their secret keys can read the archive, and"
+        " members need none. Empty: the archive is not encrypted.",
     )
     every: str = _setting(
         "1d",

@@ -53,7 +53,7 @@ GROUP_MODULES = {
     "frontend": INTERFACE,
     "web": "",
     "server": "replica events settings",
-    "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs",
+    "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state",
     "cli": "snapshots.slices system.commands",
     "migration": "snapshots.slices",
     "replay": "callbacks log_time state snapshots.slices system.commands system.machine",

@@ -12,8 +12,9 @@ from typing import Final
 import typer
 
 from raftkv import config
-from raftkv.cli.backup import progress_bar
-from raftkv.cli.moments import is_moment, moment_of, shown_date
+from raftkv.cli.backup import fetched_size, progress_bar
+from raftkv.cli.moments import described, is_moment, moment_of, shown_date
+from raftkv.cli.source import Source
 from raftkv.cli.tables import print_line, warn
 from raftkv.commands.glob import PATTERN_BYTES_MAX, glob_matcher
 from raftkv.datadir.backup import TAKE_ANOTHER
@@ -25,7 +26,8 @@ from raftkv.redis.snapshot import SnapshotHead, records_in
 from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, entries_to
 from raftkv.replay.search import Sent, last_command
 from raftkv.server.machine_loading import SHIPPED, make_machine
-from raftkv.storage.archive import Archive, ArchivedFile, archives_in
+from raftkv.storage.archive import Archive, archives_in, unreadable
+from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files
 from raftkv.storage.snapshot_format import SnapshotFile
 
@@ -37,9 +39,9 @@ def machine_maker(machine_class: str, settings_file: Path | None) -> MachineFor:
     """Return what makes the machine for a backup. A backup never decides which code is imported: the user names it."""
     flags = {"machine.class": machine_class} if machine_class else {}
 
-    def machine_for(path: str) -> StateMachine:
+    def machine_for(files: Files, path: str) -> StateMachine:
         settings = config.load(settings_file, os.environ, flags)
-        name, needed = settings_for(path)
+        name, needed = settings_for(files, path)
         machine = make_machine(config.overridden(settings, needed if settings.machine.class_ in SHIPPED else {}))
         if machine.name != name:
             raise YourFault(
@@ -51,9 +53,9 @@ def machine_maker(machine_class: str, settings_file: Path | None) -> MachineFor:
     return machine_for
 
 
-def settings_for(path: str) -> tuple[str, dict[str, str]]:
+def settings_for(files: Files, path: str) -> tuple[str, dict[str, str]]:
     """Return the name of a backup's machine. If raftkv has this machine, also return the settings that it needs."""
-    with closing(SnapshotFile(Files(), path, TAKE_ANOTHER)) as file:
+    with closing(SnapshotFile(files, path, TAKE_ANOTHER)) as file:
         name = file.meta.machine
         needed = {"machine.class": name} if name in SHIPPED else {}
         if name == RedisMachine.name:
@@ -63,9 +65,9 @@ def settings_for(path: str) -> tuple[str, dict[str, str]]:
     return name, needed
 
 
-def find_archive(directory: Path, first_ms: int, last_ms: int) -> Archive:
+def find_archive(directory: str, first_ms: int, last_ms: int) -> Archive:
     """Return the one archive in `directory`, or the only one that has something between two dates. Raises YourFault."""
-    archives = archives_in(Files(), str(directory))
+    archives = archives_in(Fetcher.store(directory), directory)
     if not archives:
         raise YourFault(
             f"{directory} has no archive. Name the directory that members have in backup.directory. INFO persistence"
@@ -73,7 +75,7 @@ def find_archive(directory: Path, first_ms: int, last_ms: int) -> Archive:
         )
     if len(archives) == 1:
         return archives[0]
-    having = [each for each in archives if each.backups[0].date_ms <= last_ms and first_ms <= _newest(each).date_ms]
+    having = [each for each in archives if each.backups[0].date_ms <= last_ms and first_ms <= each.newest.date_ms]
     if len(having) == 1:
         warn(f"{directory} has the archives of several clusters. {having[0].directory} is used: no other has this time")
         return having[0]
@@ -81,17 +83,29 @@ def find_archive(directory: Path, first_ms: int, last_ms: int) -> Archive:
     raise YourFault(f"{directory} has the archives of several clusters. Name one of them:{lines}")
 
 
-def _newest(archive: Archive) -> ArchivedFile:
-    return max([archive.backups[-1], *archive.logs], key=lambda file: file.last)
-
-
 def extent_of(archive: Archive) -> str:
-    first, last = archive.backups[0], _newest(archive)
-    return f"from {place(first.last, first.date_ms)} to {place(last.last, last.date_ms)}"
+    first, last = archive.backups[0], archive.newest
+    return f"from {place(first.last, first.date_ms)} to entry {last.last}, {described(last.date_ms)}"
 
 
 def place(index: int, date_ms: int) -> str:
     return f"{shown_date(date_ms)} (entry {index})"
+
+
+def read_moment(option: str, text: str) -> Moment:
+    """Return the moment of an option, and say how it was read. Raises BadParameter."""
+    moment = moment_of(text)
+    print_line(f"{option} means {f'entry {moment.index}' if moment.index < NEVER else described(moment.date_ms)}")
+    return moment
+
+
+def check_has_entry(archive: Archive, index: int, *, is_limit: bool = False) -> None:
+    """Raises YourFault if `index` is behind the end of the archive. `is_limit`: only if it looks like a Unix time."""
+    digits = str(index)
+    times = {10: f"@{digits}", 13: f"@{digits[:10]}.{digits[10:]}"}
+    if archive.newest.last < index < NEVER and (len(digits) in times or not is_limit):
+        hint = f". For a Unix time, write {times[len(digits)]}" if len(digits) in times else ""
+        raise YourFault(f"the archive has no entry {index}. It reaches {extent_of(archive)}{hint}")
 
 
 def args_of(text: str) -> list[bytes]:
@@ -135,38 +149,44 @@ def shown_command(sent: Sent) -> str:
     return shown_args(sent.argv) + (f" (in database {sent.database})" if names_database else "")
 
 
-def state_at(source: Path, until: str, before: str, machine_for: MachineFor) -> Replay:
-    """Return the state of an archive or of a single backup, as the options --until and --before describe it. Raises
-    YourFault and StorageCorrupt."""
-    if not source.is_dir():
+def state_at(
+    source: Source, until: str, before: str, machine_for: MachineFor, wait: Callable[[Archive], None] | None = None
+) -> Replay:
+    """Return the state of an archive or of a single backup, as the options --until and --before describe it. `wait`
+    returns when the archive has the present. Raises YourFault, NotDone and StorageCorrupt."""
+    if not source.is_folder:
         if until or before:
-            raise typer.BadParameter(f"{source} is one backup. --until and --before need the backup.directory")
-        return _loaded(str(source), machine_for)
-    moment = moment_of(until) if until else Moment()
+            raise typer.BadParameter(f"{source.path} is one backup. --until and --before need the backup.directory")
+        return _loaded(source.files, source.path, machine_for)
+    if until and is_moment(before):
+        raise typer.BadParameter(f"--until {until!r} and --before {before!r} both name a moment. Leave out one of them")
+    named = moment = read_moment("--until", until) if until else Moment()
     if is_moment(before):
-        if until:
-            raise typer.BadParameter("--until and --before both name a moment. Leave out one of them")
-        moment = moment_of(before)
-        moment = Moment(moment.index - 1) if moment.index < NEVER else Moment(date_ms=moment.date_ms - 1)
-    archive = find_archive(source, moment.date_ms, moment.date_ms)
-    if before and not is_moment(before):
-        sent = _search(archive, before, moment, machine_for)
-        print_line(f"found: {place(sent.index, sent.date_ms)}: {shown_command(sent)}")
+        named = read_moment("--before", before)
+        moment = Moment(named.index - 1) if named.index < NEVER else Moment(date_ms=named.date_ms - 1)
+    archive = find_archive(source.path, moment.date_ms, moment.date_ms)
+    is_command = bool(before) and not is_moment(before)
+    if moment.index > archive.newest.last:
+        check_has_entry(archive, named.index, is_limit=is_command)
+    if is_command and wait is not None and moment.includes(archive.newest):
+        wait(archive)
+    print_line(f"The archive reaches {extent_of(archive)}")
+    if is_command:
+        sent = _search(source.files, archive, before, moment, machine_for)
+        print_line(f"found: entry {sent.index}, {described(sent.date_ms)}: {shown_command(sent)}")
         moment = Moment(sent.index, commands=sent.position) if sent.position else Moment(sent.index - 1)
-    if _newest(archive).last < moment.index < NEVER:
-        raise YourFault(f"the archive has no entry {moment.index}. It reaches {extent_of(archive)}")
-    replay = begun_before(archive, moment, machine_for)
+    replay = begun_before(source.files, archive, moment, machine_for)
     applied = replay.state.applied
     try:
         with progress_bar("replaying", files_to(archive, applied, moment), in_bytes=False) as advance:
-            for archived in entries_to(archive, applied, moment, lambda: advance(1)):
+            for archived in entries_to(source.files, archive, applied, moment, lambda: advance(1)):
                 replay.apply(archived)
     except Gap as gap:
         raise StorageCorrupt(
             f"{gap}. Nothing was restored. Everything up to {reached(replay)} is sound: use --until"
             f" {replay.state.applied}{_next_backup(archive, replay.state.applied)}"
         ) from None
-    if _newest(archive).date_ms < moment.date_ms < NEVER:
+    if archive.newest.date_ms < moment.date_ms < NEVER:
         warn("The archive ends before this moment. If clients have written since, these writes are missing")
     return replay
 
@@ -185,35 +205,44 @@ def files_to(archive: Archive, after: int, moment: Moment) -> int:
     return sum(file.last > after and moment.includes(file) for file in archive.logs) + 1
 
 
-def _search(archive: Archive, command: str, until: Moment, machine_for: MachineFor) -> Sent:
+def _search(files: Files, archive: Archive, command: str, until: Moment, machine_for: MachineFor) -> Sent:
     args, machine = args_of(command), None
     for backup in reversed(archive.backups):
         try:
-            machine = machine_for(backup.path)
+            machine = machine_for(files, backup.path)
             break
         except StorageCorrupt:
             if backup is archive.backups[0]:
                 raise
     assert machine is not None
+    gap = None
     with progress_bar("searching", len(archive.logs), in_bytes=False) as advance:
-        for sent in last_command(archive, args, until, machine, warn):
-            if sent is not None:
-                return sent
+        for found in last_command(files, archive, args, until, machine):
+            if isinstance(found, Sent):
+                if gap is None:
+                    return found
+                raise StorageCorrupt(
+                    f"{gap}, so a later {command!r} may be hidden. Nothing was restored. The last one that can be read"
+                    f" is in entry {found.index}, {described(found.date_ms)}. To take it, add --until {found.index}"
+                )
+            gap = gap or found
             advance(1)
+    if gap is not None:
+        warn(f"{gap}. Not all entries were searched")
     raise YourFault(
         f"no client has sent {command!r} {extent_of(archive)}. If it was a moment ago, try again: members add"
         " writes every few seconds. If a script has called it, `raftkv history` finds the moment"
     )
 
 
-def begun_before(archive: Archive, moment: Moment, machine_for: MachineFor) -> Replay:
+def begun_before(files: Files, archive: Archive, moment: Moment, machine_for: MachineFor) -> Replay:
     """Load the newest sound backup that is not later than `moment`. Raises YourFault and StorageCorrupt."""
     backups = [each for each in archive.backups if moment.includes(each)]
     if not backups:
         raise YourFault(f"this moment is older than the archive, which reaches {extent_of(archive)}")
     for backup in reversed(backups):
         try:
-            return _loaded(backup.path, machine_for)
+            return _loaded(files, backup.path, machine_for)
         except StorageCorrupt as error:
             damage = str(error).partition(". What to do")[0]
         if backup is not backups[0]:
@@ -221,6 +250,10 @@ def begun_before(archive: Archive, moment: Moment, machine_for: MachineFor) -> R
     raise StorageCorrupt(f"{damage}. There is no older backup{_next_backup(archive, backups[-1].last)}")
 
 
-def _loaded(path: str, machine_for: MachineFor) -> Replay:
-    with progress_bar("loading", os.path.getsize(path)) as on_bytes:
-        return Replay(path, machine_for, on_bytes)
+def _loaded(files: Files, path: str, machine_for: MachineFor) -> Replay:
+    try:
+        size_bytes = fetched_size(files, path)
+    except OSError as error:
+        raise unreadable(path, error) from error
+    with progress_bar("loading", size_bytes) as on_bytes:
+        return Replay(files, path, machine_for, on_bytes)

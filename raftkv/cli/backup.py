@@ -3,6 +3,7 @@
 The backup has every write that was acknowledged before the command started: the command first waits until the member
 has applied everything that the leader had committed. The copy first gets another name. It is synced, read again from
 the first to the last byte, and only then renamed. So a file with the name of the backup is always complete and sound.
+A backup that is encrypted or goes to a bucket is checked in the temporary directory.
 """
 
 from __future__ import annotations
@@ -13,7 +14,9 @@ import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
+import msgspec
 import typer
 from rich.console import Console
 from rich.progress import (
@@ -28,6 +31,7 @@ from rich.progress import (
 
 from raftkv.cli.member_asking import leaders_view
 from raftkv.cli.options import full_address
+from raftkv.cli.source import Source, exists, is_folder
 from raftkv.cli.status import fetch
 from raftkv.cli.tables import print_facts, spinner
 from raftkv.client.blocking import BlockingConnection
@@ -35,7 +39,9 @@ from raftkv.client.protocol import Unreachable
 from raftkv.datadir.backup import Backup, OnBytes, examine
 from raftkv.errors import CommandError, NotDone, StorageCorrupt, YourFault
 from raftkv.raft.membership import decode_membership
+from raftkv.storage.encryption import encrypt, public_keys
 from raftkv.storage.files import Files
+from raftkv.storage.stores import Directory, is_url, store_of
 
 READ_BYTES = 4 << 20
 """How much to ask for at a time. A member sends no more at once."""
@@ -47,16 +53,31 @@ CATCH_UP_S = 30.0
 CATCH_UP_LOOK_S = 0.02
 
 
-def make_backup(address: str, file: Path, force: bool, password: str) -> None:
+def make_backup(address: str, file: str, force: bool, password: str, encrypt_to: str = "") -> None:
     """Copy all data of the member at `address` into `file`. Raises YourFault if `file` exists, unless `force`, and
     NotDone if anything fails."""
+    keys, store = public_keys(encrypt_to), store_of(file, Files())
+    if file.endswith("/") or is_folder(file) or (is_url(file) and file.count("/") == 2):
+        raise typer.BadParameter(
+            f"{file!r} is a directory. Name the new file, such as {file.rstrip('/')}/monday.raftkv"
+        )
     check_new(file, force)
-    _show(fetch_backup(address, password, file))
+    if not keys and not is_url(file):
+        _show(fetch_backup(address, password, Path(file)))
+        return
+    with TemporaryDirectory(prefix="raftkv-backup-") as directory:
+        backup = fetch_backup(address, password, Path(directory, "backup"))
+        try:
+            with spinner(f"writing {file}"), store.put(file, backup.size_bytes) as append:
+                encrypt(Directory(Files()).get(backup.path), keys, append)
+        except OSError as error:
+            raise NotDone(f"{file}: {error.strerror or error}. No backup was made") from error
+    _show(msgspec.structs.replace(backup, path=file), made_s=time.time())
 
 
-def check_new(file: Path, force: bool) -> None:
+def check_new(file: Path | str, force: bool) -> None:
     """Raise YourFault if `file` exists, unless `force`."""
-    if file.exists() and not force:
+    if not force and exists(str(file)):
         raise YourFault(f"{file} exists already. Name another file, or replace this one with --force")
 
 
@@ -73,20 +94,28 @@ def fetch_backup(address: str, password: str, file: Path) -> Backup:
         raise NotDone(f"{error.filename or file}: {error.strerror or error}. No backup was made") from error
 
 
-def check_backup(file: Path) -> bool:
+def check_backup(source: Source) -> bool:
     """Read all of a backup, and print a description. Returns False if the file is damaged."""
+    if source.is_folder:
+        raise typer.BadParameter(f"{source.path!r} is a directory. `raftkv history` reads a whole archive")
     try:
-        _show(examined(str(file)))
+        _show(examined(source.files, source.path))
     except StorageCorrupt as error:
         typer.secho(str(error), err=True, fg="red")
         return False
     return True
 
 
-def examined(path: str) -> Backup:
+def examined(files: Files, path: str) -> Backup:
     """Read all of a backup, with a progress bar. Raises StorageCorrupt."""
-    with progress_bar("checking", Path(path).stat().st_size) as on_bytes:
-        return examine(path, on_bytes)
+    with progress_bar("checking", fetched_size(files, path)) as on_bytes:
+        return examine(path, on_bytes, files)
+
+
+def fetched_size(files: Files, path: str) -> int:
+    """Return the size of a backup. A `Fetcher` may have to download or decrypt it for this."""
+    with spinner(f"opening {path}"), files.closing(files.open_read(path)) as fd:
+        return files.size(fd)
 
 
 def _make(address: str, password: str, path: str) -> Backup:
@@ -153,7 +182,7 @@ def _copy(connection: BlockingConnection, index: int, size: int, path: str) -> B
             files.fdatasync(fd)
         finally:
             files.close(fd)
-        found = examined(part)
+        found = examined(files, part)
         files.rename(part, path)
         files.fsync_directory(str(Path(path).absolute().parent))
         return Backup(path, found.size_bytes, found.meta, found.digest)
@@ -201,15 +230,16 @@ def _date(unix_s: float) -> str:
     return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
 
 
-def _show(backup: Backup) -> None:
+def _show(backup: Backup, made_s: float = 0) -> None:
     meta = backup.meta
-    made_s = Path(backup.path).stat().st_mtime
+    if not made_s and not is_url(backup.path):
+        made_s = Path(backup.path).stat().st_mtime
     membership = decode_membership(meta.membership)
     members = ", ".join(f"{member}={membership.addresses.get(member, '?')}" for member in sorted(membership.members))
     rows = {
         "file": f"{backup.path}, {backup.size_bytes:,} bytes",
         "entry": f"index {meta.index} of term {meta.term}",
-        "made": _date(made_s),
+        **({"made": _date(made_s)} if made_s else {}),
         "last write": _date(meta.taken_ms / 1000),
         "cluster": meta.cluster_id,
         "machine": f"{meta.machine} of version {meta.machine_version}",

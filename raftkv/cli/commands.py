@@ -10,6 +10,7 @@ begins with a backspace (``\\b``) keeps its line breaks. The examples work besid
 from __future__ import annotations
 
 import os
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -20,6 +21,7 @@ from raftkv.cli.options import (
     At,
     DataDirectory,
     Json,
+    KeyFile,
     MachineClass,
     MemberId,
     Password,
@@ -347,14 +349,14 @@ def backup(
     address: Annotated[
         str, typer.Argument(metavar="HOST:PORT", help="Client port of a member. :7001 is a port of this machine.")
     ] = "",
-    file: Annotated[Path | None, typer.Argument(metavar="FILE", dir_okay=False, help="The new backup.")] = None,
-    verify: Annotated[
-        Path | None,
-        typer.Option(
-            "--verify", metavar="FILE", exists=True, dir_okay=False, help="Check this backup, and make no new one."
-        ),
-    ] = None,
+    file: Annotated[str, typer.Argument(metavar="FILE", help="The new backup: a path, or s3://BUCKET/NAME.")] = "",
+    verify: Annotated[str, typer.Option(metavar="FILE", help="Check this backup, and make no new one.")] = "",
     force: Annotated[bool, typer.Option("--force", help="Replace FILE if it exists.")] = False,
+    encrypt_to: Annotated[
+        list[str] | None,
+        typer.Option(metavar="KEY", envvar="RAFTKV_BACKUP_ENCRYPT_TO", help="Encrypt for this public key of age."),
+    ] = None,
+    key_file: KeyFile = None,
     password: Password = "",
 ) -> None:
     """Save the data of a running cluster in a file, or check one.
@@ -370,22 +372,38 @@ def backup(
       raftkv backup --verify monday.raftkv
     """
     from raftkv.cli.backup import check_backup, make_backup
+    from raftkv.cli.source import opened
 
-    if verify is not None:
+    if verify:
         if address:
             raise typer.BadParameter("--verify FILE needs no other argument")
-        raise typer.Exit(0 if check_backup(verify) else 1)
-    if not address or file is None:
+        with opened(verify, key_file) as source:
+            raise typer.Exit(0 if check_backup(source) else 1)
+    if not address or not file:
         raise typer.BadParameter("name a member and a file (HOST:PORT FILE), or a backup to check (--verify FILE)")
-    make_backup(address, file, force, password)
+    make_backup(address, file, force, password, " ".join(encrypt_to or ()))
 
 
-@app.command()
+class WithoutGuess(TyperCommand):
+    """Refuses an option that has two values. Usually the last one counts, and the first is dropped without a word."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        options = [each for each in self.get_params(ctx) if each.param_type_name == "option" and not each.multiple]
+        single = {name for each in options if not getattr(each, "is_flag", False) for name in each.opts}
+        given: dict[str, str] = {}
+        words = iter(args)
+        for word in words:
+            name, has_value, value = word.partition("=")
+            if name in single and name != "--password":
+                value = value if has_value else next(words, "")
+                if given.setdefault(name, value) != value:
+                    raise typer.BadParameter(f"{name} is there twice: {given[name]!r} and {value!r}. Leave out one")
+        return super().parse_args(ctx, args)
+
+
+@app.command(cls=WithoutGuess)
 def restore(
-    source: Annotated[
-        Path,
-        typer.Argument(metavar="SOURCE", exists=True, help="The backup.directory, or a file of raftkv backup."),
-    ],
+    address: Annotated[str, typer.Argument(metavar="SOURCE", help="The backup.directory, or a file of raftkv backup.")],
     until: Until = "",
     before: Annotated[
         str,
@@ -410,7 +428,10 @@ def restore(
         str,
         typer.Option(metavar="ID", help="Id of the new cluster. By default it is computed from data and members."),
     ] = "",
-    keys: Annotated[str, typer.Option(metavar="PATTERN", help="With --into: the keys to take back, as for KEYS.")] = "",
+    keys: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PATTERN", help="With --into: the keys to take back, as for KEYS. May be repeated."),
+    ] = None,
     into: Annotated[
         str, typer.Option(metavar="HOST:PORT", help="Write the keys into this running cluster, and make no new one.")
     ] = "",
@@ -418,6 +439,10 @@ def restore(
         bool, typer.Option("--replace", help="With --into: replace keys that exist. Without it, they stay.")
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="With --into: only show what would happen.")] = False,
+    no_wait: Annotated[
+        bool, typer.Option("--no-wait", help="With --into: search for COMMAND although the archive is behind.")
+    ] = False,
+    key_file: KeyFile = None,
     password: Password = "",
     machine: MachineClass = "",
     config: SettingsFile = None,
@@ -443,34 +468,42 @@ def restore(
     """
     from raftkv.cli.archive import keys_matcher, machine_maker, state_at
     from raftkv.cli.options import full_address
+    from raftkv.cli.present import wait_for_present
     from raftkv.cli.restore import new_member, restore_file, restore_replayed
+    from raftkv.cli.source import opened
     from raftkv.cli.take_back import check_cluster, take_back
 
-    if keys or into or replace or dry_run:
-        if not (keys and into):
-            raise typer.BadParameter("to write into a running cluster, give both --keys PATTERN and --into HOST:PORT")
-        fits, address = keys_matcher([keys]), full_address(into)
-        check_cluster(address, password)
-        replay = state_at(source, until, before, machine_maker(machine, config))
-        raise typer.Exit(0 if take_back(replay, fits, address, password, replace=replace, dry_run=dry_run) else 1)
-    member = new_member(data, member_id, members, peer_port, cluster_id)
-    flags = [*(("--config", str(config)) if config else ()), *(("--machine-class", machine) if machine else ())]
-    if source.is_dir() or until or before:
-        restore_replayed(state_at(source, until, before, machine_maker(machine, config)), member, flags)
-    else:
-        restore_file(source, member, flags)
+    with opened(address, key_file) as source:
+        if keys or into or replace or dry_run:
+            if not (keys and into):
+                raise typer.BadParameter(
+                    "to write into a running cluster, give both --keys PATTERN and --into HOST:PORT"
+                )
+            fits, at = keys_matcher(keys), full_address(into)
+            check_cluster(at, password)
+            wait = None if no_wait else partial(wait_for_present, address=at, password=password)
+            replay = state_at(source, until, before, machine_maker(machine, config), wait)
+            raise typer.Exit(0 if take_back(replay, fits, at, password, replace=replace, dry_run=dry_run) else 1)
+        member = new_member(data, member_id, members, peer_port, cluster_id)
+        flags = [*(("--config", str(config)) if config else ()), *(("--machine-class", machine) if machine else ())]
+        if source.is_folder or until or before:
+            restore_replayed(state_at(source, until, before, machine_maker(machine, config)), member, flags)
+        else:
+            restore_file(source, member, flags)
 
 
-@app.command()
+@app.command(cls=WithoutGuess)
 def history(
-    directory: Annotated[
-        Path, typer.Argument(metavar="DIRECTORY", exists=True, file_okay=False, help="The backup.directory.")
-    ],
+    directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="The backup.directory.")],
     keys: Annotated[
-        str, typer.Option("--keys", "--key", metavar="PATTERN", help="List each change of these keys, as for KEYS.")
-    ] = "",
+        list[str] | None,
+        typer.Option(
+            "--keys", "--key", metavar="PATTERN", help="List each change of these keys, as for KEYS. May be repeated."
+        ),
+    ] = None,
     since: Annotated[str, typer.Option(metavar="MOMENT", help="Begin here. Saves time in a large archive.")] = "",
     until: Until = "",
+    key_file: KeyFile = None,
     machine: MachineClass = "",
     config: SettingsFile = None,
 ) -> None:
@@ -487,8 +520,11 @@ def history(
     """
     from raftkv.cli.archive import machine_maker
     from raftkv.cli.history import show_history
+    from raftkv.cli.source import opened
 
-    raise typer.Exit(0 if show_history(directory, keys, since, until, machine_maker(machine, config)) else 1)
+    with opened(directory, key_file) as source:
+        is_whole = show_history(source, [*filter(None, keys or ())], since, until, machine_maker(machine, config))
+    raise typer.Exit(0 if is_whole else 1)
 
 
 @app.command("import")

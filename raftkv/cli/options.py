@@ -38,6 +38,10 @@ Until = Annotated[
         help="The last moment: 14:05, 'yesterday 14:05:30', '2030-01-31 14:05Z', '10m ago', or the number of an entry.",
     ),
 ]
+KeyFile = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE", exists=True, dir_okay=False, help="The secret key of age, for encrypted files."),
+]
 MachineClass = Annotated[str, typer.Option(metavar="MODULE:CLASS", help="Your own state machine, if you have one.")]
 SettingsFile = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Settings of a member, if your state machine has options.")

@@ -12,7 +12,8 @@ import typer
 
 from raftkv.cli.archive import settings_for
 from raftkv.cli.backup import examined, progress_bar
-from raftkv.cli.moments import shown_date
+from raftkv.cli.moments import described
+from raftkv.cli.source import Source
 from raftkv.cli.tables import spinner
 from raftkv.datadir.backup import check_empty, new_cluster_id, restore_backup, restore_state
 from raftkv.datadir.origin import ClusterOrigin, cluster_id
@@ -41,34 +42,34 @@ def new_member(data: Path, member_id: int, members: str, peer_port: int, given_i
     return NewMember(data, member_id, table, given_id)
 
 
-def restore_file(file: Path, member: NewMember, flags: list[str]) -> None:
-    """Make the member's data directory from the backup `file`, and print how to start the member. `flags`: what
+def restore_file(source: Source, member: NewMember, flags: list[str]) -> None:
+    """Make the member's data directory from one backup, and print how to start the member. `flags`: what
     the user has said about the state machine, for `raftkv serve`."""
-    backup = examined(str(file))
+    backup = examined(source.files, source.path)
     cluster = ClusterOrigin(member.cluster_id or new_cluster_id(backup, member.members), member.members)
     with progress_bar("restoring", backup.size_bytes) as on_bytes:
-        restore_backup(backup, str(member.data), member.id, cluster, on_bytes)
-    _finish(member, cluster, backup.meta, flags or _machine_flags(backup.path))
+        restore_backup(backup, str(member.data), member.id, cluster, on_bytes, source.files)
+    _finish(member, cluster, backup.meta, flags or _machine_flags(source.files, backup.path))
 
 
 def restore_replayed(replay: Replay, member: NewMember, flags: list[str]) -> None:
     """The same from a state that was replayed."""
     meta, state = replay.meta, replay.state
-    typer.echo(f"the newest write of this moment: {shown_date(meta.taken_ms)}")
+    typer.echo(f"the newest write of this moment: {described(meta.taken_ms)}")
     with spinner("writing the data directory"):
         # Members that were restored to different states get different ids, so they refuse each other.
         digest = sum(chain(state.system_machine.digests(), state.machine.digests())) % 2**256
         made_id = cluster_id(f"restored from {meta.cluster_id} {meta.index} {digest}", member.members)
         cluster = ClusterOrigin(member.cluster_id or made_id, member.members)
         restore_state(meta, replay.slices(), str(member.data), member.id, cluster, Files())
-    _finish(member, cluster, meta, flags or _machine_flags(replay.path))
+    _finish(member, cluster, meta, flags or _machine_flags(replay.files, replay.path))
 
 
-def _machine_flags(path: str) -> list[str]:
+def _machine_flags(files: Files, path: str) -> list[str]:
     """The flags without which a member would refuse the data of this backup."""
     usual = {"machine.class": Settings().machine.class_, "redis.databases": str(Settings().redis.databases)}
     try:
-        unusual = {name: text for name, text in settings_for(path)[1].items() if text != usual[name]}
+        unusual = {name: text for name, text in settings_for(files, path)[1].items() if text != usual[name]}
     except StorageCorrupt:  # a single backup is only copied, so it may be of a newer version
         return []
     return [word for name, text in unusual.items() for word in (f"--{name.replace('.', '-')}", text)]

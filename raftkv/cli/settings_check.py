@@ -11,6 +11,7 @@ from raftkv.datadir import secret
 from raftkv.frontend.access import is_open
 from raftkv.frontend.command_table import LOCAL_COMMANDS
 from raftkv.runtime import users_file
+from raftkv.runtime.backups import store_and_keys
 from raftkv.runtime.certificates import make_contexts
 from raftkv.server.file_modes import exposed_files, exposed_settings_file
 from raftkv.server.machine_loading import make_machine
@@ -23,6 +24,7 @@ def check(path: Path) -> Iterator[str]:
     commands = {**make_machine(settings).commands, **LOCAL_COMMANDS}
     secret.named_by(settings)
     make_contexts(settings.tls)
+    store_and_keys(settings.backup)
     client = settings.client
     if client.users_file:
         users_file.read(client.users_file, lambda name: commands.get(name.lower()))

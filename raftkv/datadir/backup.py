@@ -50,9 +50,9 @@ class Backup(msgspec.Struct, frozen=True):
     digest: str
 
 
-def examine(path: str, on_bytes: OnBytes) -> Backup:
+def examine(path: str, on_bytes: OnBytes, files: Files | None = None) -> Backup:
     """Read and check a whole backup. Raises StorageCorrupt, and OSError when it cannot be opened."""
-    with closing(SnapshotFile(Files(), path, TAKE_ANOTHER)) as file:
+    with closing(SnapshotFile(files or Files(), path, TAKE_ANOTHER)) as file:
         digest = hashlib.sha256(msgspec.msgpack.encode(file.meta))
         for kind, data in file.slices():
             digest.update(b"%d:%d:" % (kind, len(data)))

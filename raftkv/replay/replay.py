@@ -22,15 +22,15 @@ from raftkv.machine.interface import Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
-from raftkv.storage.archive import Archive, ArchivedFile
+from raftkv.storage.archive import Archive, ArchivedFile, LogPart, read_logs, unreadable
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
 
 NEVER: Final = 2**63
 
-MachineFor = Callable[[str], StateMachine]
-"""Takes the path of a backup, and makes a new machine that can load it."""
+MachineFor = Callable[[Files, str], StateMachine]
+"""Takes what reads a backup and its path, and makes a new machine that can load it."""
 
 
 class Moment(msgspec.Struct, frozen=True):
@@ -67,24 +67,25 @@ class Gap(StorageCorrupt):
     """The archive lacks the next entry, or its file is damaged. All entries before it are sound."""
 
 
-def entries_in(archive: Archive, file: ArchivedFile, after: int = 0) -> Iterator[ArchivedEntry]:
-    """Yield the entries of a log file that come after this index. Raises StorageCorrupt before the first one."""
-    part = archive.read_log(file)
-    for entry in part.entries[max(0, after + 1 - file.first) :]:
+def entries_in(part: LogPart, after: int = 0) -> Iterator[ArchivedEntry]:
+    """Yield the entries of a log file that come after this index."""
+    for entry in part.entries[max(0, after + 1 - part.entries[0].index) :]:
         is_skipped = entry.index in part.skipped
         yield ArchivedEntry(entry, commands_of(entry, is_skipped=is_skipped), is_skipped)
 
 
-def entries_to(archive: Archive, after: int, moment: Moment, on_file: Callable[[], object]) -> Iterator[ArchivedEntry]:
+def entries_to(
+    files: Files, archive: Archive, after: int, moment: Moment, on_file: Callable[[], object]
+) -> Iterator[ArchivedEntry]:
     """Yield the entries after this index, up to `moment` or to the end of the archive. Raises Gap."""
     damage: list[tuple[ArchivedFile, StorageCorrupt]] = []
-    for file in archive.logs:
+    for file, read in read_logs(files, [each for each in archive.logs if each.last > after]):
         if after >= moment.index or file.first > after + 1:
             break
         if file.last <= after:
             continue
         try:
-            for archived in entries_in(archive, file, after):
+            for archived in entries_in(read(), after):
                 if archived.entry.index > moment.index or archived.date_ms > moment.date_ms:
                     return
                 if archived.entry.index == moment.index and archived.batch is not None:
@@ -105,18 +106,18 @@ def entries_to(archive: Archive, after: int, moment: Moment, on_file: Callable[[
 class Replay:
     """A replicated state outside of any member. It begins with the backup at `path`."""
 
-    def __init__(self, path: str, machine_for: MachineFor, on_bytes: OnBytes) -> None:
+    def __init__(self, files: Files, path: str, machine_for: MachineFor, on_bytes: OnBytes) -> None:
         """Raises StorageCorrupt if the backup is damaged or cannot be read."""
         try:
-            with closing(SnapshotFile(Files(), path, TAKE_ANOTHER)) as file:
-                self.machine = machine = machine_for(path)
+            with closing(SnapshotFile(files, path, TAKE_ANOTHER)) as file:
+                self.machine = machine = machine_for(files, path)
                 initialise(machine)
                 time = LogTime(machine, lambda _what, _error: None, 0)
                 self.state = ReplicatedState(machine, SystemMachine(machine), Membership.founding({}), time, Meter())
                 self.state.restore_slices(file.meta, _counted(file.slices(), on_bytes))
         except OSError as error:
-            raise StorageCorrupt(f"{path} cannot be read ({error.strerror})") from error
-        self.path, self._term, self._cluster_id = path, file.meta.term, file.meta.cluster_id
+            raise unreadable(path, error) from error
+        self.files, self.path, self._term, self._cluster_id = files, path, file.meta.term, file.meta.cluster_id
 
     def apply(self, archived: ArchivedEntry) -> Context:
         self._term = archived.entry.term

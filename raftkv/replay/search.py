@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import msgspec
 
@@ -12,8 +12,9 @@ from raftkv.commands.replies import printable
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.system.commands import inner_of
 from raftkv.machine.interface import StateMachine
-from raftkv.replay.replay import ArchivedEntry, Moment, entries_in
-from raftkv.storage.archive import Archive
+from raftkv.replay.replay import ArchivedEntry, Gap, Moment, entries_in
+from raftkv.storage.archive import Archive, read_logs
+from raftkv.storage.files import Files
 
 
 class Sent(msgspec.Struct, frozen=True):
@@ -41,28 +42,39 @@ def writes_in(archived: ArchivedEntry, machine: StateMachine) -> Iterator[Sent]:
 
 
 def last_command(
-    archive: Archive, args: list[bytes], until: Moment, machine: StateMachine, warn: Callable[[str], None]
-) -> Iterator[Sent | None]:
+    files: Files, archive: Archive, args: list[bytes], until: Moment, machine: StateMachine
+) -> Iterator[Sent | Gap | None]:
     """Search backwards for a command with the name `args[0]`. The other arguments are patterns, and each must match one
-    of its arguments. Yields None after each file without such a command. Raises YourFault if it is no write."""
+    of its arguments. Yields None after each file without such a command, and a Gap for entries that cannot be searched.
+    Raises YourFault if it is no write."""
     spec = machine.commands.get(args[0].lower())
     if spec is None or spec.kind is not Kind.WRITE:
         raise YourFault(f"{printable(args[0])} is no command that changes data. Name one such as FLUSHALL or DEL")
     names = spec.meant(args).name.encode().split(b"|")  # with its subcommand
     patterns = [glob_matcher(arg) for arg in args[len(names) :]]
-    for file in reversed(archive.logs):
-        if file.first > until.index:
+    ends = [file.last for file in (*archive.logs, *archive.backups) if file.date_ms > until.date_ms]
+    unsearched = min(archive.newest.last, until.index, *ends)  # the newest such entry
+    logs = sorted((file for file in archive.logs if file.first <= unsearched), key=lambda file: -file.last)
+    damage = ""
+    for file, read in read_logs(files, logs):
+        if file.first > unsearched:
             continue
         try:
-            found = [
-                sent
-                for archived in entries_in(archive, file)
-                if archived.entry.index <= until.index and archived.date_ms <= until.date_ms
-                for sent in writes_in(archived, machine)
-                if [arg.lower() for arg in sent.argv[: len(names)]] == names
-                and all(any(map(fits, sent.argv[len(names) :])) for fits in patterns)
-            ]
+            part = read()
         except StorageCorrupt as error:
-            warn(f"{error}, and was not searched")
-        else:
-            yield found[-1] if found else None
+            damage = str(error)  # another member may have written the same entries
+            continue
+        if file.last < unsearched:
+            yield Gap(damage or f"{archive.directory} lacks the entries {file.last + 1} to {unsearched}")
+        found = [
+            sent
+            for archived in entries_in(part)
+            if archived.entry.index <= unsearched and archived.date_ms <= until.date_ms
+            for sent in writes_in(archived, machine)
+            if [arg.lower() for arg in sent.argv[: len(names)]] == names
+            and all(any(map(fits, sent.argv[len(names) :])) for fits in patterns)
+        ]
+        unsearched, damage = file.first - 1, ""
+        yield found[-1] if found else None
+    if damage:
+        yield Gap(damage)

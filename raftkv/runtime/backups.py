@@ -3,29 +3,36 @@
 A member that takes over reads the names of the files, and goes on behind the last entry. If its log does not reach
 back that far, or there is no backup, it begins with a backup.
 
-All work with the archive is done in a thread that nobody waits for, because a mounted directory may hang for ever.
-After a failure, the member says that it is not able, and the leader chooses another one.
+All work with the archive is done in threads that nobody waits for, because a store may hang for ever. A backup is
+copied in a thread of its own, so the entries do not wait for it. After a failure, the member says that it is not able,
+and the leader chooses another one.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from functools import partial
 from typing import Final, TypeVar
 
 import trio
 
-from raftkv.errors import NotDone, StorageCorrupt
+from raftkv.errors import ConfigError, NotDone, StorageCorrupt, YourFault
 from raftkv.group.state import date_of
+from raftkv.group.system.state import history_in
 from raftkv.raft.messages import Entry
 from raftkv.runtime import clock
 from raftkv.runtime.disk_watch import DiskWatch
 from raftkv.runtime.member import Member
-from raftkv.settings import milliseconds
-from raftkv.storage.archive import Archive, ArchivedFile, Steps, archive_of
+from raftkv.settings import BackupSettings, milliseconds
+from raftkv.storage.archive import Archive, ArchivedFile, OnProgress, Owner, archive_of
+from raftkv.storage.archive_place import ArchivePlace
+from raftkv.storage.encryption import Key, public_keys
 from raftkv.storage.files import Files
+from raftkv.storage.interface import SnapshotInfo
+from raftkv.storage.snapshot_format import SnapshotFile
+from raftkv.storage.stores import Store, is_url, store_of
 from raftkv.wire.peer import PROBLEM_LENGTH_MAX, BackupOffer
 from raftkv.wire.visible import visible
 
@@ -35,7 +42,11 @@ LOOK_S: Final = 0.5
 WAIT_S: Final = 0.02
 RETRY_S: Final = 5.0
 SLOW_S: Final = 10.0
-"""If one step takes longer, another member takes over."""
+"""If a step takes longer, the member says so. At first, another member also takes over."""
+
+PATIENCE_FACTOR: Final = 4
+"""A member that has finished a step too late keeps its turn so many times longer from then on. Otherwise the members
+would take turns for ever at a store that is slow for all of them."""
 
 CATCH_UP_S: Final = 3.0
 """How long a member waits for entries that the archive has already. If the leader lacks them too, they are lost."""
@@ -50,6 +61,16 @@ so the entries are still in memory."""
 FILE_ENTRIES_MAX: Final = 100_000
 
 
+def store_and_keys(settings: BackupSettings) -> tuple[Store, list[Key]]:
+    """Return what the settings name. Sends no request. Raises ConfigError."""
+    name = "backup.directory"
+    try:
+        store, name = store_of(settings.directory, Files()), "backup.encrypt_to"
+        return store, public_keys(settings.encrypt_to)
+    except YourFault as error:  # a wrong value may have a password or a secret key
+        raise ConfigError("the settings", name, "...", str(error)) from None
+
+
 class BackupWriter:
     """skipped: index -> term of the entries that members skip."""
 
@@ -57,7 +78,19 @@ class BackupWriter:
         self._member, self._disk_watch, self._skipped = member, disk_watch, skipped
         self._settings, self._part, self._log = member.settings.backup, member.replica.backups, member.log
         self._node, self._state = member.replica.node, member.replica.state
-        self._offer = BackupOffer()
+        self._store, self._keys = store_and_keys(self._settings)
+        self._directory = self._settings.directory.rstrip("/") or "/"
+        self._place = None
+        if not is_url(self._directory):
+            self._place = ArchivePlace(Files(), member.settings.node.data_dir, self._directory)
+        self._offer, self._patience_s = BackupOffer(), SLOW_S
+        self._end: ArchivedFile | None = None
+        """The file behind which the entries go on. None: they wait for a backup."""
+
+        self._backup: ArchivedFile | None = None
+        """The newest backup."""
+
+        self._is_copying = False
         self._has_fresh_snapshot = False
         """Whether a snapshot was taken for a backup that is not copied yet. A full archive must not cause one snapshot
         after the other."""
@@ -70,19 +103,19 @@ class BackupWriter:
         """Write whenever this member is chosen, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_room)
-            with suppress(OSError):  # the first attempt to write tells what is wrong
-                await self._in_thread(partial(Files().make_directory, self._settings.directory))
+            if self._place is not None:
+                with suppress(OSError):  # the first attempt to write tells what is wrong
+                    await self._in_thread(self._place.check)
             while True:
                 self._tell(BackupOffer(problem=self._offer.problem))
                 while not self._is_chosen:
                     await self._pause(math.inf)
-                await _wait_for(lambda: self._state.time.applied_date_ms > 0)  # a backup is found by its date
-                opened = ExitStack()
+                # A backup is found by its date, and an archive by the history.
+                await _wait_for(lambda: self._state.time.applied_date_ms > 0 and self._history != "")
                 try:
-                    await self._write_while_chosen(opened)
-                except (OSError, StorageCorrupt, NotDone) as error:
-                    self._fail(error)
-                await self._in_thread(opened.close)
+                    await self._write_while_chosen()
+                except* (OSError, StorageCorrupt, NotDone) as errors:
+                    self._fail(errors.exceptions[0])
                 if not self._offer.is_able:
                     await trio.sleep(RETRY_S)
 
@@ -98,50 +131,58 @@ class BackupWriter:
     def _is_chosen(self) -> bool:
         return self._part.plan.member == self._node.id
 
+    @property
+    def _history(self) -> str:
+        return self._member.replica.system_machine.history.hex()
+
     async def _watch_room(self) -> None:
         while True:
             found = self._disk_watch.found
             self._part.has_room = found is None or not found.is_filling_up
             await trio.sleep(LOOK_S)
 
-    async def _write_while_chosen(self, opened: ExitStack) -> None:
-        """Write the log and the next piece of a backup in turns. `opened` closes what the copy of a backup needs."""
-        archive, end = await self._open()
-        self._log.info("archiving", directory=archive.directory, after_entry=end.last if end else 0)
-        every_ms, log_every_ms = milliseconds(self._settings.every), milliseconds(self._settings.log_every)
-        copy: Steps | None = None
-        log_due_ms = log_due_bytes = 0
-        while self._is_chosen:
-            is_due = clock.now_ms() >= log_due_ms or self._state.applied_bytes >= log_due_bytes
-            if end is not None and (is_due or self._is_stopping):
-                log_due_ms, log_due_bytes = clock.now_ms() + log_every_ms, self._state.applied_bytes + FILE_BYTES
-                end = await self._write_log(archive, end)
-            if copy is not None:
-                if await self._in_thread(partial(next, copy, True)):
-                    copy, end, self._has_fresh_snapshot = None, end or archive.backups[-1], False
-                    self._log.info("backup_made", file=archive.backups[-1].path)
-                    await self._in_thread(opened.close)
-                    await self._in_thread(partial(archive.prune, self._settings.keep, every_ms))
-                    self._succeed(end)
-            elif end is None or self._is_backup_due(archive.backups[-1], every_ms):
-                copy = await self._begin_backup(archive, opened)
-                # The log comes first. A member that takes over would not notice a gap before the newest backup.
-                log_due_ms = 0
-            else:
+    async def _write_while_chosen(self) -> None:
+        """Write the entries, and begin backups. A backup that was begun is finished, too."""
+        archive, self._end = await self._open()
+        self._backup, self._is_copying = archive.backups[-1] if archive.backups else None, False
+        self._log.info("archiving", directory=archive.directory, after_entry=self._end.last if self._end else 0)
+        log_every_ms, log_due_ms, log_due_bytes = milliseconds(self._settings.log_every), 0, 0
+        async with trio.open_nursery() as nursery:
+            while self._is_chosen or self._is_copying:
+                is_due = clock.now_ms() >= log_due_ms or self._state.applied_bytes >= log_due_bytes
+                if self._end is not None and (is_due or self._is_stopping):
+                    log_due_ms, log_due_bytes = clock.now_ms() + log_every_ms, self._state.applied_bytes + FILE_BYTES
+                    await self._write_log(archive)
+                if not self._is_copying and self._is_backup_due():
+                    made_ms, snapshot = self._date_ms(), await self._take_snapshot()
+                    # The log comes first. A member that takes over would not notice a gap before the newest backup.
+                    await self._write_log(archive)
+                    self._is_copying = True
+                    nursery.start_soon(self._copy_snapshot, archive, snapshot, made_ms)
                 await self._pause(min(LOOK_S, log_every_ms / 1000))
 
-    def _is_backup_due(self, newest: ArchivedFile, every_ms: int) -> bool:
-        if any(newest.last < index <= self._state.applied for index in self._skipped):
+    def _is_backup_due(self) -> bool:
+        if self._end is None or self._backup is None:
+            return True
+        if any(self._backup.last < index <= self._state.applied for index in self._skipped):
             return True  # the archive may have this entry from the time before it was skipped
         # `abs`, because a backup that was made with a wrong clock must not be the last one for years.
-        return newest.last < self._state.applied and abs(self._date_ms() - newest.made_ms) >= every_ms
+        age_ms = abs(self._date_ms() - self._backup.made_ms)
+        return self._backup.last < self._state.applied and age_ms >= milliseconds(self._settings.every)
 
     async def _open(self) -> tuple[Archive, ArchivedFile | None]:
         """Return the archive, and the file behind which this member goes on. Raises NotDone if it is too far behind."""
-        find = partial(archive_of, Files(), self._settings.directory, self._member.cluster_id)
+        owner = Owner(self._member.cluster_id, self._history, _history_in)
+        find = partial(archive_of, self._store, self._directory, owner, self._keys)
+        if self._place is not None:
+            await self._in_thread(self._place.check)
         archive = await self._in_thread(find)
+        await self._note_archive(exists=bool(archive.backups))
         end = await self._in_thread(lambda: archive.end)
         if end is None:
+            if not archive.directory.endswith("-1"):
+                hint = "the other archives with this cluster id have other data, or another user's rights. They stay"
+                self._log.warning("archive_differs", directory=archive.directory, entry=0, hint=hint)
             return archive, None
         with trio.move_on_after(CATCH_UP_S):
             await _wait_for(lambda: self._state.applied >= end.last)
@@ -154,6 +195,11 @@ class BackupWriter:
         self._log.warning("archive_differs", directory=archive.directory, entry=end.last, hint=hint)
         return await self._in_thread(partial(find, is_new=True)), None
 
+    async def _note_archive(self, *, exists: bool) -> None:
+        if self._place is not None and await self._in_thread(partial(self._place.note_archive, exists=exists)):
+            hint = "a new archive begins. If the old one is on a disk that is not mounted, mount it"
+            self._log.warning("archive_gone", directory=self._directory, hint=hint)
+
     def _leader_lacks(self, index: int) -> bool:
         return 0 < self._part.plan.commit < index
 
@@ -163,21 +209,32 @@ class BackupWriter:
         dates = (date_of(log.slice(each, each, 1, 1)[0]) for each in range(index, log.snapshot_index, -1))
         return next(filter(None, dates), None)
 
-    async def _write_log(self, archive: Archive, end: ArchivedFile) -> ArchivedFile | None:
-        """Write the entries behind `end` that are applied by now. Return the new end, or None if there is a gap."""
-        last = self._state.applied
+    async def _write_log(self, archive: Archive) -> None:
+        """Write the entries behind `_end` that are applied by now."""
+        last, end = self._state.applied, self._end
+        if end is None or self._backup is None:
+            return
         # Entries are of no use without their backup. If it was removed, this fails, and the next attempt makes one.
-        await self._in_thread(partial(archive.files.written_ms, archive.backups[-1].path))
+        await self._in_thread(self._look_for_backup)
         if end.last >= last:
             self._succeed(end)
         while end.last < last:
             if end.last < self._node.log.snapshot_index:
                 hint = "the log has dropped entries that the archive lacks. The archive goes on with a new backup"
                 self._log.error("archive_has_gap", after_entry=end.last, hint=hint)
-                return None
-            end = await self._write_file(archive, end, last)
+                self._end = None
+                return
+            self._end = end = await self._write_file(archive, end, last)
             self._succeed(end)
-        return end
+
+    def _look_for_backup(self) -> None:
+        backup = self._backup
+        assert backup is not None
+        try:
+            self._store.size(backup.path)
+        except FileNotFoundError:
+            if backup is self._backup:  # otherwise a newer one has just taken its place
+                raise
 
     async def _write_file(self, archive: Archive, end: ArchivedFile, last: int) -> ArchivedFile:
         """Write one file with entries behind `end`, and return it."""
@@ -191,14 +248,15 @@ class BackupWriter:
             await trio.lowlevel.checkpoint()
         skipped = [each.index for each in entries if self._skipped.get(each.index) == each.term]
         date_ms = next(filter(None, map(date_of, reversed(entries))), end.date_ms)
-        await self._in_thread(partial(archive.add_log, entries, skipped, date_ms, self._date_ms(), self._node.id))
-        return archive.logs[-1]
+        return await self._in_thread(
+            partial(archive.add_log, entries, skipped, date_ms, self._date_ms(), self._node.id)
+        )
 
-    async def _begin_backup(self, archive: Archive, opened: ExitStack) -> Steps:
-        """Take a snapshot, and return the steps that copy it. Raises NotDone."""
-        snapshots, made_ms = self._member.replica.snapshots, self._date_ms()
+    async def _take_snapshot(self) -> SnapshotInfo:
+        """Raises NotDone."""
+        snapshots = self._member.replica.snapshots
         info = snapshots.newest
-        is_new = info is not None and all(each.last < info.meta.index for each in archive.backups)
+        is_new = info is not None and (self._backup is None or self._backup.last < info.meta.index)
         if not (self._has_fresh_snapshot and is_new):
             number = snapshots.request(self._state.applied)
             await _wait_for(lambda: snapshots.outcome_of(number) is not None)
@@ -206,21 +264,55 @@ class BackupWriter:
                 raise NotDone(f"no snapshot could be taken: {reason}")
             info, self._has_fresh_snapshot = snapshots.newest, True
         assert info is not None
-        reader = opened.enter_context(closing(snapshots.open(info)))
-        return opened.enter_context(closing(archive.add_backup(info.meta, reader, made_ms, self._node.id)))
+        return info
+
+    async def _copy_snapshot(self, archive: Archive, info: SnapshotInfo, made_ms: int) -> None:
+        """Make a backup, and remove old ones."""
+        snapshots = self._member.replica.snapshots.store
+
+        def copy(tell: OnProgress) -> ArchivedFile:
+            with closing(snapshots.open(info)) as reader:
+                return archive.add_backup(info.meta, reader, info.size_bytes, made_ms, self._node.id, tell)
+
+        self._backup, self._has_fresh_snapshot = await self._in_steps(copy), False
+        self._end = self._end or self._backup
+        self._log.info("backup_made", file=self._backup.path)
+        self._succeed(self._end)
+        self.wake()
+        await self._note_archive(exists=True)
+        await self._in_steps(partial(archive.prune, self._settings.keep, milliseconds(self._settings.every)))
+        self._is_copying = False
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
-        """Return the result of `work`. If that takes long, say so meanwhile."""
+        return await self._in_steps(lambda _tell: work())
+
+    async def _in_steps(self, work: Callable[[OnProgress], T]) -> T:
+        """Return the result of `work`, which runs in a thread and tells after each step. If one takes long, say so."""
+        began_ms = clock.now_ms()
+
+        def tell() -> None:
+            nonlocal began_ms
+            trio.from_thread.check_cancelled()
+            if clock.now_ms() - began_ms > 1000 * self._patience_s:
+                self._patience_s *= PATIENCE_FACTOR
+            began_ms = clock.now_ms()
+
+        def run() -> T:
+            result = work(tell)
+            tell()
+            return result
 
         async def complain() -> None:
-            await trio.sleep(SLOW_S)
-            self._fail(f"{self._settings.directory} is slow, or hangs")
+            while True:
+                await trio.sleep(LOOK_S)
+                if (took_s := (clock.now_ms() - began_ms) / 1000) > SLOW_S:
+                    self._fail(f"{self._settings.directory} is slow, or hangs", is_able=took_s <= self._patience_s)
 
         failure: Exception
         async with trio.open_nursery() as nursery:
             nursery.start_soon(complain)
             try:
-                return await trio.to_thread.run_sync(work, abandon_on_cancel=True)
+                return await trio.to_thread.run_sync(run, abandon_on_cancel=True)
             except (OSError, StorageCorrupt) as error:
                 failure = error  # raised outside, because a nursery would wrap it in a group
             finally:
@@ -243,19 +335,27 @@ class BackupWriter:
         self._offer = offer
         self._part.offer(offer)
 
-    def _fail(self, reason: Exception | str) -> None:
+    def _fail(self, reason: BaseException | str, *, is_able: bool = False) -> None:
         if isinstance(reason, OSError):  # without the name of the file, which differs at each attempt
             reason = f"{self._settings.directory}: {reason.strerror}"
         problem = visible(str(reason))[:PROBLEM_LENGTH_MAX]
         if problem != self._offer.problem:
             hint = "the cluster goes on, and members keep trying. INFO persistence shows the newest safe moment"
             self._log.error("archive_failed", reason=problem, hint=hint)
-        self._tell(BackupOffer(problem=problem, is_able=False))
+        self._tell(BackupOffer(problem=problem, is_able=is_able))
 
     def _succeed(self, end: ArchivedFile) -> None:
         if self._offer.problem:
             self._log.warning("archive_works_again", directory=self._settings.directory)
         self._tell(BackupOffer(end.last, end.date_ms))
+
+
+def _history_in(path: str) -> str:
+    """Return the history of a backup that version 0.3.0 has written, in hex."""
+    if is_url(path):
+        return "unknown"  # somebody has copied the archive there
+    with closing(SnapshotFile(Files(), path)) as file:
+        return history_in(next(file.slices())[1]).hex()
 
 
 async def _wait_for(condition: Callable[[], bool]) -> None:

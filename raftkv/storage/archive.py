@@ -1,51 +1,60 @@
 """The archive: backups, and the log entries between them. Members write it, `raftkv restore` and `history` read it.
 
-    backup.directory/
+    backup.directory/                           a directory, or a prefix in a bucket (`stores.py`)
       3f2a9c41d07be815-1/                       the archive of one cluster
+        <history>.history                       an empty file that tells clusters with the same id apart
         <last>-<date>-<made>-m2.backup          a snapshot after entry <last>, as `raftkv backup` makes it
         <first>-<last>-<date>-<made>-m2.log     entries: MessagePack of `LogPart`, compressed with gzip
 
 <date> is the date of entry <last>. <made> is when the member (here 2) wrote the file. Both are Unix times in
 milliseconds. So no two files get the same name, and no file is ever overwritten. A file gets its name when it is
-complete and synced.
+complete and durable. The name of an encrypted file ends with .age. Members read only names, so they need no secret key.
 
 Members need no lock. If two of them write at once, their files overlap, and readers skip what they have already read.
 
 A cluster that was recovered or has begun anew may have other entries under the same numbers. It goes on in a new
-archive, whose name ends with the next number.
+archive, whose name ends with the next number. <history> is `SystemState.history`. It is no part of the folder's name,
+because members of version 0.3.0 have to find the same folder.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import re
 import zlib
-from collections.abc import Generator, Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
 
-from raftkv.errors import StorageCorrupt
+from raftkv.errors import NotDone, StorageCorrupt
 from raftkv.raft.messages import Entry
 from raftkv.storage.directory import TEMPORARY
+from raftkv.storage.encryption import Key, encrypt
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta, SnapshotReader
 from raftkv.storage.snapshot_format import FrameEncoder
-from raftkv.storage.unfinished_file import UnfinishedFile
+from raftkv.storage.stores import Store, is_url
 
 FORMAT: Final = 1
-COPIED_BYTES: Final = 8 << 20
-"""How much of a backup is copied in one step."""
 
 ABANDONED_MS: Final = 86_400_000
 """An unfinished file of this age belongs to a member that was killed."""
 
-_GZIP: Final = 31
-_ARCHIVE: Final = re.compile(r"(.+)-([0-9]{1,9})")
-_FILE: Final = re.compile(r"(?:([0-9]{16,})-)?([0-9]{16,})-([0-9]+)-([0-9]+)-m[0-9]+\.(?(1)log|backup)")
+FETCHED_TOGETHER: Final = 16
+"""Readers ask a bucket for this many log files at once. Each request takes a round trip."""
 
-Steps = Generator[None, None, None]
-"""Each `next` writes a part of a file. `close` removes the file unless it is complete."""
+_GZIP: Final = 31
+_HISTORY: Final = ".history"
+_ARCHIVE: Final = re.compile(r"(.+)-([0-9]{1,9})")
+_FILE: Final = re.compile(r"(?:([0-9]{16,})-)?([0-9]{16,})-([0-9]+)-([0-9]+)-m[0-9]+\.(?(1)log|backup)(?:\.age)?")
+
+OnProgress = Callable[[], object]
+"""Is called after each part of a long work. An exception ends the work."""
 
 
 class ArchivedFile(NamedTuple):
@@ -67,21 +76,45 @@ class LogPart(msgspec.Struct, array_like=True):
 
 
 class Archive:
-    """The files of one archive, in the order of their entries. All methods may block for long, and raise OSError."""
+    """The files of one archive, in the order of their entries. All methods may block for long, and raise OSError.
 
-    def __init__(self, files: Files, directory: str) -> None:
-        self.files, self.directory = files, directory
+    public_keys: new files are encrypted for them."""
+
+    def __init__(self, store: Store, directory: str, public_keys: Sequence[Key] = ()) -> None:
+        self.store, self.directory, self._keys = store, directory, public_keys
         self.backups: list[ArchivedFile] = []
         self.logs: list[ArchivedFile] = []
+        self.histories: set[str] = set()
+        """In hex. One, or none if only members of version 0.3.0 have written here."""
+
         self._unfinished: list[ArchivedFile] = []
         self.read_names()
 
+    @property
+    def cluster_id(self) -> str:
+        """As the name of the folder says."""
+        return self.directory.rpartition("/")[2].rpartition("-")[0]
+
     def read_names(self) -> None:
+        names = self.store.list(self.directory, is_flat=True)
         self.backups, self.logs, self._unfinished = [], [], []
-        for name in self.files.list(self.directory):
+        self.histories = {name.removesuffix(_HISTORY) for name in names if name.endswith(_HISTORY)}
+        for name in names:
             if (file := self._described(name.removesuffix(TEMPORARY))) is not None:
                 kind = self._unfinished if name.endswith(TEMPORARY) else self.logs if file.first else self.backups
                 kind.append(file)
+
+    def claim(self, history: str) -> bool:
+        """Mark the archive as that of one cluster. Return False if another cluster has done so at the same time.
+
+        This is the first file. So a directory in which files cannot be renamed fails before it gets a large one."""
+        mark = f"{self.directory}/{history}{_HISTORY}"
+        with self.store.put(mark):
+            pass
+        self.read_names()
+        if self.histories != {history}:
+            self.store.delete(mark)
+        return self.histories == {history}
 
     def _described(self, name: str) -> ArchivedFile | None:
         if (found := _FILE.fullmatch(name)) is None:
@@ -98,50 +131,40 @@ class Archive:
                 end = log
         return end
 
-    def read_log(self, file: ArchivedFile) -> LogPart:
-        """Raises StorageCorrupt if the file is damaged, or cannot be read."""
-        try:
-            part = msgspec.msgpack.decode(zlib.decompress(self.files.read_whole(file.path), _GZIP), type=LogPart)
-        except OSError as error:
-            raise StorageCorrupt(f"{file.path} cannot be read ({error.strerror})") from error
-        except (zlib.error, msgspec.DecodeError) as error:
-            raise StorageCorrupt(f"{file.path} is damaged ({error})") from error
-        if part.format != FORMAT:
-            raise StorageCorrupt(f"{file.path} has format {part.format}, which only a newer raftkv can read")
-        if [entry.index for entry in part.entries] != list(range(file.first, file.last + 1)):
-            raise StorageCorrupt(f"{file.path} does not have the entries that its name says")
-        return part
+    @property
+    def newest(self) -> ArchivedFile:
+        """The file with the newest entry, also behind a gap. There must be a backup."""
+        return max([self.backups[-1], *self.logs], key=lambda file: file.last)
 
-    def add_log(self, entries: list[Entry], skipped: list[int], date_ms: int, made_ms: int, member: int) -> None:
+    def add_log(
+        self, entries: list[Entry], skipped: list[int], date_ms: int, made_ms: int, member: int
+    ) -> ArchivedFile:
         """`date_ms`: the date of the last entry."""
         data = zlib.compress(msgspec.msgpack.encode(LogPart(FORMAT, entries, skipped)), level=1, wbits=_GZIP)
         name = f"{entries[0].index:016d}-{entries[-1].index:016d}-{date_ms}-{made_ms}-m{member}.log"
-        for _ in self._write(name, [data], self.logs):
-            pass
+        return self._write(name, [data], len(data))
 
-    def add_backup(self, meta: SnapshotMeta, reader: SnapshotReader, made_ms: int, member: int) -> Steps:
-        """Return the steps that copy a snapshot. They raise StorageCorrupt if the snapshot is damaged."""
-        name = f"{meta.index:016d}-{meta.taken_ms}-{made_ms}-m{member}.backup"
-        return self._write(name, snapshot_bytes(meta, reader.slices()), self.backups)
+    def add_backup(
+        self, meta: SnapshotMeta, reader: SnapshotReader, size_bytes: int, made_ms: int, member: int, tell: OnProgress
+    ) -> ArchivedFile:
+        """Copy a snapshot. Raises StorageCorrupt if it is damaged."""
 
-    def _write(self, name: str, pieces: Iterable[bytes], kind: list[ArchivedFile]) -> Steps:
-        described = self._described(name)
-        assert described is not None
-        # One sync at the end: a mounted bucket uploads the whole file at each sync.
-        file = UnfinishedFile(self.files, described.path + TEMPORARY, fsync=False)
-        with file.removed_on_error():
-            pause_at = COPIED_BYTES
-            for piece in pieces:
-                file.append(piece)
-                if file.size >= pause_at:
-                    pause_at = file.size + COPIED_BYTES
-                    yield
-            file.sync()
-            file.rename(described.path)
-        self.files.fsync_directory(self.directory)
-        kind.append(described)
+        def pieces() -> Iterator[bytes]:
+            for piece in snapshot_bytes(meta, reader.slices()):
+                tell()
+                yield piece
 
-    def prune(self, keep: int, every_ms: int) -> None:
+        return self._write(f"{meta.index:016d}-{meta.taken_ms}-{made_ms}-m{member}.backup", pieces(), size_bytes)
+
+    def _write(self, name: str, pieces: Iterable[bytes], size_bytes: int) -> ArchivedFile:
+        """Changes no list, so that two threads can write at once."""
+        file = self._described(f"{name}.age" if self._keys else name)
+        assert file is not None
+        with self.store.put(file.path, size_bytes) as append:
+            encrypt(pieces, self._keys, append)
+        return file
+
+    def prune(self, keep: int, every_ms: int, tell: OnProgress) -> None:
         """Remove old backups, and the entries that only they need. The newest `keep` backups stay, and so do all that
         are needed to go back by `keep` - 1 intervals. Otherwise extra backups, which members make after gaps, would
         push out the moment that somebody needs."""
@@ -156,8 +179,46 @@ class Archive:
         self.logs = [log for log in self.logs if log.last > self.backups[0].last]
         abandoned = [each.path + TEMPORARY for each in self._unfinished if each.made_ms < newest_ms - ABANDONED_MS]
         for path in [each.path for each in old] + abandoned:
+            tell()
             with contextlib.suppress(FileNotFoundError):  # another member was quicker
-                self.files.unlink(path)
+                self.store.delete(path)
+
+
+def read_log(files: Files, file: ArchivedFile) -> LogPart:
+    """Raises StorageCorrupt if the file is damaged or missing. Other errors of the store say nothing about the file."""
+    try:
+        part = msgspec.msgpack.decode(zlib.decompress(files.read_whole(file.path), _GZIP), type=LogPart)
+    except OSError as error:
+        raise unreadable(file.path, error) from error
+    except (zlib.error, msgspec.DecodeError) as error:
+        raise StorageCorrupt(f"{file.path} is damaged ({error})") from error
+    if part.format != FORMAT:
+        raise StorageCorrupt(f"{file.path} has format {part.format}, which only a newer raftkv can read")
+    if [entry.index for entry in part.entries] != list(range(file.first, file.last + 1)):
+        raise StorageCorrupt(f"{file.path} does not have the entries that its name says")
+    return part
+
+
+def unreadable(path: str, error: OSError) -> Exception:
+    """Return what to raise. A bucket that does not answer is no reason to go back to an older file."""
+    if is_url(path) and not isinstance(error, FileNotFoundError):
+        return NotDone(f"{path} cannot be read ({error.strerror}). Nothing was changed. Try again")
+    return StorageCorrupt(f"{path} cannot be read ({error.strerror})")
+
+
+def read_logs(files: Files, logs: Sequence[ArchivedFile]) -> Iterator[tuple[ArchivedFile, Callable[[], LogPart]]]:
+    """Yield each file, and a function that does what `read_log` does."""
+    if not logs or not is_url(logs[0].path):
+        yield from ((file, partial(read_log, files, file)) for file in logs)
+        return
+    begun: deque[tuple[ArchivedFile, Future[LogPart]]] = deque()
+    with ThreadPoolExecutor(FETCHED_TOGETHER) as pool:
+        for number in range(len(logs) + FETCHED_TOGETHER):
+            if number < len(logs):
+                begun.append((logs[number], pool.submit(read_log, files, logs[number])))
+            if number >= FETCHED_TOGETHER:
+                file, future = begun.popleft()
+                yield file, future.result
 
 
 def snapshot_bytes(meta: SnapshotMeta, slices: Iterable[tuple[int, bytes]]) -> Iterator[bytes]:
@@ -170,23 +231,47 @@ def snapshot_bytes(meta: SnapshotMeta, slices: Iterable[tuple[int, bytes]]) -> I
     yield encoder.encode_end()
 
 
-def archives_in(files: Files, directory: str) -> list[Archive]:
+def archives_in(store: Store, directory: str) -> list[Archive]:
     """Return the archives that have a backup. `directory` is `backup.directory`, or one archive. Raises OSError."""
-    names = [f"{directory}/{name}" for name in files.list(directory) if _ARCHIVE.fullmatch(name)]
-    found = []
-    for each in (directory, *names):
+    names = store.list(directory)
+    found = [Archive(store, directory)] if any(map(_FILE.fullmatch, names)) else []
+    for name in filter(_ARCHIVE.fullmatch, names):
         with contextlib.suppress(NotADirectoryError):
-            found.append(Archive(files, each))
+            found.append(Archive(store, f"{directory}/{name}"))
     return [archive for archive in found if archive.backups]
 
 
-def archive_of(files: Files, directory: str, cluster_id: str, *, is_new: bool = False) -> Archive:
-    """Open the newest archive of a cluster, or begin the next one. Raises OSError.
+class Owner(NamedTuple):
+    """A cluster that writes an archive. history: in hex. history_in: returns that of a backup's path."""
 
-    `directory` is not created: if its disk is not mounted any more, the archive would fill another disk."""
-    files.written_ms(directory)
-    names = filter(None, map(_ARCHIVE.fullmatch, files.list(directory)))
-    newest = max((int(name[2]) for name in names if name[1] == cluster_id), default=0)
-    path = f"{directory}/{cluster_id}-{newest + 1 if is_new or not newest else newest}"
-    files.make_directory(path)
-    return Archive(files, path)
+    cluster_id: str
+    history: str
+    history_in: Callable[[str], str]
+
+    def owns(self, archive: Archive) -> bool:
+        """Whether the archive is this cluster's, or nobody's."""
+        if archive.histories or not archive.backups:
+            return archive.histories <= {self.history}
+        return self.history_in(archive.backups[-1].path) in ("", self.history)
+
+
+def archive_of(
+    store: Store, directory: str, owner: Owner, public_keys: Sequence[Key] = (), *, is_new: bool = False
+) -> Archive:
+    """Open the newest archive of a cluster that this user can write, or begin the next one. Raises OSError."""
+
+    def opened(number: int) -> Archive | None:
+        path = f"{directory}/{owner.cluster_id}-{number}"
+        store.prepare(path)
+        archive = Archive(store, path, public_keys)
+        return archive if owner.owns(archive) and (archive.histories or archive.claim(owner.history)) else None
+
+    names = filter(None, map(_ARCHIVE.fullmatch, store.list(directory)))
+    numbers = sorted((int(name[2]) for name in names if name[1] == owner.cluster_id), reverse=True)
+    for number in () if is_new else numbers:
+        with contextlib.suppress(PermissionError, StorageCorrupt):
+            if archive := opened(number):
+                return archive
+    if archive := opened(max(numbers, default=0) + 1):
+        return archive
+    raise OSError(errno.EEXIST, "another cluster with the same id has just begun an archive there")

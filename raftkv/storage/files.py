@@ -77,6 +77,16 @@ class Files:
         """Create a file that only this user can read, and open it for writing. Raises FileExistsError."""
         return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
 
+    def create_nameless(self) -> int:
+        """Create a file in the temporary directory that no other process can open. It ends with its descriptors."""
+        import tempfile  # takes long, and is rarely needed
+
+        with tempfile.TemporaryFile() as file:
+            return self.duplicate(file.fileno())
+
+    def duplicate(self, fd: int) -> int:
+        return os.dup(fd)
+
     def close(self, fd: int) -> None:
         os.close(fd)
 
@@ -103,6 +113,23 @@ class Files:
             for parent, directories, files in os.walk(directory):
                 for name in directories + files:
                     os.chown(os.path.join(parent, name), owner.st_uid, owner.st_gid, follow_symlinks=False)
+
+    def share_with_group(self, directory: str) -> bool:
+        """Give a directory's group the rights that it has in the parent, if this user may do so. Return whether this
+        user can write there."""
+        mode = stat.S_IMODE(os.stat(directory).st_mode)
+        wanted = mode | os.stat(os.path.dirname(directory)).st_mode & (stat.S_IRWXG | stat.S_ISGID)
+        if wanted != mode:
+            with contextlib.suppress(OSError):
+                os.chmod(directory, wanted)
+        return os.access(directory, os.W_OK | os.X_OK)
+
+    def mount_point(self, path: str) -> str:
+        """Return where the file system of `path` is mounted."""
+        path = os.path.realpath(path)
+        while not os.path.ismount(path):
+            path = os.path.dirname(path)
+        return path
 
     # ---- content
 
@@ -296,11 +323,9 @@ class Files:
     @contextlib.contextmanager
     def nameless(self, data: bytes) -> Iterator[str]:
         """Yield the path of a file with this content that only this process can open: it has no name."""
-        import tempfile  # takes long, and is rarely needed
-
-        with tempfile.TemporaryFile() as file:
-            self.pwritev(file.fileno(), [data], 0)
-            yield f"/proc/self/fd/{file.fileno()}"
+        with self.closing(self.create_nameless()) as fd:
+            self.pwritev(fd, [data], 0)
+            yield f"/proc/self/fd/{fd}"
 
     def read_small(self, path: str, bytes_max: int) -> bytes:
         """Like `read_whole`, for a path that a client has sent. It may name a device that never ends. Raises OSError,

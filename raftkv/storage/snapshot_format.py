@@ -24,6 +24,7 @@ from zlib import crc32
 import msgspec
 
 from raftkv.errors import BrokenInvariant, StorageCorrupt
+from raftkv.storage.encryption import MAGIC as ENCRYPTED
 from raftkv.storage.files import HOW_TO_REBUILD, Files, storage_corrupt
 from raftkv.storage.interface import SnapshotMeta, SnapshotReader
 
@@ -164,6 +165,8 @@ class SnapshotFile(SnapshotReader):
         if len(head) < _HEADER.size:
             raise self.corrupt(len(head), "file ends inside the header")
         magic, version, crc, length = _HEADER.unpack(head)
+        if head.startswith(ENCRYPTED):
+            raise storage_corrupt(self.path, 0, "this file is encrypted", "decrypt it with `age -d -i KEY_FILE`")
         if magic != _MAGIC:
             raise self.corrupt(0, "not a snapshot of raftkv")
         if version != VERSION:

@@ -1,6 +1,7 @@
 """`raftkv history` and `raftkv restore` with archives that the tests write themselves, so they can choose the dates."""
 
 import io
+import re
 
 import msgspec
 import pytest
@@ -9,6 +10,7 @@ from typer.testing import CliRunner
 from raftkv.cli.archive import machine_maker, state_at
 from raftkv.cli.commands import app
 from raftkv.cli.history import show_history
+from raftkv.cli.source import Source
 from raftkv.errors import NotDone, StorageCorrupt, YourFault
 from raftkv.group.log_time import LogTime
 from raftkv.group.snapshots.slices import all_slices
@@ -20,8 +22,10 @@ from raftkv.migration.carrier import Carrier
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.redis.machine import RedisMachine
-from raftkv.storage.archive import archive_of, snapshot_bytes
+from raftkv.storage.archive import Owner, archive_of, snapshot_bytes
+from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files
+from raftkv.storage.stores import Directory
 
 BEGIN_S = 1_700_000_000
 
@@ -30,7 +34,7 @@ class Past:
     """Writes the archive of a cluster. It begins with a backup at entry 1, and each entry gets a file."""
 
     def __init__(self, directory, cluster="a", at_s=0, databases=16):
-        self.archive, self.entries = archive_of(Files(), str(directory), cluster), []
+        self.archive, self.entries = archive_of(Directory(Files()), str(directory), Owner(cluster, "aa", str)), []
         machine = RedisMachine(databases=databases)
         time = LogTime(machine, print, 0)
         self.state = ReplicatedState(machine, SystemMachine(machine), Membership.founding({}), time, Meter())
@@ -45,7 +49,7 @@ class Past:
         entry = Entry(self.state.applied + 1, 1, EntryKind.COMMANDS, msgspec.msgpack.encode(batch))
         self.state.apply(entry, batch, ())
         self.entries.append(entry)
-        self.archive.add_log([entry], [], self.date_ms, self.date_ms, 1)
+        self.archive.logs.append(self.archive.add_log([entry], [], self.date_ms, self.date_ms, 1))
 
     def back_up(self):
         state = self.state
@@ -61,14 +65,20 @@ def damage(file):
         opened.truncate(9)
 
 
+def source(directory):
+    return Source(str(directory), Fetcher(), True)
+
+
 def keys_at(directory, until="", before=""):
-    return sorted(state_at(directory, until, before, machine_maker("", None)).machine.keyspace.databases[0].values)
+    return sorted(
+        state_at(source(directory), until, before, machine_maker("", None)).machine.keyspace.databases[0].values
+    )
 
 
 @pytest.fixture
 def history(tmp_path, capsys):
     def lines(keys="", since="", *, is_whole=True):
-        assert show_history(tmp_path, keys, since, "", machine_maker("", None)) == is_whole
+        assert show_history(source(tmp_path), keys.split(), since, "", machine_maker("", None)) == is_whole
         return [line.partition("  entry ")[2] for line in capsys.readouterr().out.splitlines() if "  entry " in line]
 
     return lines
@@ -116,10 +126,38 @@ def test_a_damaged_file_is_named_although_another_one_has_a_part_of_its_entries(
     for name in "abc":
         past.send(f"SET {name} 1")
     Files().unlink(past.archive.logs[-1].path)
-    past.archive.add_log(past.entries[1:], [], past.date_ms, past.date_ms, 2)
-    damage(past.archive.logs[-1])
+    damage(past.archive.add_log(past.entries[1:], [], past.date_ms, past.date_ms, 2))
     with pytest.raises(StorageCorrupt, match=r"m2\.log is damaged .* --until 3"):
         keys_at(tmp_path)
+
+
+@pytest.mark.parametrize("is_missing", [False, True])
+def test_an_older_command_is_not_taken_if_the_newest_may_be_hidden(tmp_path, is_missing):
+    past = Past(tmp_path)
+    for line in ("SET a 1", "FLUSHALL", "SET b 1", "FLUSHALL", "SET c 1"):
+        past.send(line)
+    hidden = past.archive.logs[-2]
+    Files().unlink(hidden.path) if is_missing else damage(hidden)
+    with pytest.raises(StorageCorrupt, match=r"a later 'FLUSHALL' may be hidden.* add --until 3"):
+        keys_at(tmp_path, before="FLUSHALL")
+    assert keys_at(tmp_path, "3", "FLUSHALL") == [b"a", b"first"]
+    past.archive.add_log(past.entries[3:], [], past.date_ms, past.date_ms, 2)  # of another member
+    assert keys_at(tmp_path, before="FLUSHALL") == [b"b"]
+
+
+def test_history_takes_all_patterns_and_the_empty_name(tmp_path, history):
+    past = Past(tmp_path)
+    for name in ("a", "b", "c", ""):
+        past.send(f"SET {name} 1")
+    assert (len(history("a c")), len(history("*"))) == (2, 4)
+
+
+def test_each_moment_is_shown_as_it_was_read(tmp_path, capsys):
+    Past(tmp_path).send("SET a 1")
+    keys_at(tmp_path, f"@{BEGIN_S + 1}")
+    assert re.match(
+        r"--until means 2023-11-1.* ago\)\nThe archive reaches .* to entry 2, .* ago\)\n", capsys.readouterr().out
+    )
 
 
 def test_history_does_not_choose_one_of_two_clusters_that_have_written_since(tmp_path, history):
@@ -172,9 +210,8 @@ def test_lines_and_warnings_do_not_run_into_the_progress_bar(tmp_path, monkeypat
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setattr("sys.stdout", terminal)
     monkeypatch.setattr("sys.stderr", terminal)
-    show_history(tmp_path, "a", "", "", machine_maker("", None))
-    keys_at(tmp_path, before="SET b")
+    show_history(source(tmp_path), ["a"], "", "", machine_maker("", None))
     shown = [line.rpartition("\x1b[2K")[2] for line in terminal.getvalue().split("\n")]  # this code clears a line
-    told = [line for line in shown if "SET a 1" in line or "not searched" in line]
+    told = [line for line in shown if "SET a 1" in line or "not listed" in line]
     assert len(told) == 2
     assert not any("━" in line for line in told)

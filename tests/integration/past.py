@@ -1,8 +1,10 @@
-"""``python -m tests.integration.past SECONDS MOMENTS``: go back to random moments of a cluster that had a hard time.
+"""``python -m tests.integration.past SECONDS MOMENTS [OUTAGE]``: go back to random moments of a hard time.
 
 Clients write at all members, while leaders and the member that writes the archive are killed. Each transaction also
 appends its number and the date of its log entry to a journal. So the journal of the living cluster tells which commands
 belong to a moment, and a model executes them. Each restored cluster has to equal the model.
+
+With OUTAGE, the archive is encrypted and in a real S3 server, which is killed once and stays down for so many seconds.
 """
 
 from __future__ import annotations
@@ -14,12 +16,18 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
 
+from raftkv.storage.archive import archives_in
+from raftkv.storage.fetcher import Fetcher
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, free_ports, wait_until
 from tests.support.forked import run_raftkv
+from tests.support.keys import new_key
+from tests.support.s3 import S3Server
 
 NOTE = "local t = redis.call('TIME'); return redis.call('RPUSH', KEYS[1], ARGV[1] .. ' ' .. t[1] .. ' ' .. t[2])"
 KEYS = 40
@@ -110,7 +118,21 @@ def write(member: Member, numbers: itertools.count, acknowledged: list[int], sto
                     acknowledged.append(number)
 
 
-def have_a_hard_time(cluster: Cluster, seconds: float) -> tuple[list[int], int]:
+def have_an_outage(cluster: Cluster, s3: S3Server, seconds: float) -> None:
+    """Nothing is called safe meanwhile, and a member that is killed loses nothing that the archive lacks."""
+    s3.kill()
+    killed_s, leader = time.time(), cluster.wait_leader()
+    wait_until("INFO tells", lambda: persistence(leader)["backup_is_failing"] == "1", 60)
+    leader.kill()
+    leader.start()
+    cluster.wait_linked(60)
+    leader = cluster.wait_leader()
+    wait_until("the outage is over", lambda: time.time() > killed_s + seconds, seconds + 1)
+    assert int(persistence(leader)["backup_safe_time"]) <= killed_s
+    s3.start()
+
+
+def have_a_hard_time(cluster: Cluster, seconds: float, outage: Callable[[], None]) -> tuple[list[int], int]:
     """Return the acknowledged numbers, and how many members were killed."""
     numbers, acknowledged, stop, kills = itertools.count(), [], threading.Event(), 0
     threads = [threading.Thread(target=write, args=(member, numbers, acknowledged, stop)) for member in cluster]
@@ -128,6 +150,8 @@ def have_a_hard_time(cluster: Cluster, seconds: float) -> tuple[list[int], int]:
             wait_archived(cluster.wait_leader())  # two members go on, and one of them writes the archive
             victim.start()
             cluster.wait_linked(60)
+            if kills == 1:
+                outage()
     finally:
         stop.set()
         for thread in threads:
@@ -135,16 +159,25 @@ def have_a_hard_time(cluster: Cluster, seconds: float) -> tuple[list[int], int]:
     return acknowledged, kills
 
 
-def run(directory: Path, seconds: float, moments: int) -> str:
-    archive = directory / "archive"
+def run(directory: Path, seconds: float, moments: int, outage_s: float = 0) -> str:
+    if not outage_s:
+        return _run(directory, seconds, moments, str(directory / "archive"), lambda _cluster: None)
+    with S3Server(directory / "s3") as s3:
+        outage = partial(have_an_outage, s3=s3, seconds=outage_s)
+        return _run(directory, seconds, moments, "s3://backups/past", outage, new_key(directory / "key"))
+
+
+def _run(directory: Path, seconds: float, moments: int, archive: str, outage: Callable, public_key: str = "") -> str:
+    key = ("--key-file", directory / "key") if public_key else ()
     flags = [
-        *("--backup-directory", str(archive), "--backup-every", f"{int(seconds * 100) + 2000}ms"),
+        f"--backup-encrypt-to={public_key}",
+        *("--backup-directory", archive, "--backup-every", f"{int(seconds * 100) + 2000}ms"),
         *("--backup-keep", "100", "--backup-log-every", "300ms"),
         *("--snapshot-log-entries-max", "2000", "--storage-log-cache-bytes-max", "65536"),  # logs are cut all the time
     ]
     with Cluster(directory, 3, *flags) as cluster:
         wait_archived(cluster.wait_leader())
-        acknowledged, kills = have_a_hard_time(cluster, seconds)
+        acknowledged, kills = have_a_hard_time(cluster, seconds, partial(outage, cluster))
         leader = cluster.wait_leader()
         with leader.client() as client:
             lines = [list(map(int, line.split())) for line in client("LRANGE", "journal", 0, -1)]
@@ -158,9 +191,10 @@ def run(directory: Path, seconds: float, moments: int) -> str:
         while done < len(journal) and journal[done][1] <= date_ms:
             execute(model, *command(journal[done][0]))
             done += 1
-        with restored(directory / "restored", archive, "--until", f"@{date_ms / 1000:.3f}") as client:
+        with restored(directory / "restored", archive, "--until", f"@{date_ms / 1000:.3f}", *key) as client:
             assert (client("LLEN", "journal"), content(client)) == (done, model), f"at {date_ms}"
-    backups, logs = (len(list(archive.glob(f"*/*.{kind}"))) for kind in ("backup", "log"))
+    [found] = archives_in(Fetcher.store(archive), archive)
+    backups, logs = len(found.backups), len(found.logs)
     return (
         f"{len(journal)} transactions, {kills} kills, {backups} backups, {logs} log files: {moments} moments equal the"
         " model"
@@ -169,4 +203,4 @@ def run(directory: Path, seconds: float, moments: int) -> str:
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as temporary:
-        print(run(Path(temporary), float(sys.argv[1]), int(sys.argv[2])))
+        print(run(Path(temporary), float(sys.argv[1]), int(sys.argv[2]), *map(float, sys.argv[3:])))

@@ -8,10 +8,15 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from typer.testing import CliRunner
 
+from raftkv.cli import present
 from raftkv.cli.archive import machine_maker, state_at
+from raftkv.cli.commands import app
+from raftkv.cli.source import opened
 from raftkv.storage.archive import archives_in
 from raftkv.storage.files import Files
+from raftkv.storage.stores import Directory
 from tests.integration.cluster import Cluster, Member, wait_until
 from tests.integration.past import persistence, restored, wait_archived
 from tests.support.forked import run_raftkv
@@ -33,12 +38,14 @@ def wait_written(archive: Path, member: Member) -> None:
     """Like `wait_archived`, for a directory with one archive. INFO would tell it up to a second later."""
     commit = member.status()["commit"]
     wait_until(
-        "the archive has all", lambda: any(each.end.last >= commit for each in archives_in(Files(), str(archive)))
+        "the archive has all",
+        lambda: any(each.end.last >= commit for each in archives_in(Directory(Files()), str(archive))),
     )
 
 
 def values_at(archive: Path, until: str = "") -> dict[bytes, object]:
-    return state_at(archive, until, "", machine_maker("", None)).machine.keyspace.databases[0].values
+    with opened(str(archive), None) as source:
+        return state_at(source, until, "", machine_maker("", None)).machine.keyspace.databases[0].values
 
 
 @pytest.fixture(scope="module")
@@ -123,8 +130,52 @@ def test_some_keys_go_back_into_the_running_cluster(accident):
 @pytest.mark.parametrize(
     ("words", "said"),
     [
+        (["--since", "1766750000"], "For a Unix time, write @1766750000"),
+        (["--until", "1766750000123"], "For a Unix time, write @1766750000.123"),
+        (["--since", "2999-01-01"], "has no write since this moment"),
+        (["--until", "1999-01-01"], "older than the archive"),
+        (["--since", "6", "--until", "5"], "--since is later than --until"),
+    ],
+)
+def test_history_gives_no_all_clear_for_a_time_that_it_does_not_have(accident, words, said):
+    assert said in " ".join(raftkv("history", accident.archive, *words, code=2).split())
+
+
+def test_the_newest_flushall_is_waited_for(tmp_path, monkeypatch):
+    archive = tmp_path / "archive"
+    with Cluster(tmp_path, 1, *flags(archive, "--backup-log-every", "3s")) as cluster:
+        member = cluster.wait_leader()
+        wait_written(archive, member)
+        words = ["restore", archive, "--before", "FLUSHALL", "--into", f":{member.port}"]
+        with member.client() as client:
+            client("SET", "a", "old")
+            client("FLUSHALL")
+            client("MSET", "a", "new", "b", "new", "c", "new", "", "new")
+            wait_written(archive, member)
+            stale = shutil.copytree(archive, tmp_path / "stale", ignore=shutil.ignore_patterns("*.tmp"))
+            client("FLUSHALL")
+            output = raftkv(*words, "--keys", "a", "--keys", "b")
+            assert re.search(r"The archive reaches .* ago\)\nfound: entry \d+, .* ago\): FLUSHALL", output)
+            assert client("MGET", "a", "b", "c", "") == [b"new", b"new", None, None]
+            raftkv(*words, "--keys", "*")
+            assert client("GET", "") == b"new"
+
+            words[1:2] = [stale, "--keys", "a", "--replace"]
+            monkeypatch.setattr(present, "WAIT_S", 0)
+            assert "add --no-wait" in str(CliRunner().invoke(app, [*map(str, words)]).exception)
+            assert client("GET", "a") == b"new"
+            raftkv(*words, "--no-wait")
+            assert client("GET", "a") == b"old"
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
         (["--until", "1999-01-01"], "older than the archive, which reaches from"),
         (["--until", "99999"], "has no entry 99999"),
+        (["--until", "1766750000", "--before", "FLUSHALL"], "For a Unix time, write @1766750000"),
+        (["--until", "5", "--until=6"], "--until is there twice: '5' and '6'"),
+        (["--before", "FLUSHALL", "--before", "DEL a"], "--before is there twice: 'FLUSHALL' and 'DEL a'"),
         (["--before", "DEL users:*"], "no client has sent 'DEL users:*'"),
         (["--keys", "a"], "give both"),
         (["--keys", "nothing", "--into", None], "no key matches"),

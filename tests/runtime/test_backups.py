@@ -6,12 +6,13 @@ import threading
 import pytest
 
 import raftkv
-from raftkv.cli.archive import machine_maker, state_at
 from raftkv.datadir.skipped_entries import SkippedEntries, SkippedEntry
 from raftkv.errors import StorageCorrupt
 from raftkv.group.parts import backups as part
 from raftkv.runtime import backups
+from raftkv.storage.archive import Archive
 from raftkv.storage.files import Files
+from tests.integration.test_archive import values_at
 from tests.support.waiting import let_run_until
 
 pytestmark = pytest.mark.slow
@@ -24,7 +25,8 @@ class Disk(Files):
         self.answers.set()
 
     def create(self, path):
-        self.created.append(path)
+        if "/archive/" in path:
+            self.created.append(path)
         return super().create(path)
 
     def pwritev(self, fd, buffers, offset):
@@ -66,9 +68,7 @@ async def archived(server):
 
 
 def value_at(tmp_path, moment=""):
-    return (
-        state_at(tmp_path / "archive", moment, "", machine_maker("", None)).machine.keyspace.databases[0].values[b"n"]
-    )
+    return values_at(tmp_path / "archive", moment)[b"n"]
 
 
 async def test_a_disk_that_hangs_stops_neither_clients_nor_the_end_of_the_member(tmp_path, disk):
@@ -78,6 +78,43 @@ async def test_a_disk_that_hangs_stops_neither_clients_nor_the_end_of_the_member
         await server.write("INCR", "n")
         await until(server, "the member says so", lambda status: "is slow, or hangs" in status.backups.problem)
         assert await server.write("INCR", "n") == 2
+
+
+async def test_a_store_that_is_always_slow_does_not_make_its_writer_give_up_again(tmp_path, disk, monkeypatch):
+    listing = threading.Semaphore(0)
+    monkeypatch.setattr(backups, "PATIENCE_FACTOR", 1000)
+    monkeypatch.setattr(
+        disk, "list", lambda path: ("/archive/" not in path or listing.acquire()) and Files().list(path)
+    )
+    offers, tell = [], backups.BackupWriter._tell
+    monkeypatch.setattr(backups.BackupWriter, "_tell", lambda *both: (offers.append(both[1]), tell(*both)))
+    try:
+        async with member(tmp_path) as server:
+            await let_run_until("it gives up its turn", lambda: offers and not offers[-1].is_able)
+            listing.release(2)
+            await let_run_until("there is a backup", lambda: any(offer.index for offer in offers))
+            offers.clear()
+            await until(server, "it is slow again", lambda status: offers and "is slow" in offers[-1].problem)
+            assert all(offer.is_able for offer in offers)
+            listing.release(1000)
+            await server.write("INCR", "n")
+            await archived(server)
+    finally:
+        listing.release(1000)
+
+
+async def test_entries_do_not_wait_for_a_slow_backup(tmp_path, disk, monkeypatch):
+    copying, add_backup = threading.Event(), Archive.add_backup
+    try:
+        async with member(tmp_path, **{"backup.every": "1ms"}) as server:
+            await archived(server)
+            monkeypatch.setattr(Archive, "add_backup", lambda *all_: copying.wait() and add_backup(*all_))
+            for _ in range(3):
+                await server.write("INCR", "n")
+                await archived(server)
+            assert value_at(tmp_path) == b"3"
+    finally:
+        copying.set()
 
 
 async def test_a_busy_member_replaces_a_backup_that_somebody_has_removed(tmp_path, disk):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import subprocess
@@ -29,11 +30,26 @@ def server_program(against: str, cache: Path) -> str:
             f"{name} {major} is not on PATH, and there is no micromamba to install it. Install one of them, or give "
             f"the path of the server: make differential AGAINST=/path/to/{name}"
         )
-    print(f"installing {name} {major} from conda-forge into {prefix}", flush=True)
-    create = ["micromamba", "create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]
-    if subprocess.run([*create, "--prefix", prefix, f"{name}={major}"], check=False).returncode != 0:
-        raise SystemExit(f"micromamba has not installed {name} {major}. Install it, and give its path in AGAINST.")
+    _install(f"{name}={major}", prefix)
     return installed
+
+
+def minio_program() -> str:
+    """Return the S3 server. Raises SystemExit with advice if there is none."""
+    prefix = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "raftkv", "minio")
+    if found := shutil.which("minio") or shutil.which(prefix / "bin" / "minio"):
+        return str(found)
+    if shutil.which("micromamba") is None:
+        raise SystemExit("minio is not on PATH, and there is no micromamba to install it. Install one of them.")
+    _install("minio-server", prefix)
+    return str(prefix / "bin" / "minio")
+
+
+def _install(package: str, prefix: Path) -> None:
+    print(f"installing {package} from conda-forge into {prefix}", flush=True)
+    create = ["micromamba", "create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]
+    if subprocess.run([*create, "--prefix", prefix, package], check=False).returncode != 0:
+        raise SystemExit(f"micromamba has not installed {package}. Install it, and put it on PATH.")
 
 
 def _major_version(program: str) -> int | None:

@@ -46,6 +46,15 @@ _decode_sessions: Final = msgspec.msgpack.Decoder(list[tuple[int, Session]]).dec
 _decode_outbox: Final = msgspec.msgpack.Decoder(list[tuple[str, Effect]]).decode
 
 
+def _history_of(key: bytes) -> bytes:
+    return hashlib.blake2b(b"history", key=key, digest_size=8).digest() if key else b""
+
+
+def history_in(first_slice: bytes) -> bytes:
+    """Return the `SystemState.history` of a snapshot."""
+    return _history_of(_decode_head(first_slice).session_key)
+
+
 class SystemState:
     def __init__(self, machine: StateMachine) -> None:
         self.machine = machine
@@ -68,8 +77,7 @@ class SystemState:
     def history(self) -> bytes:
         """Tells this data from that of a cluster with the same id that has begun anew, because a majority had lost its
         data. Empty: this member has no data yet."""
-        key = self.sessions.key
-        return hashlib.blake2b(b"history", key=key, digest_size=8).digest() if key else b""
+        return _history_of(self.sessions.key)
 
     def require_version(self, version: int) -> None:
         """Raises MachineTooOld if this member's state machine is older than `version`."""
