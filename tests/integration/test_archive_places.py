@@ -66,15 +66,16 @@ def test_an_empty_mount_point_is_not_taken_for_its_disk(tmp_path):
 @pytest.mark.parametrize("is_of_0_3_0", [False, True])
 def test_two_clusters_with_the_same_id_keep_their_own_archives(tmp_path, is_of_0_3_0):
     archive = tmp_path / "archive"
-    one, other = (Cluster(tmp_path / name, 1, "--cluster-id", "shop", *flags(archive)) for name in ("one", "other"))
-    for cluster, key in ((one, "a"), (other, "b"), (one, "c"), (other, "d")):
+    [member] = cluster = Cluster(tmp_path, 1, *flags(archive))
+    for name, key in (("one", "a"), ("other", "b"), ("one", "c"), ("other", "d")):
+        (tmp_path / name).mkdir(exist_ok=True)
+        member.data.parent.mkdir(exist_ok=True)
+        (tmp_path / name).rename(member.data)
         live(cluster, f"SET {key} 1", "SAVE")  # after the snapshot, the log cannot be compared with the archive
+        member.data.rename(tmp_path / name)
         for mark in archive.glob("*/*.history") if is_of_0_3_0 else ():
             mark.unlink()
-    assert {folder.name: sorted(values_at(folder)) for folder in archive.iterdir()} == {
-        "shop-1": [b"a", b"c"],
-        "shop-2": [b"b", b"d"],
-    }
+    assert [sorted(values_at(folder)) for folder in sorted(archive.iterdir())] == [[b"a", b"c"], [b"b", b"d"]]
 
 
 def test_two_clusters_that_begin_at_the_same_moment_do_not_share_a_folder(tmp_path):

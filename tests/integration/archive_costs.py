@@ -1,0 +1,66 @@
+"""``python -m tests.integration.archive_costs SECONDS FILES``: what an encrypted archive in a real S3 server costs.
+
+Prints the requests of three members under steady writes, and the time of `raftkv history` for so many log files.
+"""
+
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from raftkv.storage.encryption import encrypt, public_keys
+from raftkv.storage.fetcher import Fetcher
+from tests.cli.test_archive import BEGIN_S, Past
+from tests.integration.cluster import Cluster
+from tests.integration.past import wait_archived
+from tests.support.forked import run_raftkv
+from tests.support.keys import new_key
+from tests.support.s3 import S3Server
+from tests.support.waiting import wait_until
+
+
+def count_requests(directory, s3, key, seconds):
+    with Cluster(directory, 3, "--backup-directory=s3://backups/steady", f"--backup-encrypt-to={key}") as cluster:
+        leader = cluster.wait_leader()
+        wait_archived(leader)
+        with leader.client() as client:
+
+            def write_for(seconds):
+                end = time.monotonic() + seconds
+                wait_until("the time is over", lambda: client("INCR", "n") and time.monotonic() > end, 2 * seconds)
+                return s3.requests()
+
+            before, after = write_for(30), write_for(seconds)
+    print("requests in an hour:", {name: round((after[name] - before.get(name, 0)) * 3600 / seconds) for name in after})
+
+
+def time_history(directory, key, files):
+    past, store = Past(directory / "week"), Fetcher.store("s3://backups")
+    for number in range(files):
+        past.send(*(f"SET key:{number % 1000}:{each} {number}" for each in range(10)), after_s=10)
+        if number % 8640 == 8639:  # a day
+            past.back_up()
+    past.send("FLUSHALL")
+
+    def upload(path):
+        with store.put(f"s3://backups/week/a-1/{path.name}.age") as append:
+            encrypt([path.read_bytes()], public_keys(key), append)
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(upload, (directory / "week" / "a-1").iterdir()))
+    for address in (directory / "week", "s3://backups/week"):
+        for since in ((), ("--since", f"@{BEGIN_S + 10 * files - 3600}")):
+            began = time.monotonic()
+            _, output = run_raftkv("history", address, "--key-file", directory / "key", *since, timeout_s=3600)
+            assert "FLUSHALL" in output, output
+            print(
+                f"history of {files:,} files in {address} {'of the last hour' * bool(since)}: {time.monotonic() - began:.1f} s"
+            )
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as temporary, S3Server(Path(temporary, "s3")) as server:
+        public_key = new_key(Path(temporary, "key"))
+        count_requests(Path(temporary), server, public_key, float(sys.argv[1]))
+        time_history(Path(temporary), public_key, int(sys.argv[2]))
