@@ -26,7 +26,7 @@ from raftkv.runtime import clock
 from raftkv.runtime.disk_watch import DiskWatch
 from raftkv.runtime.member import Member
 from raftkv.settings import BackupSettings, milliseconds
-from raftkv.storage.archive import Archive, ArchivedFile, OnProgress, Owner, archive_of
+from raftkv.storage.archive import Archive, ArchivedFile, ArchiveOwner, OnProgress, archive_of
 from raftkv.storage.archive_place import ArchivePlace
 from raftkv.storage.encryption import Key, public_keys
 from raftkv.storage.files import Files
@@ -172,7 +172,7 @@ class BackupWriter:
 
     async def _open(self) -> tuple[Archive, ArchivedFile | None]:
         """Return the archive, and the file behind which this member goes on. Raises NotDone if it is too far behind."""
-        owner = Owner(self._member.cluster_id, self._history, _history_in)
+        owner = ArchiveOwner(self._member.cluster_id, self._history, _history_in)
         find = partial(archive_of, self._store, self._directory, owner, self._keys)
         if self._place is not None:
             await self._in_thread(self._place.check)

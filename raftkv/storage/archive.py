@@ -241,7 +241,7 @@ def archives_in(store: Store, directory: str) -> list[Archive]:
     return [archive for archive in found if archive.backups]
 
 
-class Owner(NamedTuple):
+class ArchiveOwner(NamedTuple):
     """A cluster that writes an archive. history: in hex. history_in: returns that of a backup's path."""
 
     cluster_id: str
@@ -256,7 +256,7 @@ class Owner(NamedTuple):
 
 
 def archive_of(
-    store: Store, directory: str, owner: Owner, public_keys: Sequence[Key] = (), *, is_new: bool = False
+    store: Store, directory: str, owner: ArchiveOwner, public_keys: Sequence[Key] = (), *, is_new: bool = False
 ) -> Archive:
     """Open the newest archive of a cluster that this user can write, or begin the next one. Raises OSError."""
 

@@ -11,7 +11,6 @@ import os
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import timedelta
 from functools import cache
 from typing import Final
 
@@ -20,7 +19,7 @@ from obstore import exceptions
 from obstore.store import S3Store
 
 from raftkv.errors import YourFault
-from raftkv.storage.stores import PIECE_BYTES, Append
+from raftkv.storage.files import PIECE_BYTES, Append
 
 PARTS_MAX: Final = 9000
 """S3 takes a file in at most 10,000 parts. Encryption makes it a little larger."""
@@ -58,7 +57,7 @@ class Bucket:
                 name,
                 config={"endpoint": endpoint} if endpoint else {},
                 # A slow line must get a part through. Members try again by themselves, and say meanwhile what fails.
-                client_options={"allow_http": endpoint.startswith("http://"), "timeout": timedelta(minutes=5)},
+                client_options={"allow_http": endpoint.startswith("http://"), "timeout": "5min"},
                 retry_config={"max_retries": 3},
             )
         except exceptions.BaseError as error:

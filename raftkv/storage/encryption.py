@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.storage import text_files
-from raftkv.storage.stores import Append
+from raftkv.storage.files import Append
 
 MAGIC: Final = b"age-encryption.org/"
 """An encrypted file begins with this."""

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 
 from raftkv.storage.encryption import MAGIC, Key, decrypt
-from raftkv.storage.files import Files
-from raftkv.storage.stores import Append, Store, is_url, store_of
+from raftkv.storage.files import Append, Files
+from raftkv.storage.stores import Store, is_url, store_of
 
 
 class Fetcher(Files):

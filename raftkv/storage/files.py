@@ -17,7 +17,7 @@ import os
 import re
 import stat
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
 import msgspec
@@ -26,6 +26,10 @@ from raftkv.errors import StorageCorrupt, StorageFailed
 
 T = TypeVar("T")
 Buffer = bytes | bytearray | memoryview
+Append = Callable[[bytes], object]
+
+PIECE_BYTES = 8 << 20
+"""Backups are read and uploaded in pieces of this size."""
 
 NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT})
 """The `errno` values for a full disk, and for a user whose quota is used up."""

@@ -9,18 +9,14 @@ from __future__ import annotations
 import errno
 import os.path
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Final, Protocol
 
 from raftkv.errors import YourFault
 from raftkv.storage.directory import TEMPORARY
-from raftkv.storage.files import Files
+from raftkv.storage.files import PIECE_BYTES, Append, Files
 from raftkv.storage.unfinished_file import UnfinishedFile
-
-PIECE_BYTES: Final = 8 << 20
-
-Append = Callable[[bytes], object]
 
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://|s3:/", re.IGNORECASE)
 

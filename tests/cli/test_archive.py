@@ -22,7 +22,7 @@ from raftkv.migration.carrier import Carrier
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.redis.machine import RedisMachine
-from raftkv.storage.archive import Owner, archive_of, snapshot_bytes
+from raftkv.storage.archive import ArchiveOwner, archive_of, snapshot_bytes
 from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files
 from raftkv.storage.stores import Directory
@@ -34,7 +34,10 @@ class Past:
     """Writes the archive of a cluster. It begins with a backup at entry 1, and each entry gets a file."""
 
     def __init__(self, directory, cluster="a", at_s=0, databases=16):
-        self.archive, self.entries = archive_of(Directory(Files()), str(directory), Owner(cluster, "aa", str)), []
+        self.archive, self.entries = (
+            archive_of(Directory(Files()), str(directory), ArchiveOwner(cluster, "aa", str)),
+            [],
+        )
         machine = RedisMachine(databases=databases)
         time = LogTime(machine, print, 0)
         self.state = ReplicatedState(machine, SystemMachine(machine), Membership.founding({}), time, Meter())

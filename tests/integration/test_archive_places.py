@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from raftkv.storage.archive import Owner, archive_of
+from raftkv.storage.archive import ArchiveOwner, archive_of
 from raftkv.storage.archive_place import ArchivePlace
 from raftkv.storage.files import Files
 from raftkv.storage.stores import Directory
@@ -17,13 +17,17 @@ from tests.support.keys import new_key
 
 
 def live(cluster, *commands):
-    [member] = cluster
     with cluster:
-        with cluster.wait_leader().client() as client:
+        leader = cluster.wait_leader()
+        with leader.client() as client:
             for command in commands:
                 client(*command.split())
-        wait_archived(member)
-        assert member.terminate() == 0
+        wait_archived(leader)
+        cluster.wait_equal()
+        for member in cluster:
+            with member.client() as client:
+                client("SAVE")  # so the log cannot be compared with the archive
+        assert {member.terminate() for member in cluster} == {0}
 
 
 @pytest.mark.processes
@@ -66,15 +70,15 @@ def test_an_empty_mount_point_is_not_taken_for_its_disk(tmp_path):
 @pytest.mark.parametrize("is_of_0_3_0", [False, True])
 def test_two_clusters_with_the_same_id_keep_their_own_archives(tmp_path, is_of_0_3_0):
     archive = tmp_path / "archive"
-    [member] = cluster = Cluster(tmp_path, 1, *flags(archive))
+    cluster = Cluster(tmp_path / "running", 2, *flags(archive))  # a single member would get a random id
     for name, key in (("one", "a"), ("other", "b"), ("one", "c"), ("other", "d")):
         (tmp_path / name).mkdir(exist_ok=True)
-        member.data.parent.mkdir(exist_ok=True)
-        (tmp_path / name).rename(member.data)
-        live(cluster, f"SET {key} 1", "SAVE")  # after the snapshot, the log cannot be compared with the archive
-        member.data.rename(tmp_path / name)
+        (tmp_path / name).rename(tmp_path / "running")
+        live(cluster, f"SET {key} 1")
+        (tmp_path / "running").rename(tmp_path / name)
         for mark in archive.glob("*/*.history") if is_of_0_3_0 else ():
             mark.unlink()
+    assert len({folder.name[:-1] for folder in archive.iterdir()}) == 1
     assert [sorted(values_at(folder)) for folder in sorted(archive.iterdir())] == [[b"a", b"c"], [b"b", b"d"]]
 
 
@@ -84,7 +88,7 @@ def test_two_clusters_that_begin_at_the_same_moment_do_not_share_a_folder(tmp_pa
             (tmp_path / "shop-1" / "bb.history").touch()
             return super().put(path, size_bytes)
 
-    owner = Owner("shop", "aa", str)
+    owner = ArchiveOwner("shop", "aa", str)
     with pytest.raises(OSError, match="another cluster"):
         archive_of(Racing(Files()), str(tmp_path), owner)
     assert archive_of(Racing(Files()), str(tmp_path), owner).directory.endswith("shop-2")
@@ -95,7 +99,7 @@ def test_the_group_of_the_directory_may_write_the_archive(tmp_path):
     tmp_path.chmod(0o2775)
     (tmp_path / "old-1").mkdir(0o750)
     for name in ("old", "new"):
-        archive = archive_of(Directory(Files()), str(tmp_path), Owner(name, "aa", str))
+        archive = archive_of(Directory(Files()), str(tmp_path), ArchiveOwner(name, "aa", str))
         assert os.stat(archive.directory).st_mode & 0o7777 == 0o2770
 
 
@@ -105,7 +109,9 @@ def test_a_folder_that_only_another_user_may_write_does_not_stop_the_archive(tmp
             return not directory.endswith("-1")
 
     (tmp_path / "shop-1").mkdir()
-    assert archive_of(Directory(OtherUser()), str(tmp_path), Owner("shop", "aa", str)).directory.endswith("shop-2")
+    assert archive_of(Directory(OtherUser()), str(tmp_path), ArchiveOwner("shop", "aa", str)).directory.endswith(
+        "shop-2"
+    )
 
 
 def test_a_directory_without_renaming_fails_before_it_gets_a_backup(tmp_path):
@@ -117,7 +123,7 @@ def test_a_directory_without_renaming_fails_before_it_gets_a_backup(tmp_path):
 
     for _ in range(3):
         with pytest.raises(OSError, match="not implemented"):
-            archive_of(Directory(Bucket()), str(tmp_path), Owner("shop", "aa", str))
+            archive_of(Directory(Bucket()), str(tmp_path), ArchiveOwner("shop", "aa", str))
     assert [path.stat().st_size for path in tmp_path.glob("*/*")] == [0]
 
 

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from raftkv.storage.fetcher import Fetcher
-from raftkv.storage.stores import PIECE_BYTES
+from raftkv.storage.files import PIECE_BYTES
 from tests.integration.cluster import Cluster, wait_until
 from tests.integration.past import persistence, restored, wait_archived
 from tests.integration.test_archive import flags, raftkv
