@@ -436,7 +436,7 @@ def restore(
         str, typer.Option(metavar="HOST:PORT", help="Write the keys into this running cluster, and make no new one.")
     ] = "",
     replace: Annotated[
-        bool, typer.Option("--replace", help="With --into: replace keys that exist. Without it, they stay.")
+        bool, typer.Option("--replace", help="With --into: replace keys that exist, except for the stream of changes.")
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="With --into: only show what would happen.")] = False,
     no_wait: Annotated[
@@ -542,8 +542,8 @@ def import_(
         bool,
         typer.Option(
             "--replace",
-            help="With an RDB file: replace keys that exist. Without it, they stay. With append-only files or a running"
-            " Redis: delete all data of the cluster first.",
+            help="With an RDB file: replace keys that exist. Without it, they stay. With append-only files (also their"
+            " .base.rdb) or a running Redis: delete all data of the cluster first. The stream of changes stays.",
         ),
     ] = False,
     until_synced: Annotated[

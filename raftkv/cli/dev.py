@@ -18,6 +18,7 @@ from rich.console import Console
 from rich.markup import escape
 
 from raftkv.cli.local_cluster import LocalCluster, LocalMember, count_of
+from raftkv.config import with_home
 from raftkv.datadir import origin
 from raftkv.errors import YourFault
 from raftkv.net.linux import require_linux
@@ -44,6 +45,7 @@ class BasePorts(NamedTuple):
 def run_cluster(nodes: int, data: Path, base_ports: BasePorts, machine: str, serve_flags: list[str]) -> int:
     """Run a cluster until a signal, or until all members have ended. Returns the exit code."""
     require_linux()
+    data = Path(with_home(str(data)))
     members = plan(nodes, data, base_ports, ["--machine", machine, *serve_flags])
     check_directories(data, nodes)
     check_owner(data, members, machine)

@@ -15,6 +15,7 @@ from raftkv.cli.backup import examined, progress_bar
 from raftkv.cli.moments import described
 from raftkv.cli.source import Source
 from raftkv.cli.tables import spinner
+from raftkv.config import with_home
 from raftkv.datadir.backup import check_empty, new_cluster_id, restore_backup, restore_state
 from raftkv.datadir.origin import ClusterOrigin, cluster_id
 from raftkv.errors import StorageCorrupt
@@ -38,6 +39,7 @@ def new_member(data: Path, member_id: int, members: str, peer_port: int, given_i
     if given_id and not re.fullmatch(NAME_PATTERN, given_id):
         raise typer.BadParameter("--cluster-id must be 1 to 64 of the characters a-z A-Z 0-9 _ . -")
     table = members_table(members) if members else {member_id: f"127.0.0.1:{peer_port}"}
+    data = Path(with_home(str(data)))
     check_empty(Files(), str(data))
     return NewMember(data, member_id, table, given_id)
 

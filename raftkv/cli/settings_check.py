@@ -10,6 +10,7 @@ from raftkv.config import HIDDEN, load
 from raftkv.datadir import secret
 from raftkv.frontend.access import is_open
 from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.migration.wording import counted
 from raftkv.runtime import users_file
 from raftkv.runtime.backups import store_and_keys
 from raftkv.runtime.certificates import make_contexts
@@ -29,7 +30,7 @@ def check(path: Path) -> Iterator[str]:
     if client.users_file:
         users_file.read(client.users_file, lambda name: commands.get(name.lower()))
     changed = [setting for setting in SETTINGS if setting.get(settings) != setting.get(defaults)]
-    yield f"{path} is right, and changes {len(changed)} settings"
+    yield f"{path} is right, and changes {counted(len(changed), 'setting')}"
     for setting in changed:
         yield f"  {setting.name} = {HIDDEN if setting.secret else setting.text(setting.get(settings))}"
     for old_name, name in settings.replaced.items():

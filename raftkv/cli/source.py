@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import typer
 
+from raftkv.config import with_home
 from raftkv.storage.encryption import secret_keys
 from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.stores import is_url
@@ -45,7 +46,7 @@ def exists(path: str) -> bool:
 @contextmanager
 def opened(address: str, key_file: Path | None) -> Iterator[Source]:
     """Raises BadParameter, YourFault and OSError."""
-    path = address.rstrip("/") or address
+    path = with_home(address.rstrip("/") or address)
     source = Source(path, Fetcher(secret_keys(str(key_file)) if key_file else ()), is_folder(path))
     if not source.is_folder and not exists(path):
         raise typer.BadParameter(f"{address!r} does not exist")

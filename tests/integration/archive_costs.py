@@ -54,9 +54,7 @@ def time_history(directory, key, files):
             began = time.monotonic()
             _, output = run_raftkv("history", address, "--key-file", directory / "key", *since, timeout_s=3600)
             assert "FLUSHALL" in output, output
-            print(
-                f"history of {files:,} files in {address} {'of the last hour' * bool(since)}: {time.monotonic() - began:.1f} s"
-            )
+            print(f"history of {'an hour' if since else 'all'} in {address}: {time.monotonic() - began:.1f} s")
 
 
 if __name__ == "__main__":

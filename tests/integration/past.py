@@ -170,7 +170,7 @@ def run(directory: Path, seconds: float, moments: int, outage_s: float = 0) -> s
 def _run(directory: Path, seconds: float, moments: int, archive: str, outage: Callable, public_key: str = "") -> str:
     key = ("--key-file", directory / "key") if public_key else ()
     flags = [
-        f"--backup-encrypt-to={public_key}",
+        *(("--backup-encrypt-to", public_key) if public_key else ()),
         *("--backup-directory", archive, "--backup-every", f"{int(seconds * 100) + 2000}ms"),
         *("--backup-keep", "100", "--backup-log-every", "300ms"),
         *("--snapshot-log-entries-max", "2000", "--storage-log-cache-bytes-max", "65536"),  # logs are cut all the time
