@@ -15,6 +15,10 @@
  * sending of the batch to the arrival of the operation's reply. All latencies are kept, so percentiles are exact.
  * Operations of the warm-up count only in total_ops, by which the processor time is divided.
  *
+ * With --pause, a connection waits so many seconds between its replies and its next batch. With --rate, batches arrive
+ * at random moments (a Poisson process), whatever the server does: so many operations in a second. A batch takes the
+ * connection that became free last, as in a pool, or waits for one. Its latency counts from its arrival.
+ *
  * With --parse, the program reads a server's bytes from standard input, in pieces of --chunk bytes, and prints what it
  * has understood. The tests use this to check the parsers.
  */
@@ -22,6 +26,7 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <math.h>
 #include <netinet/tcp.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -30,6 +35,7 @@
 #include <sys/epoll.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
+#include <sys/timerfd.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -53,7 +59,7 @@ typedef struct {
     int writable_wanted, greeted;
     int operations, replies;            /* of the current batch: operations sent, replies received */
     int failed;                         /* operations of the batch that were answered with an error */
-    uint64_t sent_ns;
+    uint64_t sent_ns, due_ns;           /* due_ns: the end of its pause */
     long elements_missing;              /* resp: elements that the current reply still lacks */
     char reply_type;
     long long reply_integer;
@@ -66,7 +72,7 @@ static struct {
     int grpc, port, with_bits, clients, pipeline, sequential, suffix_words, request_words, chunk;
     const char *parse, *method, *value, *request[WORDS_MAX], *suffix[WORDS_MAX];
     long long requests;                 /* 0: no limit but the time */
-    double seconds, warmup_seconds;
+    double seconds, warmup_seconds, pause_seconds, rate;
     uint64_t keyspace, seed;
 } options = {.clients = 50, .pipeline = 1, .seconds = 2, .keyspace = 100000, .value = "xxx", .chunk = 65536, .seed = 1};
 
@@ -78,6 +84,12 @@ static struct {
     uint64_t start_ns, warm_ns, end_ns, last_ns, now_ns;
     uint64_t next_key, random_state;
 } run;
+
+static struct {
+    connection **ring;                  /* the connections without a batch, in the order in which they became free */
+    int first, count, timer;
+    uint64_t arrival_ns, timer_ns;      /* when the next batch of --rate arrives; when the timer ends */
+} idle;
 
 static batch_template first_batch, later_batch;
 
@@ -244,6 +256,47 @@ static void queue_batch(connection *c) {
     c->sent_ns = clock_ns();
 }
 
+static connection **idle_at(int position) {
+    return &idle.ring[(idle.first + position) % options.clients];
+}
+
+static void on_free(connection *c, uint64_t pause_ns) {
+    if (!options.rate && !options.pause_seconds) {
+        queue_batch(c);
+        return;
+    }
+    c->operations = 0;
+    c->due_ns = run.now_ns + pause_ns;
+    *idle_at(idle.count++) = c;
+}
+
+static double random_share(void) {
+    return (double)(next_random() >> 11) / 0x1p53;
+}
+
+/* Sends the batches that are due, and sets the timer for the next one. */
+static void send_due(int epoll) {
+    while (idle.count) {
+        uint64_t due_ns = options.rate ? idle.arrival_ns : (*idle_at(0))->due_ns;
+        if (due_ns > clock_ns()) {
+            struct itimerspec end = {.it_value = {(time_t)(due_ns / 1000000000u), (long)(due_ns % 1000000000u)}};
+            if (due_ns != idle.timer_ns && timerfd_settime(idle.timer, TFD_TIMER_ABSTIME, &end, NULL)) die("timer");
+            idle.timer_ns = due_ns;
+            return;
+        }
+        idle.count--;
+        connection *c = *idle_at(options.rate ? idle.count : 0);
+        queue_batch(c);
+        if (options.rate) {
+            c->sent_ns = due_ns;
+            idle.arrival_ns += (uint64_t)(-log(1 - random_share()) * options.pipeline / options.rate * 1e9);
+        } else {
+            idle.first = (idle.first + 1) % options.clients;
+        }
+        flush_out(c, epoll);
+    }
+}
+
 /* ---- replies ---- */
 
 static void note_error(const char *text, size_t n) {
@@ -358,7 +411,8 @@ static void on_readable(connection *c, int epoll) {
     run.now_ns = clock_ns();
     append(&c->in, bytes, (size_t)n);
     consume(c);
-    if (c->operations && c->replies == c->operations + (options.suffix_words > 0)) queue_batch(c);
+    if (c->operations && c->replies == c->operations + (options.suffix_words > 0))
+        on_free(c, (uint64_t)(options.pause_seconds * 1e9));
     flush_out(c, epoll);
 }
 
@@ -387,17 +441,23 @@ static int finished(void) {
 
 static void drive(connection *all, int epoll) {
     struct epoll_event events[256];
-    run.start_ns = clock_ns();
+    struct epoll_event timer = {.events = EPOLLIN | EPOLLET};
+    idle.ring = calloc((size_t)options.clients, sizeof *idle.ring);
+    idle.timer = timerfd_create(CLOCK_MONOTONIC, 0);
+    if (!idle.ring || epoll_ctl(epoll, EPOLL_CTL_ADD, idle.timer, &timer)) die("timer");
+    idle.arrival_ns = run.now_ns = run.start_ns = clock_ns();
     run.warm_ns = run.start_ns + (uint64_t)(options.warmup_seconds * 1e9);
     run.end_ns = run.warm_ns + (uint64_t)(options.seconds * 1e9);
     run.last_ns = run.warm_ns;
     for (int i = 0; i < options.clients; i++) {
-        queue_batch(&all[i]);
+        on_free(&all[i], (uint64_t)(options.pause_seconds * 1e9 * i / options.clients)); /* not all in step */
         flush_out(&all[i], epoll);
     }
     while (!finished()) {
+        send_due(epoll);
         int ready = epoll_wait(epoll, events, 256, (int)((run.end_ns - run.now_ns) / 1000000) + 1);
         for (int i = 0; i < ready; i++) {
+            if (!events[i].data.ptr) continue; /* the timer */
             if (events[i].events & EPOLLOUT) flush_out(events[i].data.ptr, epoll);
             if (events[i].events & ~(uint32_t)EPOLLOUT) on_readable(events[i].data.ptr, epoll);
         }
@@ -460,6 +520,8 @@ static void set_option(const char *name, char *value) {
     else if (!strcmp(name, "--requests")) options.requests = atoll(value);
     else if (!strcmp(name, "--seconds")) options.seconds = atof(value);
     else if (!strcmp(name, "--warmup")) options.warmup_seconds = atof(value);
+    else if (!strcmp(name, "--pause")) options.pause_seconds = atof(value);
+    else if (!strcmp(name, "--rate")) options.rate = atof(value);
     else if (!strcmp(name, "--keyspace")) options.keyspace = strtoull(value, NULL, 10);
     else if (!strcmp(name, "--sequential")) options.sequential = atoi(value);
     else if (!strcmp(name, "--seed")) options.seed = strtoull(value, NULL, 10);
@@ -483,6 +545,8 @@ int main(int count, char **arguments) {
     if (options.port < 1 || options.clients < 1 || options.pipeline < 1 || options.pipeline > PIPELINE_MAX ||
         !options.keyspace || options.seconds <= 0 || !(options.request_words || options.grpc) || strlen(options.value) > 100)
         die("a port, a request and sane numbers are needed");
+    if (options.rate < 0 || options.pause_seconds < 0 || (options.rate && options.pause_seconds))
+        die("either --rate or --pause, and neither below 0");
     connection *all = calloc((size_t)options.clients, sizeof *all);
     int epoll = epoll_create1(0);
     if (!all || epoll < 0) die("epoll");

@@ -61,18 +61,18 @@ def find_compiler() -> str | None:
     return shutil.which(os.environ.get("CC", "cc")) or shutil.which("gcc")
 
 
-def build(cache: Path) -> Path:
+def build(cache: Path, source: Path = SOURCE) -> Path:
     """Return the program's path. Build it when this source was not built before. Raises GeneratorFailed."""
-    binary = cache / f"loadgen-{hashlib.sha256(SOURCE.read_bytes()).hexdigest()[:16]}"
+    binary = cache / f"{source.stem}-{hashlib.sha256(source.read_bytes()).hexdigest()[:16]}"
     if binary.exists():
         return binary
     compiler = find_compiler()
     if compiler is None:
-        raise GeneratorFailed("a C compiler (cc or gcc) is needed to build benchmarks/loadgen.c")
+        raise GeneratorFailed(f"a C compiler (cc or gcc) is needed to build benchmarks/{source.name}")
     cache.mkdir(parents=True, exist_ok=True)
     # Build under another name, then rename. Otherwise a second run could start a program that is not complete yet.
     aside = binary.with_suffix(f".{os.getpid()}")
-    command = [compiler, "-O2", "-Wall", "-Wextra", "-o", str(aside), str(SOURCE)]
+    command = [compiler, "-O2", "-Wall", "-Wextra", "-o", str(aside), str(source), "-lm"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         raise GeneratorFailed(f"{' '.join(command)}: {done.stderr[-500:]}")
@@ -99,8 +99,14 @@ class Generator:
         requests: int = 0,
         sequential: bool = False,
         seed: int = 1,
+        pause_s: float = 0.0,
+        rate: float = 0.0,
     ) -> LoadResult:
-        """Run one load for `seconds`, or until `requests` operations are answered. Raises GeneratorFailed."""
+        """Run one load for `seconds`, or until `requests` operations are answered. Raises GeneratorFailed.
+
+        pause_s: how long each client waits between its replies and its next operations.
+        rate: so many operations arrive in a second, at random moments. 0: each client sends when it has its replies.
+        """
         numbers = {
             "port": port,
             "clients": clients,
@@ -111,6 +117,8 @@ class Generator:
             "requests": requests,
             "sequential": int(sequential),
             "seed": seed,
+            "pause": pause_s,
+            "rate": rate,
         }
         options = [word for name, number in numbers.items() for word in (f"--{name}", str(number))]
         output = _output([str(self.binary), *options, *workload.arguments()], seconds + warmup_s + 60)

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import io
 import json
+import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -17,6 +19,7 @@ from rich.console import Console
 
 from benchmarks.loadgen import (
     SOURCE,
+    Generator,
     GeneratorFailed,
     LoadResult,
     Workload,
@@ -281,6 +284,20 @@ if find_compiler() is not None:
         before = loadgen.stat().st_mtime_ns
         assert build(loadgen.parent) == loadgen
         assert loadgen.stat().st_mtime_ns == before
+
+    @pytest.mark.parametrize(("options", "seconds_min"), [({"pause_s": 0.002}, 0.038), ({"rate": 500}, 0.01)])
+    def test_pauses_and_random_arrivals_take_their_time(
+        loadgen: Path, options: dict[str, float], seconds_min: float
+    ) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as threads:
+            port, load = server.getsockname()[1], {"clients": 1, "pipeline": 1, "keyspace": 1, "requests": 20}
+            run = threads.submit(Generator(loadgen).run, port, Workload("PING"), seconds=60, **load, **options)
+            server.settimeout(60)
+            with server.accept()[0] as client:
+                while client.recv(100):
+                    client.sendall(b"+PONG\r\n")
+        assert run.result().ops == 20
+        assert run.result().seconds >= seconds_min
 
     def test_unknown_option_is_refused(loadgen: Path) -> None:
         done = subprocess.run([str(loadgen), "--host", "192.0.2.1"], capture_output=True, check=False)
