@@ -21,7 +21,7 @@ import typer
 from typer.core import TyperCommand
 
 from raftkv import old_names
-from raftkv.config import FILE_VARIABLE, load
+from raftkv.config import FILE_VARIABLE, load, with_home
 from raftkv.net.linux import require_linux
 from raftkv.settings import SETTINGS, Setting, Settings
 
@@ -111,4 +111,4 @@ def serve(config: ConfigOption = None, **texts: str | None) -> None:
 
     from raftkv.server import app  # takes long: a wrong setting is reported before
 
-    raise typer.Exit(app.run(settings, read, str(config or "")))
+    raise typer.Exit(app.run(settings, read, with_home(str(config or ""))))

@@ -36,6 +36,7 @@ def count_requests(directory, s3, key, seconds):
 
 
 def time_history(directory, key, files):
+    (directory / "week").mkdir()
     past, store = Past(directory / "week"), Fetcher.store("s3://backups")
     for number in range(files):
         past.send(*(f"SET key:{number % 1000}:{each} {number}" for each in range(10)), after_s=10)
@@ -60,5 +61,6 @@ def time_history(directory, key, files):
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as temporary, S3Server(Path(temporary, "s3")) as server:
         public_key = new_key(Path(temporary, "key"))
-        count_requests(Path(temporary), server, public_key, float(sys.argv[1]))
+        if seconds := float(sys.argv[1]):
+            count_requests(Path(temporary), server, public_key, seconds)
         time_history(Path(temporary), public_key, int(sys.argv[2]))
