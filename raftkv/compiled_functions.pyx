@@ -8,8 +8,6 @@ Bytes from unauthenticated clients come in here. So the code looks at a byte onl
 with the end.
 """
 
-import sys
-
 cimport cython
 from cpython.bytes cimport PyBytes_AsString, PyBytes_AsStringAndSize, PyBytes_FromStringAndSize, PyBytes_Size
 from cpython.dict cimport PyDict_Next
@@ -385,7 +383,7 @@ def lowest_kind(list commands not None, dict specs not None):
 cpdef get(db, list argv):
     values = _readable(db)
     if values is not None:
-        value = values.get(argv[1])
+        value = _value_in(values, argv[1])
         if value is None or type(value) is bytes:
             return value
     return python["get"](db, argv)
@@ -459,16 +457,21 @@ def longest(list strings not None):
     return most
 
 
-cdef dict _readable(db):
+cdef object _readable(db):
     """Return the values, if a string or a missing key in them is the reply to GET."""
-    values = db.values
-    return values if type(values) is dict and not db.overdue else None
+    return None if db.overdue else db.values
 
 
-cdef dict _writable(db):
+cdef object _writable(db):
     """Return the values, if SET only has to store a string there, unless the key expires."""
-    values = db.values
-    return values if type(values) is dict and not db.has_observers else None
+    return None if db.has_observers else db.values
+
+
+cdef inline object _value_in(values, key):
+    """Like `values.get(key)`. In a `HashTable`, two look-ups are quicker than the call of a method."""
+    if type(values) is dict:
+        return (<dict>values).get(key)
+    return values[key] if key in values else None
 
 
 cdef object _handler(dict handlers, name, Py_ssize_t length):
@@ -482,77 +485,9 @@ cdef object _handler(dict handlers, name, Py_ssize_t length):
     return handler if length == expected or (expected < 0 and length >= -expected) else None
 
 
-cdef extern from *:
-    """
-    #ifdef __GNUC__
-    #define load_ahead(address) __builtin_prefetch(address)
-    #else
-    #define load_ahead(address) ((void)(address))
-    #endif
-    """
-    void load_ahead(const void *address) noexcept
-
-
-cdef struct DictKeys:  # of CPython. The index follows, and then the entries
-    Py_ssize_t references
-    unsigned char size_log2, index_bytes_log2, kind
-    unsigned int version
-    Py_ssize_t usable, used
-
-
-cdef struct DictEntry:
-    Py_hash_t hash
-    const char *key
-    const char *value
-
-
 cdef enum:
-    KEYS_POSITION = 32  # of the pointer to DictKeys, in a dict
-    GENERAL = 0  # the kind of DictKeys whose keys are not all str
-    AHEAD = 64  # how many commands load their keys together
+    AHEAD = 64  # how many commands load their keys together (`HashTable.load_keys`)
     AHEAD_MIN = 8  # For fewer commands, loading takes longer than it saves.
-
-cdef bint _knows_dicts = (
-    sizeof(void *) == 8
-    and sys.implementation.name == "cpython"
-    and sys.version_info[:2] in ((3, 11), (3, 12), (3, 13))
-)
-
-
-cdef void _load_keys(values, list commands, Py_ssize_t first):
-    """Ask the main memory for the keys of the next commands, all at once.
-
-    A look-up in a large keyspace waits for the main memory again and again: for the index of the dict, then for the
-    entry, the key, and the value. Here, the keys wait together. This changes nothing but the time of the look-ups."""
-    if not _knows_dicts or type(values) is not dict:
-        return
-    cdef const DictKeys *keys = (<const DictKeys **>(<const char *><void *>values + KEYS_POSITION))[0]
-    if not 16 <= keys.size_log2 < 32 or keys.kind != GENERAL:
-        return  # A smaller one is in the caches already. `index` would have numbers of another size.
-    cdef const int *index = <const int *>(keys + 1)
-    cdef const DictEntry *entries = <const DictEntry *>(<const char *>index + (<Py_ssize_t>1 << keys.index_bytes_log2))
-    cdef size_t mask = (<size_t>1 << keys.size_log2) - 1
-    cdef Py_hash_t hashes[AHEAD]
-    cdef const DictEntry *found[AHEAD]
-    cdef Py_ssize_t at, count = 0
-    cdef int place
-    for at in range(first, min(first + AHEAD, len(commands))):
-        argv = commands[at]
-        key = (<list>argv)[1] if type(argv) is list and len(<list>argv) > 1 else None
-        if type(key) is bytes:
-            hashes[count] = hash(key)
-            load_ahead(index + (<size_t>hashes[count] & mask))
-            count += 1
-    for at in range(count):
-        place = index[<size_t>hashes[at] & mask]  # negative: free
-        found[at] = entries + place if place >= 0 else NULL
-        load_ahead(found[at])
-    for at in range(count):
-        if found[at] != NULL and found[at].hash == hashes[at]:
-            load_ahead(found[at].key)
-            load_ahead(found[at].key + 48)  # Python's objects often lie on two lines of the cache
-            load_ahead(found[at].value)
-            load_ahead(found[at].value + 32)
 
 
 cdef object _xadd = None, _xadd_together = None  # the functions in handlers/streams.py
@@ -563,7 +498,7 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
     holds until another function is called. XADDs to the same stream are offered to `xadd_together` first."""
     cdef Py_ssize_t at, loaded = 0, length, last_length = -1, executed = 0
     cdef list replies = []
-    cdef dict readable = None, writable = None, expires = None
+    readable = writable = expires = None
     cdef bint is_known = False
     global _xadd, _xadd_together
     if _xadd is None:
@@ -582,7 +517,8 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
             before, database = database, databases[number] if 0 <= number < len(databases) else None
             is_known = is_known and database is before
         if at >= loaded and len(commands) - at >= AHEAD_MIN and database is not None:
-            _load_keys(database.values, commands, at)
+            if type(database.values) is not dict and hasattr(database.values, "load_keys"):
+                database.values.load_keys(commands, at)
             loaded = at + AHEAD
         length = len(argv) if type(argv) is list else 0
         if length != last_length or (length and (<list>argv)[0] is not name):
@@ -603,7 +539,7 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
                     replies.append(OK)
                     continue
             elif readable is not None:
-                value = readable.get((<list>argv)[1])
+                value = _value_in(readable, (<list>argv)[1])
                 if value is None or type(value) is bytes:
                     replies.append(value)
                     continue

@@ -80,7 +80,8 @@ cdef class Order:
             return 0
         cdef Spot spot = search(self, score, name)
         cdef Py_ssize_t node = spot.row, place = spot.at
-        need_tree(self)
+        if node:
+            need_tree(self)
         while node:
             place += self.rows[node - 1].total
             node &= node - 1

@@ -444,10 +444,10 @@ python = {}
 cdef object _hash_form = None, _set_form = None, _list_form = None, _are_integers = None
 
 
-cdef dict _values_lacking(db, key):
+cdef object _values_lacking(db, key):
     """Return the values of the database, if a write only has to store this new key there."""
     values = db.values
-    return values if type(values) is dict and key not in <dict>values and not db.has_observers else None
+    return values if key not in values and not db.has_observers else None
 
 
 cdef Packed _with_room(form, list argv):
@@ -462,7 +462,7 @@ def hset(db, list argv not None):
     cdef Py_ssize_t number, longest = 0, added = 0
     if _hash_form is None:
         _hash_form = python["hset"].__globals__["Hash"].packed_form
-    cdef dict values = None if len(argv) % 2 else _values_lacking(db, argv[1])
+    values = None if len(argv) % 2 else _values_lacking(db, argv[1])
     cdef Packed made = None if values is None else _with_room(_hash_form, argv)
     if made is None:
         return python["hset"](db, argv)
@@ -482,7 +482,7 @@ def sadd(db, list argv not None):
     if _set_form is None:
         kind = python["sadd"].__globals__["Set"]
         _set_form, _are_integers = kind.packed_form, kind.add_all.__globals__["are_integers"]
-    cdef dict values = _values_lacking(db, argv[1])
+    values = _values_lacking(db, argv[1])
     cdef Packed made = None if values is None else _with_room(_set_form, argv)
     if made is None:
         return python["sadd"](db, argv)
@@ -499,7 +499,7 @@ def rpush(db, list argv not None):
     cdef Py_ssize_t number
     if _list_form is None:
         _list_form = python["rpush"].__globals__["List"].packed_form
-    cdef dict values = _values_lacking(db, argv[1])
+    values = _values_lacking(db, argv[1])
     cdef Packed made = None if values is None else _with_room(_list_form, argv)
     if made is None:
         return python["rpush"](db, argv)

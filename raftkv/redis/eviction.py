@@ -175,9 +175,8 @@ class KeyEvictor(Evictor):
         return kept_bytes + members_waiting() * _MEMBER_BYTES
 
     def idle_blocks(self) -> int:
-        """A deleted key leaves three objects in the heap of deadlines: its name, its deadline, and the pair of both. A
-        noted read is a number."""
-        return 3 * sum([each.stale_entries() for each in self._keyspace.databases]) + len(self._reads)
+        """A noted read is a number."""
+        return len(self._reads)
 
     def data_bytes(self) -> int:
         databases, now_ms = self._keyspace.databases, self._keyspace.clock_ms

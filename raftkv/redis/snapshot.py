@@ -4,7 +4,7 @@ All slices together are the state at the first call of `next`. This works in fou
 
 1. The first `next` calls `Database.begin_snapshot`, which takes the same short time for any number of keys. From now
 on, the first change of a key saves its old contents in `old_contents`.
-2. The next slices are empty. They only list the keys. Meanwhile an overlay takes the changes (overlay.py).
+2. The next slices are empty. They only list the keys. Meanwhile these do not change (overlay.py, tables.py).
 3. The snapshot goes through the listed keys. If a key is in `old_contents`, its old value is taken from there.
 Otherwise the key has not changed, and its value is taken from the database.
 4. At the end, or when the generator is closed, the databases stop saving old contents.
@@ -36,7 +36,7 @@ the code that stores the snapshot adds one.
 Three things are not in a snapshot:
 
 - The key index. SCAN uses the order of a hash of the keys, so cursors also work on a restored member.
-- The heap of deadlines. Only the deadlines themselves decide which keys are removed.
+- The order of the deadlines, which follows from them.
 - The random generator for reads, which differs between members anyway.
 
 KEYS replies in the order of the dict, which may differ between members.
@@ -44,7 +44,7 @@ KEYS replies in the order of the dict, which may differ between members.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, MutableMapping
 from contextlib import closing
 from itertools import chain, islice
 from typing import Final, TypeVar
@@ -57,6 +57,7 @@ from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.notifier import StreamSetting
 from raftkv.redis.engine.packed import packed_from
 from raftkv.redis.engine.script_store import STEPS_MAX, StoredScript
+from raftkv.redis.engine.tables import grown
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
 from raftkv.redis.engine.watches import WatchEntry
@@ -173,7 +174,7 @@ class _SourceDatabase:
         self.number = number
         self.names: list[bytes] = []
         self.expires = database.expires
-        self.values, self.old_contents = database.begin_snapshot()
+        self.values, self.keys, self.old_contents = database.begin_snapshot()
         self.keyspace = keyspace
 
     def owner(self) -> Database | None:
@@ -280,7 +281,7 @@ def _list_keys(sources: list[_SourceDatabase]) -> Iterator[None]:
     """List all keys. Yield after each SLICE_LISTED_MAX keys, so that other work can come in between."""
     room = SLICE_LISTED_MAX
     for each in sources:
-        names = iter(each.values)
+        names, each.keys = iter(each.keys), ()
         while listed := list(islice(names, min(room, SLICE_KEYS_MAX))):
             each.names.append(_encode(listed))
             room -= len(listed)
@@ -296,11 +297,11 @@ def _free_old_contents(source: _SourceDatabase) -> Iterator[None]:
     if owner := source.owner():
         owner.end_snapshot()
     for left in (source.old_contents.values, source.old_contents.deadlines):
-        while len(left) > SLICE_KEYS_MAX:
+        while type(left) is dict and len(left) > SLICE_KEYS_MAX:  # a table sees to that itself
             for _ in range(SLICE_KEYS_MAX):
                 left.popitem()
             yield
-        left.clear()
+    source.old_contents.values, source.old_contents.deadlines = {}, {}
 
 
 def _slices_of(source: _SourceDatabase) -> Iterator[bytes]:
@@ -465,8 +466,8 @@ class _Reader:
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._space = keyspace
-        self._values: list[dict[bytes, Stored]] = [{} for _ in keyspace.databases]
-        self._expires: list[dict[bytes, int]] = [{} for _ in keyspace.databases]
+        self._values: list[MutableMapping[bytes, Stored]] = [{} for _ in keyspace.databases]
+        self._expires: list[MutableMapping[bytes, int]] = [{} for _ in keyspace.databases]
         self._hashes: list[list[bytes]] = [[] for _ in keyspace.databases]
         """For each database: the keys whose fields have deadlines."""
 
@@ -490,8 +491,10 @@ class _Reader:
                 self._space.scripts.restore(script)
         elif isinstance(record, ShortStrings):
             self._take_strings(record)
+            self._grow(record.database)
         elif isinstance(record, ValuePieces):
             self._take_pieces(record)
+            self._grow(record.database)
         else:
             self._end = record
 
@@ -505,6 +508,9 @@ class _Reader:
         self._space.watches.load(self._head.watch_version, self._watched)
         for number, database in enumerate(self._space.databases):
             database.load(self._values[number], self._expires[number], self._hashes[number])
+
+    def _grow(self, number: int) -> None:
+        self._values[number], self._expires[number] = grown(self._values[number]), grown(self._expires[number])
 
     def _take_head(self, head: SnapshotHead) -> None:
         if not 1 <= head.format <= FORMAT:

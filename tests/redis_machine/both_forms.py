@@ -2,7 +2,7 @@
 
     python -m tests.redis_machine.both_forms SEED
 
-The output must be the same with RAFTKV_PURE=1, which packs nothing (`tests/test_compiled_packed.py`).
+The output must be the same with RAFTKV_PURE=1, which packs nothing and has no tables (`tests/test_compiled_packed.py`).
 """
 
 from __future__ import annotations
@@ -13,11 +13,12 @@ from itertools import islice
 from random import Random
 from zlib import crc32
 
+from raftkv import compiled
 from raftkv.commands.command import Kind
 from raftkv.machine.interface import ReadContext, Waiter, changes_of
 from raftkv.machine.internal_commands import configure_command, exec_command, watch_command
 from raftkv.redis import snapshot
-from raftkv.redis.engine import database
+from raftkv.redis.engine import database, tables
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.handlers import costs
 from raftkv.redis.machine import RedisMachine
@@ -88,6 +89,8 @@ def digest(replies) -> str:
 def run(chance: Random, entries: int) -> Iterator[str]:
     """Yield a line for each thing that can be seen of a new machine."""
     database.UNPACKED_KEYS_MAX = chance.choice((0, 0, 1, 3))
+    keys_max = chance.choice((0, 5, 32_768))
+    tables.DICT_KEYS_MAX = keys_max if compiled.module("table") else sys.maxsize
     costs._FREE_KEYS = chance.choice((0, 100))
     snapshot.SLICE_KEYS_MAX = snapshot.SLICE_LISTED_MAX = chance.choice((2, 512))
     machine, time_ms, watched, parts, walk = RedisMachine(), START_MS, [], [], ()

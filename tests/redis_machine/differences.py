@@ -58,7 +58,7 @@ DIFFERENCES: Final = (
     KeyDifference(
         "expiry",
         "a key is gone at its deadline; in Redis 1 ms later",
-        "log time and the heap of deadlines can use the same comparison",
+        "log time and the order of deadlines can use the same comparison",
     ),
     KeyDifference(
         "a server's clock that is set forward or back",

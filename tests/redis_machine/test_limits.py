@@ -582,7 +582,16 @@ def test_to_remove_a_deadline_is_never_much_work() -> None:
         client.call(b"SET", b"%d" % number, b"1", b"EX", b"%d" % (1000 + number % 99))
     lines = [lines_run(partial(client.call, b"PERSIST", b"%d" % number), LINES_MAX)[1] for number in range(5000)]
     assert max(lines) < 200
-    assert client.machine.keyspace.databases[0].stale_entries() < 2000
+    assert not client.machine.keyspace.databases[0].deadlines
+
+
+def test_renewed_deadlines_leave_no_work_for_later() -> None:
+    client = MachineClient()
+    client.call(b"SET", b"first", b"1", b"PX", b"500")
+    for seconds in (b"1", b"1000"):
+        for number in range(5000):
+            client.call(b"SET", b"%d" % number, b"1", b"EX", seconds)
+    assert lines_run(partial(client.advance, 2000), LINES_MAX)[1] < 500
 
 
 @pytest.mark.parametrize("is_one_left", [True, False])

@@ -4,13 +4,12 @@ A database has three parts:
 
     values       key -> value
     expires      key -> deadline, for keys that expire
-    deadlines    heap of (time, key), to find the next deadline (deadlines.py)
+    deadlines    the pairs (deadline, key) in order, to find the next one (types/order.py)
 
 The time comes from the log: a key is gone if its deadline <= the time of the last applied entry. Each entry first
 removes keys whose deadline has passed, and then runs its commands. It removes SWEEP_KEYS_MAX keys at most. Otherwise a
 million keys with the same deadline would stop the member. If some are left, `overdue` is true, and only then does a
-look-up compare times. Which keys are removed depends on deadlines and keys alone. It never depends on the state of the
-heap, which differs on a member that was restored from a snapshot.
+look-up compare times. Which keys are removed depends on deadlines and keys alone.
 
 Fields of hashes expire by the same rules. `hashes` finds the next ones (field_expiry.py), an entry removes
 SWEEP_FIELDS_MAX at most, and `overdue` is true if some are left. A key is gone, too, when all its fields have expired.
@@ -26,39 +25,39 @@ Sometimes others must hear of changes: the key index, a running snapshot (`old_c
 (watches.py), awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
 notifications (`Keyspace.notifier`), and look-ups while keys are overdue. The flag `has_observers` is true if there is
 any of these seven. So a command usually tests one flag only. While a snapshot lists the keys, an `Overlay` takes the
-place of the dict of values (overlay.py).
+place of the dict of values (overlay.py). A large database has tables (tables.py), and needs no index and no overlay.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Container, Iterable, MutableMapping
-from heapq import heappush
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from raftkv.commands.refusals import WRONG_TYPE, Refused
 from raftkv.commands.replies import LazyItems, Reply
 from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
-from raftkv.redis.engine import lazy_free
-from raftkv.redis.engine.deadlines import Deadlines
+from raftkv.redis.engine import lazy_free, tables
 from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_later, free_some
 from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, unlimited
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
-from raftkv.redis.engine.overlay import Overlay
+from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, packed, unpacked
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
+from raftkv.redis.engine.tables import HashTable, new_table
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value
 from raftkv.redis.engine.versions import DEFER_SINCE, NEW_OPTIONS_SINCE, NEWEST
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.expiring_hash import ExpiringHash, LivingHash
 from raftkv.redis.types.hash import Hash
+from raftkv.redis.types.order import PAIR_BYTES, Order
 from raftkv.redis.types.rope import Rope
 
 C = TypeVar("C", bound=Collection)
@@ -72,8 +71,8 @@ SWEEP_FIELDS_MAX: Final = 1000
 MERGE_KEYS_MAX: Final = 1000
 """One entry merges at most this many changes from overlays into their dicts: less than a millisecond of work."""
 
-_DEADLINE_BYTES: Final = 32 + 8 + 56
-"""The memory for a deadline: the number, a slot of the heap, and the heap's pair of deadline and key."""
+_DEADLINE_BYTES: Final = 32 + PAIR_BYTES
+"""The memory for a deadline: the number, and its pair in the order."""
 
 
 class Keyspace:
@@ -209,9 +208,11 @@ class Keyspace:
                 database.update_has_observers()
         budget = SWEEP_KEYS_MAX
         for database in self.databases:
-            heap = database.deadlines
-            if heap and heap[0][0] <= now_ms:
-                budget = database.sweep(budget)
+            if database.values or database.overdue:
+                if len(database.values) > tables.DICT_KEYS_MAX and type(database.values) is not HashTable:
+                    database.use_tables()
+                if database.overdue or (database.expires and database.deadlines.pairs(0, 1)[0][0] <= now_ms):
+                    budget = database.sweep(budget)
         if self.has_field_deadlines:
             budget = SWEEP_FIELDS_MAX
             for database in self.databases:
@@ -304,7 +305,7 @@ class Keyspace:
 
     def next_deadline_ms(self) -> int | None:
         """Return the earliest deadline of any key or field. It is in the past if overdue ones are left."""
-        firsts = [first for d in self.databases if d.deadlines and (first := d.first_deadline_ms()) is not None]
+        firsts = [first for d in self.databases if d.expires and (first := d.first_deadline_ms()) is not None]
         if self.has_field_deadlines:
             firsts += [found[0] for d in self.databases if d.hashes.count and (found := d.hashes.first(d.values))]
         return min(firsts, default=None)
@@ -328,23 +329,26 @@ class OldContents:
     deadlines: key -> its old deadline, if it had one.
     held_bytes: about how much memory was kept for the snapshot alone: strings that were replaced or deleted.
 
-    These are two dicts, because the garbage collector would walk through a dict of pairs again and again.
+    These are two mappings, because the garbage collector would walk through pairs again and again.
     """
 
     __slots__ = ("deadlines", "held_bytes", "values")
 
     def __init__(self) -> None:
-        self.values: dict[bytes, Stored | None] = {}
-        self.deadlines: dict[bytes, int] = {}
+        self.values: MutableMapping[bytes, Stored | None] = new_table()
+        self.deadlines: MutableMapping[bytes, int] = new_table()
         self.held_bytes = 0
 
 
-class Database(Deadlines):
+class Database:
     """One numbered database. Handlers may read `values` and `expires`. To change them they must use the methods. The
     one exception is the fast path of SET, which has its own copy of `replace`."""
 
     __slots__ = (
         "awaited",
+        "deadline_sum_ms",
+        "deadlines",
+        "expires",
         "has_observers",
         "hashes",
         "index",
@@ -377,9 +381,7 @@ class Database(Deadlines):
         self._report_all()
         if self.old_contents is None and isinstance(self.values, dict):  # otherwise a snapshot still needs them
             free_later(self.values)
-            free_later(self.expires)
-        free_later(self.deadlines)
-        free_later(self.old_deadlines)
+            free_later(cast(dict[bytes, int], self.expires))
         self.hashes.free()
         self._reset()
 
@@ -389,11 +391,17 @@ class Database(Deadlines):
         self.unpacked_keys: OrderedDict[bytes, None] = OrderedDict()
         """Keys whose collections are to be packed later, the oldest first."""
 
-        self._reset_deadlines()
+        self.expires: MutableMapping[bytes, int] = {}
+        self.deadlines, self.deadline_sum_ms = Order(), 0
         self.hashes = HashQueue()
         self.overdue = False
         self.index: KeyIndex | None = None
         self.old_contents: OldContents | None = None
+        self.update_has_observers()
+
+    def use_tables(self) -> None:
+        """Replace the dicts. A running snapshot goes on with them: it only reads keys that have not changed since."""
+        self.values, self.expires, self.index = HashTable(self.values.items()), HashTable(self.expires.items()), None
         self.update_has_observers()
 
     def swap_with(self, other: Database) -> None:
@@ -409,7 +417,7 @@ class Database(Deadlines):
                 self.touch(key)
                 other.touch(key)
         for slot in (
-            *("values", "expires", "deadlines", "old_deadlines", "deadline_sum_ms", "overdue", "index", "old_contents"),
+            *("values", "expires", "deadlines", "deadline_sum_ms", "overdue", "index", "old_contents"),
             "unpacked_keys",
             "hashes",
         ):
@@ -618,14 +626,18 @@ class Database(Deadlines):
         return True
 
     def _remove_overdue(self, key: bytes) -> None:
-        value, has_expired = self.values[key], self._has_expired(key)
-        self.remove(key)
-        if has_expired:
-            self.keyspace.meter.expired_keys += 1
-            self.tell_removed("x", b"expired", key)
+        if self._has_expired(key):
+            self._remove_expired_key(key)
         else:
-            self._tell_expired(key, len(value))
+            fields = len(self.values[key])
+            self.remove(key)
+            self._tell_expired(key, fields)
             self.tell_removed("g", b"del", key)
+
+    def _remove_expired_key(self, key: bytes) -> None:
+        self.remove(key)
+        self.keyspace.meter.expired_keys += 1
+        self.tell_removed("x", b"expired", key)
 
     def is_due(self, key: bytes) -> bool:
         """Whether the key's deadline has passed in log time, or all its fields have expired."""
@@ -638,10 +650,12 @@ class Database(Deadlines):
         deadline_ms = self.expires.get(key)
         return deadline_ms is not None and deadline_ms <= self.keyspace.log_time_ms
 
-    def key_index(self) -> KeyIndex:
+    def key_index(self) -> KeyIndex | HashTable[Stored]:
         """Return the index that SCAN and RANDOMKEY need. It is built at its first use, and each later change of the
         keys updates it."""
         if self.index is None:
+            if type(self.values) is HashTable and not self.values.is_crowded:
+                return self.values
             self.index = KeyIndex(self.values)
             self.has_observers = True
         return self.index
@@ -655,12 +669,10 @@ class Database(Deadlines):
         """Return all keys as a lazy reply. Return None if this is impossible. The caller must then list the keys."""
         if self.lists_keys_at_once:
             return None
-        if isinstance(self.values, dict):
-            self.values = Overlay(self.values)
-            self.keyspace.is_merging = True
-        assert isinstance(self.values, Overlay)
-        self.keyspace.spend_on_reply(self.values.changes_aside() // CHANGES_PER_UNIT)
-        names = self.values.frozen_view()
+        if isinstance(self.values, Overlay):
+            self.keyspace.spend_on_reply(self.values.changes_aside() // CHANGES_PER_UNIT)
+        self.values, names = with_frozen_view(self.values)
+        self.keyspace.is_merging = True
         return LazyItems(len(names), lambda: names)
 
     # Watched keys
@@ -707,25 +719,32 @@ class Database(Deadlines):
 
     # Snapshots
 
-    def load(self, values: dict[bytes, Stored], expires: dict[bytes, int], hashes: Iterable[bytes] = ()) -> None:
+    def load(
+        self, values: MutableMapping[bytes, Stored], expires: MutableMapping[bytes, int], hashes: Iterable[bytes] = ()
+    ) -> None:
         """Replace the contents by those of a snapshot. `hashes`: the keys whose fields have deadlines. Overdue keys and
         fields stay, because they are part of the state until an entry removes them."""
         self.clear()
         self.values, self.expires = values, expires
+        if type(values) is HashTable and type(expires) is not HashTable:
+            self.expires = HashTable(expires.items())
         self.deadline_sum_ms = sum(expires.values())
-        self._rebuild_heap()
+        self.deadlines = Order(expires)
         self.sweep(0)
         for key in hashes:
             self.note_deadlines(key)
 
-    def begin_snapshot(self) -> tuple[dict[bytes, Stored], OldContents]:
-        """Begin to preserve old contents. Return the dict of all values, and an `OldContents`.
+    def begin_snapshot(self) -> tuple[MutableMapping[bytes, Stored], Iterable[bytes], OldContents]:
+        """Begin to preserve old contents. Return all values, their keys, and an `OldContents`.
 
-        From now on, the first change of a key puts its old value into the `OldContents`. No key comes into or leaves
-        the dict until `end_key_listing`. Both objects belong to the contents and not to the number of the database:
+        From now on, the first change of a key puts its old value into the `OldContents`. The keys stay the same
+        until `end_key_listing`. These objects belong to the contents and not to the number of the database:
         SWAPDB moves them to the other database, and after FLUSHDB only the snapshot has them.
         """
         values = self.values
+        self.old_contents, self.has_observers = OldContents(), True
+        if type(values) is HashTable:
+            return values, values.frozen_view(), self.old_contents
         if isinstance(values, Overlay):
             if values.readers:  # a lazy reply with all keys is still being sent
                 values = dict(values)
@@ -733,11 +752,9 @@ class Database(Deadlines):
                 values.merge(len(values.base) + len(values))
                 values = values.base
         assert isinstance(values, dict)
-        self.old_contents = OldContents()
         self.values = Overlay(values)
         self.values.readers = 1
-        self.has_observers = True
-        return values, self.old_contents
+        return values, values, self.old_contents
 
     def end_key_listing(self) -> None:
         """The snapshot has listed all keys. Changes may now go into the dict."""
@@ -800,9 +817,10 @@ class Database(Deadlines):
         before = self.expires.get(key)
         self.expires[key] = deadline_ms
         self.deadline_sum_ms += deadline_ms - (before or 0)
-        if before is None or deadline_ms < before:
-            heappush(self.deadlines, (deadline_ms, key))
-            self._limit_stale_entries()
+        if before is None:
+            self.deadlines.put(deadline_ms, key)
+        elif before != deadline_ms:
+            self.deadlines.move(before, deadline_ms, key)
 
     def persist(self, key: bytes) -> bool:
         """Remove the key's deadline. Return whether it had one."""
@@ -814,21 +832,21 @@ class Database(Deadlines):
         if deadline_ms is None:
             return False
         self.deadline_sum_ms -= deadline_ms
-        self._limit_stale_entries()
+        self.deadlines.take(deadline_ms, key)
         return True
+
+    def first_deadline_ms(self) -> int | None:
+        return self.expires[self.deadlines.names(0, 1)[0]] if self.expires else None  # the order has only floats
 
     def sweep(self, budget: int) -> int:
         """Remove overdue keys, at most `budget`: the earliest deadline first, and keys with the same deadline in the
         order of their names. Return the rest of the budget. With a budget of 0 this only updates `overdue`."""
-        now_ms = self.keyspace.log_time_ms
-        while True:
-            first_ms = self.first_deadline_ms()
-            self.overdue = first_ms is not None and first_ms <= now_ms
-            if not self.overdue or budget == 0:
-                self.update_has_observers()
-                return budget
-            self._remove_overdue(self.deadlines[0][1])
-            budget -= 1
+        due = self.deadlines.place(self.keyspace.log_time_ms + 1, b"")
+        self.overdue = due > budget
+        self.update_has_observers()
+        for key in self.deadlines.names(0, min(due, budget)):
+            self._remove_expired_key(key)
+        return max(0, budget - due)
 
     # Deadlines of fields
 

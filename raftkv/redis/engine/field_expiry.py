@@ -1,7 +1,7 @@
 """Finds the hashes of a database whose fields expire next.
 
 A hash knows the deadlines of its fields (types/expiring_hash.py). The database has a heap with one *live* entry for
-each hash that has deadlines: the entry that the hash itself refers to. As for keys, this entry is never later than the
+each hash that has deadlines: the entry that the hash itself refers to. This entry is never later than the
 first deadline of the hash, and is corrected when it reaches the top. Nobody tells the heap that a hash is gone, so SET
 and DEL pay nothing. The other entries are dropped at the top. If they outnumber the live ones, all entries go to a
 second heap, and the live ones come back, a few at a time.
@@ -13,11 +13,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from heapq import heappop, heappush, heapreplace
+from typing import Final
 
-from raftkv.redis.engine.deadlines import CLEANED_ENTRIES, STALE_SPARE
 from raftkv.redis.engine.lazy_free import free_later
 from raftkv.redis.engine.values import Stored
 from raftkv.redis.types.expiring_hash import ExpiringHash
+
+STALE_SPARE: Final = 1024
+"""The heap may always have this many entries more than it needs."""
+
+CLEANED_ENTRIES: Final = 8
+"""Each new entry cleans this many, if there are too many."""
 
 _Entry = tuple[int, bytes]
 """(time, key)"""

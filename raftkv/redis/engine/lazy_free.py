@@ -23,7 +23,7 @@ FREED_MEMBERS_MAX: Final = 4096
 
 
 class _Cuttable(Protocol):
-    """A compiled order (`types/order.py`)."""
+    """A compiled order (`types/order.py`), or what is left of a table (`tables.py`)."""
 
     def __len__(self) -> int: ...
     def cut(self, first: int, behind: int, /) -> None: ...

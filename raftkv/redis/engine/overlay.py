@@ -16,6 +16,8 @@ change.
 The order of keys is always that of a dict that had received the changes directly. For collections the order is part of
 the state.
 
+A large dict becomes a `HashTable` (tables.py), which needs no overlay.
+
 Other ways are worse. A list of the keys beside the dict costs 8 bytes for each key for ever, and a part of each insert.
 Reading in the order of the key index costs more of both, and finds the values scattered over the memory. A copy of the
 dict at the first change stops the member for 60 milliseconds if it has a million members.
@@ -26,7 +28,9 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import ItemsView, Iterator, Mapping, MutableMapping
 from sys import getsizeof
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
+
+from raftkv.redis.engine.tables import HashTable
 
 V = TypeVar("V")
 
@@ -171,6 +175,13 @@ class Overlay(LayeredView[V], MutableMapping[bytes, V]):
             self.base[key] = value
             budget -= 1
         return budget
+
+
+def with_frozen_view(mapping: MutableMapping[bytes, V]) -> tuple[MutableMapping[bytes, V], Any]:
+    """Return what takes the place of `mapping` from now on, and its present content for reading."""
+    if not isinstance(mapping, HashTable | Overlay):
+        mapping = Overlay(cast(dict[bytes, V], mapping))
+    return mapping, mapping.frozen_view()
 
 
 class FrozenView(LayeredView[V]):

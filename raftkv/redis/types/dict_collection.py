@@ -5,7 +5,7 @@ Two operations need more than a dict: to continue at a position (HSCAN, SSCAN, Z
 change updates it. A compact collection does not need it: a scan returns all members at once, as in Redis.
 
 While a reply or a snapshot reads the members piece by piece, an `Overlay` (overlay.py) keeps their dict unchanged and
-takes the changes.
+takes the changes. A large collection has a `HashTable` (tables.py), which needs neither of the two.
 
 A drawn member depends only on the members and on the given random generator. It never depends on the history of the
 index, which differs between members of the cluster. This is necessary because a script may store what it draws.
@@ -17,12 +17,14 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterator, MutableMapping, Sequence
 from itertools import islice
 from random import Random
-from typing import Any, Final, Generic, Self, TypeVar, cast
+from typing import Any, Final, Generic, Self, TypeVar
 
+from raftkv.redis.engine import tables
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.lazy_free import free_later
-from raftkv.redis.engine.overlay import Overlay
+from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.sizes import block_bytes
+from raftkv.redis.engine.tables import HashTable, copy_of, grown
 from raftkv.redis.engine.values import LISTED_MAX, Collection
 
 V = TypeVar("V")
@@ -47,8 +49,8 @@ class DictCollection(Collection, Generic[V]):
 
     __slots__ = ("_index", "is_compact", "members")
 
-    def __init__(self, members: dict[bytes, V] | None = None, *, is_compact: bool = True) -> None:
-        self.members: MutableMapping[bytes, V] = {} if members is None else members
+    def __init__(self, members: MutableMapping[bytes, V] | None = None, *, is_compact: bool = True) -> None:
+        self.members: MutableMapping[bytes, V] = {} if members is None else grown(members)
         self.is_compact = is_compact
         self._index: KeyIndex | None = None
 
@@ -56,7 +58,7 @@ class DictCollection(Collection, Generic[V]):
         return len(self.members)
 
     def copy(self) -> Self:
-        return type(self)(dict(self.members), is_compact=self.is_compact)
+        return type(self)(copy_of(self.members), is_compact=self.is_compact)
 
     def __del__(self, free_later: Callable[[dict[Any, Any]], None] = free_later) -> None:
         # The function is bound as a default, because the module's names may be gone when the process ends.
@@ -67,7 +69,10 @@ class DictCollection(Collection, Generic[V]):
         """Add a member, or give it another value."""
         if self._index is not None and name not in self.members:
             self._index.add(name)
-        self.members[name] = value
+        members = self.members
+        members[name] = value
+        if len(members) > tables.DICT_KEYS_MAX and type(members) is not HashTable:
+            self.replace_members(members)
 
     def discard(self, name: bytes) -> bool:
         """Remove a member. Return whether it was there."""
@@ -88,12 +93,11 @@ class DictCollection(Collection, Generic[V]):
             if index is not None:
                 index.discard(name)
 
-    def replace_members(self, members: dict[bytes, V]) -> None:
+    def replace_members(self, members: MutableMapping[bytes, V]) -> None:
         """Keep only these members. They must be in their present order."""
-        if type(self.members) is dict:
-            free_later(self.members)
-        self.members = members
-        self._index = None
+        before, self.members, self._index = self.members, grown(members), None
+        if type(before) is dict and before is not self.members:
+            free_later(before)
 
     def changes_aside(self) -> int:
         return self.members.changes_aside() if isinstance(self.members, Overlay) else 0
@@ -101,10 +105,8 @@ class DictCollection(Collection, Generic[V]):
     def frozen_copy(self) -> Self:
         if len(self.members) <= LISTED_MAX:
             return self.copy()
-        if not isinstance(self.members, Overlay):
-            self.members = Overlay(cast(dict[bytes, V], self.members))
         frozen_copy = type(self)(is_compact=self.is_compact)
-        frozen_copy.members = cast(MutableMapping[bytes, V], self.members.frozen_view())
+        self.members, frozen_copy.members = with_frozen_view(self.members)
         return frozen_copy
 
     def merge_changes(self, budget: int) -> bool:
@@ -117,7 +119,7 @@ class DictCollection(Collection, Generic[V]):
 
     def as_dict(self) -> dict[bytes, V]:
         """Return a copy of `members`."""
-        return dict(self.members)
+        return dict(self.members if type(self.members) is dict else self.members.items())
 
     def listed(self) -> list[bytes]:
         """Return all names in the order in which clients see them."""
@@ -163,8 +165,10 @@ class DictCollection(Collection, Generic[V]):
             drawn[self.draw(generator)] = None
         return list(drawn)
 
-    def _hash_order(self) -> KeyIndex:
+    def _hash_order(self) -> KeyIndex | HashTable[V]:
         if self._index is None:
+            if type(self.members) is HashTable and not self.members.is_crowded:
+                return self.members
             self._index = KeyIndex(self.members)
         return self._index
 

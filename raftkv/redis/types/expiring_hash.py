@@ -13,8 +13,9 @@ from random import Random
 from typing import Any, Final, Protocol, Self, cast
 
 from raftkv.redis.engine.lazy_free import free_later
-from raftkv.redis.engine.overlay import Overlay
+from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.sizes import block_bytes
+from raftkv.redis.engine.tables import HashTable, copy_of, grown
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.order import PAIR_BYTES, Order
@@ -54,13 +55,13 @@ class ExpiringHash(Hash):
 
     def __init__(
         self,
-        members: dict[bytes, bytes] | None = None,
-        deadlines: dict[bytes, int] | None = None,
+        members: MutableMapping[bytes, bytes] | None = None,
+        deadlines: MutableMapping[bytes, int] | None = None,
         *,
         is_compact: bool = True,
     ) -> None:
         super().__init__(members, is_compact=is_compact)
-        self.deadlines: MutableMapping[bytes, int] = {} if deadlines is None else deadlines
+        self.deadlines: MutableMapping[bytes, int] = {} if deadlines is None else grown(deadlines)
         self.queue: Queue | None = None
         self.entry: tuple[int, bytes] | None = None
         self._order: Order | None = None
@@ -93,7 +94,11 @@ class ExpiringHash(Hash):
         """Set the deadline of an existing field. Then call `Database.note_deadline`."""
         deadlines, order = self.deadlines, self._order
         if field not in deadlines:
-            field = _SameName(field).stored_in(self.members)
+            if type(self.members) is HashTable:
+                field = self.members.stored_key(field)
+                self.deadlines = deadlines = grown(deadlines)
+            else:
+                field = _SameName(field).stored_in(self.members)
             if order is not None:
                 order.put(deadline_ms, field)
         elif order is not None:
@@ -154,7 +159,7 @@ class ExpiringHash(Hash):
     # As a collection
 
     def copy(self) -> Self:
-        return type(self)(dict(self.members), dict(self.deadlines), is_compact=self.is_compact)
+        return type(self)(copy_of(self.members), copy_of(self.deadlines), is_compact=self.is_compact)
 
     def changes_aside(self) -> int:
         return super().changes_aside() + (self.deadlines.changes_aside() if isinstance(self.deadlines, Overlay) else 0)
@@ -166,9 +171,7 @@ class ExpiringHash(Hash):
             frozen_copy.deadlines = dict(self.deadlines)
             return frozen_copy
         frozen_copy = super().frozen_copy()
-        if not isinstance(self.deadlines, Overlay):
-            self.deadlines = Overlay(cast(dict[bytes, int], self.deadlines))
-        frozen_copy.deadlines = cast(MutableMapping[bytes, int], self.deadlines.frozen_view())
+        self.deadlines, frozen_copy.deadlines = with_frozen_view(self.deadlines)
         return frozen_copy
 
     def merge_changes(self, budget: int) -> bool:

@@ -3,17 +3,18 @@
 SPOP draws a number n, and removes the n-th member of the dict. The order of the dict is part of the state, so all
 members of the cluster remove the same one. A dict can only walk to its n-th key. So the first SPOP on a large set gives
 the members rising numbers, and puts them into an `Order` with these numbers as scores. Numbers and order follow from
-the dict, and are no part of the state.
+the dict, and are no part of the state. A `HashTable` finds its n-th key by itself.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, MutableMapping, Sequence
 from random import Random
 from typing import Any, Final, Self
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.compiled import has_compiled
+from raftkv.redis.engine.tables import HashTable
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.types.dict_collection import LISTED_FOR_EACH, WALK_MEMBERS_MAX, DictCollection
 from raftkv.redis.types.order import PAIR_BYTES, Order
@@ -36,7 +37,7 @@ class Set(DictCollection[Any]):
     __slots__ = ("_last_number", "_order")
     type_name = "set"
 
-    def __init__(self, members: dict[bytes, Any] | None = None, *, is_compact: bool = True) -> None:
+    def __init__(self, members: MutableMapping[bytes, Any] | None = None, *, is_compact: bool = True) -> None:
         super().__init__(members, is_compact=is_compact)
         self._order: Order | None = None
         self._last_number = 0
@@ -80,9 +81,17 @@ class Set(DictCollection[Any]):
                 self._order.take(self.members[name], name)
         super().discard_many(names)
 
+    def replace_members(self, members: MutableMapping[bytes, Any]) -> None:
+        super().replace_members(members)
+        self._order = None
+
     def pop(self, generator: Random) -> bytes:
         """Remove and return a random member. All are equally likely. There must be at least one."""
         length = len(self.members)
+        if type(self.members) is HashTable:
+            name = self.members.key_at(generator.randrange(length))
+            DictCollection.discard(self, name)
+            return name
         if self._order is None and length > WALK_MEMBERS_MAX:
             self.replace_members(dict(zip(self.members, range(length), strict=True)))
             self._order, self._last_number = Order(self.members), length

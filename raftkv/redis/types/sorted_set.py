@@ -7,7 +7,7 @@ members) it is a sorted Python list of pairs, which is the fastest for so few. I
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Iterator
+from collections.abc import Iterator, MutableMapping
 from itertools import chain
 from math import inf, nextafter
 from struct import Struct
@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, Self
 
 from raftkv.commands.replies import LazyItems
 from raftkv.redis.engine.sizes import block_bytes
+from raftkv.redis.engine.tables import copy_of
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.types.dict_collection import DictCollection
 from raftkv.redis.types.order import PAIR_BYTES, Order, Pair, in_slices
@@ -58,10 +59,10 @@ class SortedSet(DictCollection[float]):
     __slots__ = ("_order",)
     type_name = "zset"
 
-    def __init__(self, members: dict[bytes, float] | None = None, *, is_compact: bool = True) -> None:
+    def __init__(self, members: MutableMapping[bytes, float] | None = None, *, is_compact: bool = True) -> None:
         super().__init__(members, is_compact=is_compact)
         scores = self.members
-        self._order: Any = sorted(zip(scores.values(), scores, strict=True)) if is_compact else Order(members)
+        self._order: Any = sorted(zip(scores.values(), scores, strict=True)) if is_compact else Order(scores)
 
     @classmethod
     def made_of(cls, members: dict[bytes, float], thresholds: Thresholds) -> Self:
@@ -205,7 +206,7 @@ class SortedSet(DictCollection[float]):
 
     def copy(self) -> Self:
         copied = type(self)(is_compact=self.is_compact)
-        copied.members = dict(self.members)
+        copied.members = copy_of(self.members)
         copied._order = self._copy_of_order()
         return copied
 

@@ -1,0 +1,71 @@
+"""A `HashTable` takes the place of a dict of keys or members that has become large.
+
+A dict stops all threads while it grows or is rebuilt: for two seconds at ten million keys. It cannot continue a scan,
+draw a key, or be read while it changes. `KeyIndex`, `Order` and `Overlay` add that, but two of them are built at once.
+A table does all of it in small steps, and needs less memory. It has the order of a dict, and gives the same pages and
+draws as a `KeyIndex`. So the form is no part of the state.
+
+The table is compiled (`compiled_table.pyx`). Without that module, dicts stay dicts. The garbage collector does not look
+into a table, so no value may refer to its table. A table that ends is freed little by little (`lazy_free.py`).
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Mapping, MutableMapping
+from random import Random
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from raftkv import compiled
+from raftkv.redis.engine import lazy_free
+
+V = TypeVar("V")
+
+_module: Final = compiled.module("table")
+
+DICT_KEYS_MAX = 32_768 if _module else sys.maxsize
+"""To make a table, an index or an order for so many keys takes 5 to 30 ms. A dict is a little faster to call."""
+
+if TYPE_CHECKING:
+
+    class HashTable(dict[bytes, V]):
+        """It has those methods of a dict that raftkv uses. `keys`, `values` and `items` return iterators."""
+
+        is_crowded: bool
+        """Whether clients have chosen so many keys with similar hashes that the table cannot serve as an index."""
+
+        def __init__(self, pairs: Iterable[tuple[bytes, V]] = ()) -> None: ...
+        def page(self, cursor: int, count: int, /) -> tuple[int, list[bytes]]: ...
+        def choose(self, generator: Random, /) -> bytes: ...
+        def draw(self, generator: Random, length: int, /) -> bytes: ...
+
+        def key_at(self, rank: int, /) -> bytes:
+            """Return the key that an iteration yields after so many others."""
+
+        def stored_key(self, key: bytes, /) -> bytes:
+            """Return the equal object that the table has."""
+
+        def frozen_view(self) -> Mapping[bytes, V]:
+            """Return the present content for reading. It never changes."""
+
+elif _module:
+    HashTable = _module.HashTable
+    _module.free_later_in(lazy_free.waiting)
+else:
+    HashTable = type("HashTable", (), {})
+
+
+def grown(mapping: MutableMapping[bytes, V]) -> MutableMapping[bytes, V]:
+    """Return a table with the content of `mapping` if that is large, and otherwise `mapping` itself."""
+    return HashTable(mapping.items()) if len(mapping) > DICT_KEYS_MAX and type(mapping) is not HashTable else mapping
+
+
+def new_table() -> MutableMapping[bytes, Any]:
+    """Return an empty mapping that may become large, for an owner who cannot replace it then."""
+    return HashTable() if _module else {}
+
+
+def copy_of(mapping: Mapping[bytes, V]) -> MutableMapping[bytes, V]:
+    if len(mapping) > DICT_KEYS_MAX:
+        return HashTable(mapping.items())
+    return dict(mapping if type(mapping) is dict else mapping.items())

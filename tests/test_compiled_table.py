@@ -1,0 +1,173 @@
+"""A `HashTable` does what a dict, a `KeyIndex` and a copy do (`raftkv/redis/engine/tables.py`)."""
+
+import sys
+from random import Random
+from zlib import crc32
+
+import pytest
+
+from raftkv.machine.interface import ReadContext
+from raftkv.redis.engine import lazy_free, tables
+from raftkv.redis.engine.key_index import KeyIndex
+from raftkv.redis.engine.tables import HashTable
+from raftkv.redis.machine import RedisMachine
+from tests.redis_machine.both_forms import STORING
+from tests.redis_machine.casework import START_MS, context
+
+pytestmark = pytest.mark.slow
+
+
+def with_crc(prefix, crc):
+    """Return a key with this CRC-32: its last four bytes are computed backwards."""
+    state = crc ^ 0xFFFFFFFF
+    for _ in range(32):
+        state = ((state ^ 0xEDB88320) << 1 | 1 if state & 0x80000000 else state << 1) & 0xFFFFFFFF
+    return prefix + (state ^ crc32(prefix) ^ 0xFFFFFFFF).to_bytes(4, "little")
+
+
+def check(table, model, random):
+    assert (len(table), list(table.items())) == (len(model), list(model.items()))
+    assert (list(table), list(table.values())) == (list(model), list(model.values()))
+    keys = list(model)
+    assert list(reversed(table)) == keys[::-1]
+    for rank in random.choices(range(len(keys)), k=20 if keys else 0):
+        assert table.key_at(rank) == keys[rank]
+        assert table.choose(random) in model
+    if table.is_crowded or not keys:
+        return
+    index = KeyIndex(model)
+    for cursor in (0, 2**32 - 1, 2**32, 2**64 - 1, *map(crc32, random.choices(keys, k=10)), random.getrandbits(32)):
+        count = random.choice([1, 2, 10, 300, 2**63 - 1])
+        assert table.page(cursor, count) == index.page(cursor, count)
+        assert table.draw(Random(cursor), len(keys)) == index.draw(Random(cursor), len(keys))
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_random_steps(seed):
+    random, table, model, views = Random(seed), HashTable(), {}, []
+    names = [b"%d" % number * (number % 5) for number in range(20_000)]
+    names += [with_crc(b"%d" % number, (0, 2**32 - 1, 2**31)[number % 3]) for number in range(600 if seed % 2 else 60)]
+    for _ in range(40):
+        keys = random.choice(
+            [random.choices(names, k=random.choice([1, 100, 6000])), list(model)[: random.randrange(9000)]]
+        )
+        adds = random.choice([0, 0.1, 0.6, 1, 1])
+        for key in keys:
+            if random.random() < adds:
+                table[key] = model[key] = random.random()
+            else:
+                assert (key in table, table.get(key), table.pop(key, 0)) == (
+                    key in model,
+                    model.get(key),
+                    model.pop(key, 0),
+                )
+        check(table, model, random)
+        views.append((table.frozen_view(), dict(model)))
+        del views[random.randrange(len(views)) : random.randrange(len(views) + 1)]
+        for view, content in random.sample(views, min(2, len(views))):
+            assert (len(view), list(view), list(view.items())) == (len(content), list(content), list(content.items()))
+            assert all(view.get(key) == content.get(key) and (key in view) == (key in content) for key in keys[:300])
+
+
+def test_a_table_that_has_split_its_buckets_for_the_last_time():
+    model = dict.fromkeys(b"%d" % number for number in range(1_100_000))
+    table = HashTable(model.items())
+    cursor, keys = table.page(0, 2**62)
+    assert (cursor, len(keys), list(map(crc32, keys))) == (0, len(model), sorted(map(crc32, model)))
+    assert table.draw(Random(1), len(keys)) == keys[Random(1).randrange(len(keys))]
+
+
+@pytest.mark.parametrize("crc_of", [lambda _: 7, lambda number: number])
+def test_keys_that_were_chosen_to_collide(crc_of):
+    model = {with_crc(b"%d" % number, crc_of(number)): number for number in range(12_000)}
+    table = HashTable(model.items())
+    assert table.is_crowded
+    for key in list(model)[::3] + list(model)[1::3]:
+        assert table.pop(key) == model.pop(key)
+    assert all(table[key] == value for key, value in model.items())
+    check(table, model, Random(1))
+
+
+@pytest.mark.parametrize("stays_each", [10**9, 500])
+@pytest.mark.parametrize("has_view", [False, True])
+def test_keys_that_come_and_go_leave_no_room_behind(stays_each, has_view):
+    table = HashTable()
+    for number in range(100_000):
+        if has_view and number % 5000 == 0:
+            view = table.frozen_view()
+        table[b"%d" % number] = None
+        if number >= 100 and (number - 100) % stays_each:
+            del table[b"%d" % (number - 100)]
+    assert sys.getsizeof(view if has_view else table) < 100_000
+
+
+def test_all_references_are_given_back_little_by_little():
+    value, key = object(), bytes(3)
+    before = sys.getrefcount(value), sys.getrefcount(key)
+    table = HashTable([(key, value), *((b"%d" % number, value) for number in range(50_000))])
+    views = []
+    for number in range(40_000):
+        views.append(table.frozen_view())  # they end one after the other, without recursion
+        del table[b"%d" % number]
+    del views[1:], table, views
+    assert sys.getrefcount(value) > before[0] + 5000
+    while lazy_free.free_some():
+        pass
+    assert (sys.getrefcount(value), sys.getrefcount(key)) == before
+
+
+SCRIPTED = """scan 0 count 5; scan 3000000000; randomkey; spop s; spop s 3; srandmember s; srandmember s -3
+sscan s 99999; hscan h 2000000000; hrandfield h 2; zscan z 0; zrandmember z; zpopmin z; sadd s N; srem s N; hset h N N
+hdel h N; hpexpire h 30 fields 1 N; zadd z 1 N; zrem z N; set N N px 30; set N N; del N; zremrangebyrank z 5 40
+copy s t replace"""
+
+
+def lived(keys_max, monkeypatch):
+    """Return all that can be seen of a machine whose keys and collections grow beyond `keys_max`."""
+    monkeypatch.setattr(tables, "DICT_KEYS_MAX", keys_max)
+    random, machine, seen, walk, lazy = Random(1), RedisMachine(), [], iter(()), []
+    digest = 0
+    lines = [line.encode().split() for line in SCRIPTED.replace("\n", ";").split(";")]
+    for index in range(1, 400):
+        names = [b"%d" % random.randrange(9000) for _ in range(12)]
+        commands = [[b"sadd", b"s", *names], [b"hset", b"h", *names], [b"zadd", b"z", *names], [b"mset", *names]]
+        commands += (
+            [b"eval", STORING, b"0", *(random.choice(names) if word == b"N" else word for word in line)]
+            for line in random.choices(lines, k=10)
+        )
+        entry = context(index, START_MS + 10 * index)
+        seen.append(machine.handle_write(entry, commands))
+        assert not entry.exceptions
+        if index % 20 == 0:  # long replies, and a snapshot, are read while the next entries are applied
+            seen.append([list(getattr(reply, "items", reply)) for reply in lazy])
+            reads = [[b"smembers", b"s"], [b"hkeys", b"h"], [b"hvals", b"h"]]
+            lazy = machine.handle_read(ReadContext(entry.time_ms, {}, 0), reads)
+            seen.append(digest + sum(walk))
+            walk, digest = machine.digests(), 0
+        digest += next(walk, 0)
+    sum(walk)
+    machine.restore(iter(list(machine.snapshot())))
+    values = machine.keyspace.databases[0].values
+    return seen, machine.state_hash(), {type(values), type(values[b"s"].members), type(values[b"h"].members)}
+
+
+def test_a_machine_with_tables_does_what_one_with_dicts_does(monkeypatch):
+    *with_tables, forms = lived(1100, monkeypatch)
+    assert forms == {HashTable}
+    assert with_tables == [*lived(sys.maxsize, monkeypatch)[:2]]
+
+
+def test_wrong_use_is_refused():
+    table = HashTable([(b"a", 1), (b"b", 2)])
+    for wrong, error in (
+        (lambda: table[b"c"], KeyError),
+        (lambda: table.pop(b"c"), KeyError),
+        (lambda: table.frozen_view()[b"c"], KeyError),
+        (lambda: table.get("a"), TypeError),
+        (lambda: table.key_at(2), IndexError),
+        (lambda: table.key_at(-1), IndexError),
+        (lambda: table.draw(Random(0), 10**6), IndexError),
+        (lambda: [table.pop(key) for key in table], RuntimeError),
+    ):
+        with pytest.raises(error):
+            wrong()
