@@ -342,15 +342,15 @@ def memory_after(*lines: str) -> int:
 @pytest.mark.long
 @pytest.mark.parametrize("lines", [["HSETEX h EX 99 FIELDS 1 {} xxx"], ["HSET h {} xxx", "HEXPIRE h 99 FIELDS 1 {}"]])
 def test_fields_with_deadlines_need_no_more_memory_than_keys(lines: list[str]) -> None:
-    assert memory_after(*lines) <= memory_after("SET {} xxx EX 99")
+    assert memory_after(*lines) <= memory_after("SET {} xxx EX 99") + 4096  # the hash itself
 
 
-def test_the_heap_does_not_grow_with_hashes_that_are_gone() -> None:
+def test_the_queue_does_not_grow_with_hashes_that_are_gone() -> None:
     client = Client()
     client.fill(b"first", 1, 5)
     commands = [words("HSETEX h EX 100 FIELDS 1 a 1"), words("SET h 1"), words("DEL h")] * 3000
     client.machine.handle_write(context(2), commands)
-    assert len(client.machine.keyspace.databases[0].hashes) < 1500
+    assert len(client.machine.keyspace.databases[0].hashes) <= 2
     assert client.machine.info()["Keyspace"] == {"db0": "keys=1,expires=0,avg_ttl=0,subexpiry=1"}
     assert client.machine.deadline_ms() == client.time_ms + 5
 

@@ -585,12 +585,21 @@ def test_to_remove_a_deadline_is_never_much_work() -> None:
     assert not client.machine.keyspace.databases[0].deadlines
 
 
-def test_renewed_deadlines_leave_no_work_for_later() -> None:
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "SET {} 1 PX {ms}; SET {} 1 EX 1000",
+        "HSETEX {} PX {ms} FIELDS 1 a 1; HEXPIRE {} 1000 FIELDS 1 a",
+        "HSETEX {} PX {ms} FIELDS 1 a 1; HSETEX {} EX 1000 FIELDS 1 b 1; HDEL {} a",
+        "HSETEX {} PX {ms} FIELDS 1 a 1; DEL {}",
+    ],
+)
+def test_deadlines_that_are_gone_leave_no_work_for_later(lines: str) -> None:
     client = MachineClient()
-    client.call(b"SET", b"first", b"1", b"PX", b"500")
-    for seconds in (b"1", b"1000"):
-        for number in range(5000):
-            client.call(b"SET", b"%d" % number, b"1", b"EX", seconds)
+    client.call(*lines.split(";")[0].format("first", ms=500).encode().split())
+    for line in lines.split(";"):
+        for number in range(1000):
+            client.call(*line.format(number, ms=1000).encode().split())
     assert lines_run(partial(client.advance, 2000), LINES_MAX)[1] < 500
 
 

@@ -382,7 +382,6 @@ class Database:
         if self.old_contents is None and isinstance(self.values, dict):  # otherwise a snapshot still needs them
             free_later(self.values)
             free_later(cast(dict[bytes, int], self.expires))
-        self.hashes.free()
         self._reset()
 
     def _reset(self) -> None:
@@ -859,20 +858,12 @@ class Database:
             self.keyspace.merge_later(made)
         return made
 
-    def note_deadline(self, key: bytes, value: ExpiringHash, deadline_ms: int) -> None:
-        """Call this after fields of the hash at `key` have got this deadline."""
-        if value.entry is None or deadline_ms < value.entry[0]:
-            self.keyspace.has_field_deadlines = True
-            self.hashes.enter(self.values, key, value, deadline_ms)
-
     def note_deadlines(self, key: bytes) -> None:
-        """Call this after a value was stored that may have fields with deadlines."""
+        """Call this after fields of the hash at `key` have got deadlines, or a value was stored that may have some."""
         value = self.values[key]
         if type(value) is ExpiringHash and value.deadlines:
-            value.leave_queue()
-            first_ms = value.first_deadline_ms()
-            self.note_deadline(key, value, first_ms)
-            if first_ms <= self.keyspace.log_time_ms:
+            self.keyspace.has_field_deadlines = True
+            if self.hashes.enter(key, value) <= self.keyspace.log_time_ms:
                 self.overdue = self.has_observers = True
 
     def remove_expired(self, key: bytes, value: Hash, fields: Iterable[bytes]) -> None:

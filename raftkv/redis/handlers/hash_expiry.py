@@ -97,7 +97,7 @@ def _expire_fields(
             target.expire_at(field, deadline_ms)
             results.append(_DONE)
     if _DONE in results:
-        db.note_deadline(name, target, deadline_ms)
+        db.note_deadlines(name)
         _changed(db, name, target, b"hexpire")
     elif _DELETED in results:
         _changed(db, name, target, b"hdel")
@@ -205,7 +205,7 @@ def _set_one_field(db: Database, argv: list[bytes]) -> bool:
         return False
     target.set_all([field, value], keyspace.thresholds)
     target.expire_at(field, deadline_ms)
-    db.note_deadline(name, target, deadline_ms)
+    db.note_deadlines(name)
     return True
 
 

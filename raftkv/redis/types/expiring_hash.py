@@ -39,9 +39,10 @@ _DRAWS_MAX: Final = 100
 
 
 class Queue(Protocol):
-    """Counts the hashes of a database that have deadlines."""
+    """See `HashQueue`."""
 
-    count: int
+    def enter(self, key: bytes, value: ExpiringHash) -> int: ...
+    def leave(self, entry: tuple[int, bytes]) -> None: ...
 
 
 class ExpiringHash(Hash):
@@ -91,7 +92,7 @@ class ExpiringHash(Hash):
     # Deadlines
 
     def expire_at(self, field: bytes, deadline_ms: int) -> None:
-        """Set the deadline of an existing field. Then call `Database.note_deadline`."""
+        """Set the deadline of an existing field. Then call `Database.note_deadlines`."""
         deadlines, order = self.deadlines, self._order
         if field not in deadlines:
             if type(self.members) is HashTable:
@@ -114,8 +115,8 @@ class ExpiringHash(Hash):
             return False
         if self._order is not None:
             self._order.take(deadline_ms, field)
-        if not self.deadlines:
-            self.leave_queue()
+        if self.entry is not None and deadline_ms == self.entry[0]:
+            self._tell_queue()
         return True
 
     def discard(self, name: bytes) -> bool:
@@ -123,9 +124,16 @@ class ExpiringHash(Hash):
         return super().discard(name)
 
     def leave_queue(self) -> None:
-        if self.queue is not None:
-            self.queue.count -= 1
+        if self.queue is not None and self.entry is not None:
+            self.queue.leave(self.entry)
             self.queue = self.entry = None
+
+    def _tell_queue(self) -> None:
+        """The first deadline may be gone."""
+        if not self.deadlines:
+            self.leave_queue()
+        elif self.queue is not None and self.entry is not None:
+            self.queue.enter(self.entry[1], self)
 
     def first_deadline_ms(self) -> int:
         """Return the earliest deadline. There must be one."""
@@ -152,8 +160,7 @@ class ExpiringHash(Hash):
         for field in fields:
             del deadlines[field]
             discard(field)
-        if not deadlines:
-            self.leave_queue()
+        self._tell_queue()
         return len(fields)
 
     # As a collection
