@@ -78,6 +78,11 @@ def _always(argv: list[bytes]) -> bool:  # noqa: ARG001
     return True
 
 
+def _completely(_argv: list[bytes]) -> bool:
+    """Stands for `Rights.denial`. The bound method would be a reference cycle."""
+    return False
+
+
 def _never(argv: list[bytes]) -> bool:  # noqa: ARG001
     return False
 
@@ -201,7 +206,9 @@ class Rights:
         """Whether a command is certainly allowed in every database, and needs no preparation either. Hot. If the answer
         is no, ask `denial`."""
         check = self._checks.get(argv[0])
-        return (self._prepare(argv[0]) if check is None else check)(argv)
+        if check is None:
+            check = self._prepare(argv[0])
+        return self.denial(argv) is None if check is _completely else check(argv)
 
     def _prepare(self, name: bytes) -> Check:
         spec = self._find(name)
@@ -216,7 +223,7 @@ class Rights:
         if spec.name in SCRIPTS or spec.is_system:
             return _never
         if spec.subcommands or spec.name in _PUBLISHING | _SUBSCRIBING | _SORTING or "movablekeys" in spec.flags:
-            return self._is_allowed
+            return _completely
         scopes = [scope for scope in self._scopes if scope.databases is None and scope.allows(spec, None) is True]
         if any(scope.has_all_keys or not spec.keys[0] for scope in scopes):
             return _always
@@ -234,9 +241,6 @@ class Rights:
             return lambda argv: len(argv) > first and _fits_any(argv[first], fits)
         [fit] = fits
         return lambda argv: len(argv) > first and fit(argv[first])
-
-    def _is_allowed(self, argv: list[bytes]) -> bool:
-        return self.denial(argv) is None
 
     # ---- completely
 

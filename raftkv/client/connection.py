@@ -97,6 +97,7 @@ class Connection:
                 nursery.cancel_scope.cancel()
         finally:
             self.close("the client is closed")
+            _break_cycle(self._stream)
 
     async def _send(self) -> None:
         try:
@@ -144,6 +145,11 @@ class Connection:
         self._has_output.set()
 
 
+def _break_cycle(stream: trio.abc.Stream) -> None:
+    """An SSLStream refers to itself, and the dashboard has such streams inside a member (`server/collector.py`)."""
+    vars(stream).pop("_handshook", None)
+
+
 @asynccontextmanager
 async def background_tasks() -> AsyncIterator[trio.Nursery]:
     """Open a nursery whose tasks are cancelled when the body ends. An exception of the body is raised as it is, and not
@@ -178,6 +184,7 @@ async def open_connection(
             await stream.do_handshake()
         except BaseException as error:
             plain.socket.close()
+            _break_cycle(stream)
             if isinstance(error, trio.BrokenResourceError):
                 cause = error.__cause__
                 reason = why_refused(cause) if isinstance(cause, ssl.SSLError) else str(cause or error)

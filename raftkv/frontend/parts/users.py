@@ -73,6 +73,7 @@ class Account(msgspec.Struct, eq=False):
 
     def delete(self, find: Find) -> None:
         self.is_deleted = True
+        self.fast_paths = {}  # a reference cycle
         self.use(User().text(), find)
 
     def refusal(self, argv: list[bytes], db: int = 0) -> Error | None:
