@@ -24,6 +24,11 @@ from raftkv.frontend.no_reply import NoReply
 
 _NULLS: Final = frozenset({b"$-1\r\n", b"*-1\r\n", b"_\r\n"})
 
+_FEW_ARGS: Final = 16
+_ARG_COST: Final = 25
+"""The cost of each further argument. The client begins to wait for all its keys in the turn that answers its read, so a
+read round must not have many such commands."""
+
 
 def wait_ms_of(client: ClientState, spec: Command, argv: list[bytes]) -> int | Error | None:
     """Return how many milliseconds the client wants to wait for a key. 0 means for ever, and None not at all, as with
@@ -51,7 +56,7 @@ def execute(client: ClientState, wait_ms: int | Error, spec: Command, argv: list
         # The client waits for what is new to this member. If the leader answered, this member could still be behind,
         # and take an older entry for one that came after the `$` of XREAD.
         first_try = _FirstTry(client, spec, argv, wait_ms)
-        return first_try.submit(spec.kind, argv, sum(map(len, argv)))
+        return first_try.submit(spec.kind, argv, sum(map(len, argv)), max(0, len(argv) - _FEW_ARGS) * _ARG_COST)
     return redirection(client, spec, argv) or _wait(client, spec, argv, wait_ms)
 
 

@@ -31,11 +31,11 @@ class InternalRequest(ABC):
         self.resp3 = client.resp3
         self.readonly = client.readonly
 
-    def submit(self, kind: Kind, argv: list[bytes], size_bytes: int) -> NoReply:
+    def submit(self, kind: Kind, argv: list[bytes], size_bytes: int, cost: int = 0) -> NoReply:
         """Send `argv` to the machine. Nothing else of this client is executed until it has its answer."""
         client = self.client
         databases = {0: client.db} if client.db else IN_DATABASE_0
-        client.frontend.replica.submit(kind, [client.signed(kind, argv)], databases, size_bytes, self)
+        client.frontend.replica.submit(kind, [client.signed(kind, argv)], databases, size_bytes, self, cost=cost)
         return client.answer_later()
 
     def submit_to_system(self, commands: list[list[bytes]]) -> None:

@@ -326,3 +326,26 @@ def lose(cluster: Cluster, client: Client) -> None:
     assert client.connection.waiting is not None
     cluster.frontend.on_event(WaitLost(client.connection.waiting.ticket, OUTCOME_UNKNOWN))
     cluster.run()
+
+
+def test_clients_with_very_many_keys_take_turns(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No turn of the leader takes in or serves all of them, and it does not look at a client once for each key."""
+    leader, asked = cluster.replicas[1], []
+    can_serve = leader.system_machine.can_serve
+    monkeypatch.setattr(leader.system_machine, "can_serve", lambda waiter: asked.append(waiter) or can_serve(waiter))
+    clients, other = [cluster.connect() for _ in range(4)], cluster.connect()
+    for number, client in enumerate(clients):
+        client.post([b"BLPOP", *(b"%d:%d" % (number, key) for key in range(2100)), b"0"])
+    counts = set()
+    for _ in range(50):
+        cluster.step()
+        counts.add(len(leader._queue.clients))
+    assert counts >= {1, 2, 3, 4}
+    cluster.run()
+    assert other.call(b"EVAL", b"return 1", b"0") == 1
+    assert len(asked) == 2 * len(clients)
+    before = leader.applied
+    assert other.pipeline(*(f"RPUSH {number}:2000 x" for number in range(3))) == [1] * 3
+    assert other.call(b"EVAL", b"return redis.call('RPUSH', '3:7', 'x')", b"0") == 1
+    assert [client.receive()[0] for client in clients] == [b"0:2000", b"1:2000", b"2:2000", b"3:7"]
+    assert leader.applied - before >= 5

@@ -23,6 +23,7 @@ the client was served.
 
 from __future__ import annotations
 
+from collections import OrderedDict, deque
 from typing import Final
 
 import msgspec
@@ -51,6 +52,10 @@ MEMBER_BYTES_MAX: Final = 64 * 1024 * 1024
 REPORT_BYTES_MAX: Final = 64 * 1024
 """A report has no further clients once their commands count this much. So it fits into the smallest frame."""
 
+TURN_BYTES_MAX: Final = 512 * 1024
+"""One turn tells of no further clients once their commands count this much. That is 2,000 keys, or 10 ms of the
+leader's time."""
+
 
 class _Client(msgspec.Struct, eq=False, gc=False):
     """One waiting client.
@@ -78,8 +83,8 @@ class WaitingClients(Part):
         """Ticket -> when this client stopped waiting. It may still be served."""
 
         self._size_bytes = 0
-        self._begun: dict[int, _Client] = {}
-        self._stopped: list[int] = []
+        self._begun: OrderedDict[int, _Client] = OrderedDict()
+        self._stopped: deque[int] = deque()
         """News for the leader: clients that have begun to wait, and tickets of clients that have stopped."""
 
         self._leader_seen_ms = group.node.now_ms
@@ -132,6 +137,7 @@ class WaitingClients(Part):
             self._end([ticket])
             return
         self._leaving[ticket] = self._node.now_ms
+        self._begun.pop(ticket, None)  # a new leader must not hear of the client after it has heard of its end
         self._stopped.append(ticket)
 
     def on_applied(self, applied: Applied) -> None:
@@ -161,7 +167,7 @@ class WaitingClients(Part):
     def _on_settled(self) -> None:
         """The clients that are still here were certainly not served."""
         self._end(list(self._leaving))
-        self._begun, self._stopped = dict(self._clients), []
+        self._begun, self._stopped = OrderedDict(self._clients), deque()
         self.wake()
 
     def _on_forgotten(self, _leader_id: int, message: WaitsForgotten) -> None:
@@ -172,15 +178,34 @@ class WaitingClients(Part):
 
     def poll(self) -> bool:
         """Tell the leader who has begun to wait, and who has stopped, as soon as its leader sync is settled."""
-        if not (self._sync_receiver.is_settled and self._sync_receiver.is_current):
-            return bool(self._begun or self._stopped)
-        begun, stopped = self._begun.values(), self._stopped
-        self._begun, self._stopped = {}, []
+        if self._may_report:
+            self._report()
+        return bool(self._begun or self._stopped)
+
+    def work(self) -> bool:
+        """Ask for the next turn if news are left."""
+        if (self._begun or self._stopped) and self._may_report:
+            self.wake()
+        return False
+
+    @property
+    def _may_report(self) -> bool:
+        return self._sync_receiver.is_settled and self._sync_receiver.is_current
+
+    def _report(self) -> None:
+        """Send the news of one turn."""
         leader_id, leader_sync = self._sync_receiver.leader_id, self._sync_receiver.leader_sync
-        now_ms = self._node.now_ms
+        now_ms, room_bytes = self._node.now_ms, TURN_BYTES_MAX
+        stopped: list[int] = []
+        while self._stopped and room_bytes > 0:
+            stopped.append(self._stopped.popleft())
+            if (client := self._clients.get(stopped[-1])) is not None:
+                room_bytes -= waiting_bytes(client.waiter.command)
         part: list[NewWaiter] = []
         size_bytes = 0
-        for client in begun:
+        while self._begun and room_bytes > 0:
+            _, client = self._begun.popitem(last=False)
+            room_bytes -= waiting_bytes(client.waiter.command)
             refusal = self.group.admission.versions.refusal(Kind.WRITE, client.waiter.command)
             if refusal is not None:
                 self._end([client.waiter.ticket], refusal)
@@ -193,7 +218,6 @@ class WaitingClients(Part):
             part.append(NewWaiter(now_ms - client.since_ms, *msgspec.structs.astuple(client.waiter)))
         if part or stopped:
             self.group.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, stopped))
-        return False
 
     # ---- clients whose fate is not known
 

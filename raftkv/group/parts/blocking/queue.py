@@ -21,7 +21,7 @@ clients of members that the leader has heard from lately.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import Final
@@ -42,6 +42,13 @@ from raftkv.wire.peer import WaitReport, WaitsForgotten
 LOOKS_MAX: Final = 64
 """How many queues the leader looks at for one entry. Otherwise an entry after a script would wait until thousands of
 queues were looked at."""
+
+KEYS_PER_LOOK: Final = 64
+"""The machine looks at all keys of a client. This many count as one more look."""
+
+ENTRY_KEYS_MAX: Final = 2048
+"""The clients of an entry wait for at most this many keys together, beside the first key of each. A single client may
+have more."""
 
 SERVED_AFTERWARDS_MAX: Final = 16
 """How many clients of a queue an entry names when nobody knows how many elements are there."""
@@ -118,6 +125,9 @@ class WaitingQueue(Part):
         self._room_bytes = 0
         """The room for the commands of further clients in the entry that is being made, once it names one."""
 
+        self._room_keys = 0
+        """The same for their keys."""
+
         self._commands: list[list[bytes]] = []
         """The commands of this entry."""
 
@@ -126,6 +136,9 @@ class WaitingQueue(Part):
 
         self._finder = KeyFinder(group.state.system_machine)
         self._reported = 0
+        self.clients: dict[int, _Client] = {}
+        """Ticket -> waiting client."""
+
         self.on_lead()
 
     def on_role(self, entered: Sequence[Role]) -> None:
@@ -135,20 +148,23 @@ class WaitingQueue(Part):
     def on_lead(self) -> None:
         """Begin with an empty queue."""
         self._reporters: dict[int, _Reporter] = {}
-        self.clients: dict[int, _Client] = {}
-        """Ticket -> waiting client."""
-
+        for client in self.clients.values():
+            client.queues = []  # a reference cycle
+        self.clients = {}
         self._queues: dict[bytes, list[_Queue]] = {}
         """Key -> its queues, of all databases."""
 
         self._follow_ups: deque[_FollowUp] = deque()
         """What follows from entries that are not applied yet."""
 
-        self._to_look_at: dict[_Queue, None] = {}
+        self._to_look_at: OrderedDict[_Queue, None] = OrderedDict()
         """Queues that may be able to go on now."""
 
-        self._others: list[_Queue] = []
-        """Queues that are looked at when there is nothing in `_to_look_at`."""
+        self._others: list[bytes] = []
+        """Keys whose queues are looked at when there is nothing in `_to_look_at`."""
+
+        self._passed: set[int] = set()
+        """The tickets of clients that were found to go on waiting since `_others` was filled."""
 
         self._is_any_changed = False
         """Whether an entry may have changed any key. Then all queues must be checked."""
@@ -319,8 +335,10 @@ class WaitingQueue(Part):
             self._room_bytes = min(
                 ENTRY_BYTES_MAX, self.group.settings.message_bytes_max - sum(map(command_bytes, self._commands))
             )
+            self._room_keys = max(ENTRY_KEYS_MAX, len(client.queues))
         self._room_bytes -= command_bytes(client.waiter.command)
-        self._is_full = self._room_bytes < 0 and bool(chosen or self._commands)
+        self._room_keys -= len(client.queues) - 1
+        self._is_full = min(self._room_bytes, self._room_keys) < 0 and bool(chosen or self._commands)
         return not self._is_full
 
     def _is_heard(self, member: int) -> bool:
@@ -337,26 +355,34 @@ class WaitingQueue(Part):
 
     def _look(self, chosen: dict[_Client, None]) -> None:
         """Look at queues that may be able to go on, and choose clients that can be served now."""
-        for _ in range(min(LOOKS_MAX, len(self._to_look_at))):
-            queue = next(iter(self._to_look_at))
-            del self._to_look_at[queue]
-            self._look_at(queue, chosen)
+        looks = min(LOOKS_MAX, len(self._to_look_at))
+        while looks > 0 and self._to_look_at:
+            looks -= self._look_at(self._to_look_at.popitem(last=False)[0], chosen)
         if not self._to_look_at:
             if self._is_any_changed and not self._others:
                 self._is_any_changed = False
-                self._others = [queue for queues in self._queues.values() for queue in queues]
-            for _ in range(min(LOOKS_MAX, len(self._others))):
-                self._look_at(self._others.pop(), chosen)
+                self._others, self._passed = list(self._queues), set()
+            self._look_at_others(chosen)
 
-    def _look_at(self, queue: _Queue, chosen: dict[_Client, None]) -> None:
+    def _look_at_others(self, chosen: dict[_Client, None]) -> None:
+        keys_left = LOOKS_MAX * KEYS_PER_LOOK
+        while keys_left > 0 and self._others:
+            keys_left -= 1
+            for queue in self._queues.get(self._others.pop(), ()):
+                if queue.clients[0].waiter.ticket not in self._passed:
+                    keys_left -= self._look_at(queue, chosen) * KEYS_PER_LOOK
+
+    def _look_at(self, queue: _Queue, chosen: dict[_Client, None]) -> int:
+        """Return how many looks this counts."""
         if not queue.clients or queue.clients[0].is_carried:
-            return
-        if not self._can_serve(queue.clients[0].waiter) and not self._is_due(queue):
-            return
-        before = len(chosen)
-        self._take(queue, SERVED_AFTERWARDS_MAX, chosen)
-        if len(chosen) == before:
-            (self._to_look_at if self._is_full else self._silent)[queue] = None
+            return 1
+        first = queue.clients[0]
+        if self._can_serve(first.waiter) or self._is_due(first):
+            before = len(chosen)
+            self._take(queue, SERVED_AFTERWARDS_MAX, chosen)
+            if len(chosen) == before:
+                (self._to_look_at if self._is_full else self._silent)[queue] = None
+        return 1 + len(first.queues) // KEYS_PER_LOOK
 
     def _can_serve(self, waiter: Waiter) -> bool:
         try:
@@ -367,19 +393,34 @@ class WaitingQueue(Part):
             self.group.report("can_serve", error)
             return False
 
-    def _is_due(self, queue: _Queue) -> bool:
-        """Note from when time alone lets a queue go on, and return whether this time has come."""
-        self._due_ms.pop(queue, None)
+    def _is_due(self, client: _Client) -> bool:
+        """Return whether time alone lets a client go on, which cannot be served otherwise. If not, no queue in which it
+        is the first needs another look before its time."""
+        due_ms = self._due_ms_of(client)
+        is_due = due_ms is not None and due_ms <= self._state.time.now_ms
+        if self._others and not is_due:
+            self._passed.add(client.waiter.ticket)
+        for queue in client.queues:
+            if queue.clients[0] is client:
+                self._note_due(queue, due_ms)
+                if not is_due:
+                    self._to_look_at.pop(queue, None)
+        return is_due
+
+    def _due_ms_of(self, client: _Client) -> int | None:
         try:
-            due_ms = waiting_of(self._machine).due_ms(queue.clients[0].waiter) if queue.clients else None
+            return waiting_of(self._machine).due_ms(client.waiter)
         except (Fatal, MemoryError):
             raise
         except Exception as error:
             self.group.report("due_ms", error)
-            return False
-        if due_ms is not None:
+            return None
+
+    def _note_due(self, queue: _Queue, due_ms: int | None) -> None:
+        if due_ms is None:
+            self._due_ms.pop(queue, None)
+        else:
             self._due_ms[queue] = due_ms
-        return due_ms is not None and due_ms <= self._state.time.now_ms
 
     def on_applied(self, applied: Applied) -> None:
         while self._follow_ups and self._follow_ups[0].index <= applied.context.index:
@@ -392,9 +433,12 @@ class WaitingQueue(Part):
                 if client.waiter.ticket in tickets:
                     self._on_served(client)
             unserved = (client for client in follow_up.carried if client.waiter.ticket not in tickets)
-            for queue in dict.fromkeys(queue for client in unserved for queue in client.queues):
+            due_ms: dict[_Client, int | None] = {}
+            for queue in dict.fromkeys(queue for client in unserved for queue in client.queues if queue.clients):
                 self._to_look_at.pop(queue, None)  # it has nothing left, or this client would have got it
-                self._is_due(queue)
+                if (first := queue.clients[0]) not in due_ms:
+                    due_ms[first] = self._due_ms_of(first)
+                self._note_due(queue, due_ms[first])
         if applied.context.removed and self.clients:  # last, because this may have happened after all serving
             self._look_again(applied.context.removed)
             self.wake()
