@@ -315,3 +315,13 @@ def test_the_stored_reply_of_a_script_is_not_cached(members: Cluster) -> None:
         assert reader.call(*once, b"EVAL", b"return redis.call('get', KEYS[1])", b"1", b"a") is None
         assert received(members, reader) == [changed("a")]
         writer.ask("incr a")
+
+
+@pytest.mark.parametrize("others", [0, 100], ids=["few keys", "many keys"])
+def test_prefixes_of_many_lengths(members: Cluster, others: int) -> None:
+    prefixes = ["a", "ab", "abc", "abd", "b"]
+    clients = [caching(members, f"bcast prefix {prefix}") for prefix in prefixes]
+    keys = ["a", "abc1", "abc2", "ac"]
+    members.connect().ask("mset " + " ".join(f"{key} 1" for key in [*keys, *(f"c{at}" for at in range(others))]))
+    both = [changed("abc1", "abc2")]
+    assert [received(members, client) for client in clients] == [[changed(*keys)], both, both, [], []]

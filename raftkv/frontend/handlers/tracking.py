@@ -102,6 +102,8 @@ def _prefix_refusal(prefixes: list[bytes], present: list[bytes]) -> Error | None
     """Why a client may not have these prefixes. A key would be told twice if it began with two of them."""
     if len(prefixes) + len(present) > PREFIXES_MAX or any(len(each) > PREFIX_BYTES_MAX for each in prefixes):
         return TOO_MANY_PREFIXES
+    overlapping = _overlapping(prefixes + present)
+    prefixes = [prefix for prefix in prefixes if prefix in overlapping]
     for position, prefix in enumerate(prefixes):
         for others, which in ((present, "an existing"), (prefixes[position + 1 :], "another provided")):
             for other in others:
@@ -111,6 +113,18 @@ def _prefix_refusal(prefixes: list[bytes], present: list[bytes]) -> Error | None
                         " Prefixes for a single client must not overlap."
                     )
     return None
+
+
+def _overlapping(prefixes: list[bytes]) -> set[bytes]:
+    """Return the prefixes that begin with another one, and these others."""
+    found: set[bytes] = set()
+    shortest: bytes | None = None
+    for prefix in sorted(prefixes):
+        if shortest is not None and prefix.startswith(shortest):
+            found |= {shortest, prefix}
+        else:
+            shortest = prefix
+    return found
 
 
 @command("client|caching", 3, "noscript loading stale")

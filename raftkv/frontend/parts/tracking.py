@@ -25,6 +25,7 @@ Clients in the mode BCAST are not in this table: they hear of all keys with cert
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import islice
@@ -62,8 +63,10 @@ READER_BYTES: Final = 60
 
 PREFIX_BYTES_MAX: Final = 256
 PREFIXES_MAX: Final = 256
-"""How long the prefixes of a client may be, and how many. The beginnings of each changed key are looked up among them,
-one for each length."""
+"""How long the prefixes of a client may be, and how many."""
+
+_SEARCH_LOOKUPS: Final = 4
+"""A search in a sorted list takes as long as this many look-ups in a dict."""
 
 DELAYED_KEYS_MAX: Final = 10_000
 """How many changed keys may wait for the answers of a client. With more, the client has to drop everything instead. A
@@ -321,12 +324,12 @@ class TrackingTable(FrontendPart[TrackingClient]):
 
     def _drop(self, tracking: Tracking) -> None:
         if tracking.redirect:
-            self.targets -= Counter([tracking.redirect])
+            _count_down(self.targets, tracking.redirect)
         for prefix in tracking.prefixes:
             clients = self.prefixes.get(prefix, {})
             clients.pop(tracking.client.id, None)
             if not clients and self.prefixes.pop(prefix, None) is not None:
-                self._prefix_lengths -= Counter([len(prefix)])
+                _count_down(self._prefix_lengths, len(prefix))
 
     def adopt(self, client: TrackingClient, before: Self) -> None:  # noqa: ARG002
         """The previous incarnation had another state, so the client has to drop everything."""
@@ -421,18 +424,31 @@ class TrackingTable(FrontendPart[TrackingClient]):
 
     def _broadcast(self, origins: Mapping[bytes, int]) -> None:
         """Send each client in the mode BCAST one message for each of its prefixes."""
-        found: dict[bytes, list[bytes]] = {}
         tickets = set(origins.values())
-        for key in sorted(origins):
-            for length in self._prefix_lengths:
-                if length <= len(key) and key[:length] in self.prefixes:
-                    found.setdefault(key[:length], []).append(key)
-        for prefix, keys in sorted(found.items()):
+        for prefix, keys in sorted(self._by_prefix(sorted(origins)).items()):
             for tracking in list(self.prefixes.get(prefix, {}).values()):  # a slow client may just have been closed
                 ticket = tracking.ticket
                 foreign = [key for key in keys if origins[key] != ticket] if ticket and ticket in tickets else keys
                 if foreign:
                     tracking.tell(foreign)
+
+    def _by_prefix(self, keys: list[bytes]) -> dict[bytes, list[bytes]]:
+        """Return prefix -> those of the sorted `keys` that begin with it. Either each prefix is looked up among the
+        keys, or each beginning of a key among the prefixes, whichever is less work."""
+        found: dict[bytes, list[bytes]] = {}
+        if _SEARCH_LOOKUPS * len(self.prefixes) < len(keys) * len(self._prefix_lengths):
+            for prefix in self.prefixes:
+                start = stop = bisect_left(keys, prefix)
+                while stop < len(keys) and keys[stop].startswith(prefix):
+                    stop += 1
+                if stop > start:
+                    found[prefix] = keys[start:stop]
+            return found
+        for key in keys:
+            for length in self._prefix_lengths:
+                if length <= len(key) and key[:length] in self.prefixes:
+                    found.setdefault(key[:length], []).append(key)
+        return found
 
     def invalidate_all(self) -> None:
         """Have all clients drop everything."""
@@ -458,6 +474,13 @@ class TrackingTable(FrontendPart[TrackingClient]):
         elif lag_ms > ASK_AFTER_MS:
             self._staleness.ask(now_ms)
         return False
+
+
+def _count_down(counts: Counter[int], number: int) -> None:
+    """`counts -= ...` would look at all counts."""
+    counts[number] -= 1
+    if not counts[number]:
+        del counts[number]
 
 
 def keys_read(spec: Command, argv: list[bytes]) -> Sequence[bytes]:
