@@ -154,7 +154,7 @@ class KeyEvictor(Evictor):
         FLUSHALL: it keeps their names."""
         keys = _length(self._keyspace.databases)
         if self._keyspace.use is not None:
-            self._keyspace.use.fit(keys)
+            self._keyspace.use.on_tick(keys)
         if self._listing is not None and keys < self._listing.length // 2:
             self._forget_choice()
 

@@ -223,16 +223,31 @@ def test_object_idletime_and_freq_answer_what_the_policy_knows() -> None:
 
 
 @pytest.mark.parametrize("table", [LastUses(0), UseCounts(0, Random(1), log_factor=0, decay_minutes=1)])
-def test_a_key_keeps_its_number_when_the_table_grows(table: KeyUse) -> None:
+def test_a_key_keeps_its_number_when_the_table_grows(table: KeyUse, monkeypatch: pytest.MonkeyPatch) -> None:
     """With log_factor 0, each use of a key counts."""
+    monkeypatch.setattr("raftkv.redis.engine.key_use.PIECE_PLACES", 100_000)
     hashes = [crc32(b"%d" % number) for number in range(100)]
     for now_ms in range(0, 1000, 100):
         table.on_used(hashes, now_ms)
     table.on_used(hashes[:50], 1000)
     before = [table.rank(b"%d" % number) for number in range(100)]
     assert min(before[:50]) > max(before[50:])
-    table.fit(1_000_000)
-    assert [table.rank(b"%d" % number) for number in range(100)] == before
+    for _ in range(25):
+        length = len(table._table)
+        table.on_tick(1_000_000)
+        assert len(table._table) == min(length + 100_000, 1 << 21)
+        assert [table.rank(b"%d" % number) for number in range(100)] == before
+
+
+def test_counts_are_decreased_piece_by_piece(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftkv.redis.engine.key_use.PIECE_PLACES", 1 << 14)
+    table, keys = UseCounts(0, Random(1), log_factor=0, decay_minutes=1), [b"%d" % number for number in range(100)]
+    table.on_used(map(crc32, keys), 0, is_write=True)
+    table.on_used([], 120_000)
+    assert set(map(table.rank, keys)) == {3, 5}
+    for _ in range(5):
+        table.on_tick(len(keys))
+    assert set(map(table.rank, keys)) == {3}
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu"])
