@@ -321,7 +321,11 @@ def test_pending_entries_in_the_order_of_their_deliveries(monkeypatch: pytest.Mo
     for step in range(1500):
         entry_id, pending = random.randrange(60), Pending(random.choice([b"a", b"b"]), random.randrange(20), 1)
         if step % 100 == 99:
-            table, model = table.copy().without(b"a"), {at: each for at, each in model.items() if each.consumer != b"a"}
+            gone, before = PendingTable(), table.copy()
+            for at in [at for at, each in model.items() if each.consumer == b"a"]:
+                gone.put(at, model.pop(at))
+            table.remove_all(gone)
+            assert len([*before.items()]) == len(table) + len(gone)
         elif step % 10 == 0:
             table.append([100 + step], pending)
             model[100 + step] = pending

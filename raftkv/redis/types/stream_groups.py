@@ -12,8 +12,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heapreplace
-from itertools import islice, repeat, takewhile
-from operator import itemgetter
+from itertools import chain, compress, filterfalse, islice, repeat, takewhile
 from typing import Any, Final, Self
 
 import msgspec
@@ -26,10 +25,8 @@ _PART_MAX: Final = 85
 """How many entries a part of a `PendingTable` has at most. A client can choose IDs that all have the same hash, and a
 part then compares each of them with all others. A Python dict of 85 entries has no unused places."""
 
-_id_of: Final[Callable[[tuple[int, Any]], int]] = itemgetter(0)
-
-_MANY_TIMES: Final = 8
-"""How many times longer it takes to pop an entry than to copy it."""
+_ID_END: Final = 1 << 128
+"""Above all IDs."""
 
 _CONSUMER_BYTES: Final = 800
 """The memory of a consumer without pending entries, beside its name."""
@@ -154,17 +151,23 @@ class PendingTable:
             del self._parts[number], self._firsts[number], self._oldest_ms[number]
         return pending
 
-    def without(self, consumer: bytes) -> PendingTable:
-        """Return a table that lacks the entries of a consumer."""
-        kept = PendingTable()
-        for number in range(len(self._parts)):
-            part = {at: each for at, each in self._ordered_part(number).items() if each.consumer != consumer}
-            if part:
-                kept._firsts.append(next(iter(part)))
-                kept._oldest_ms.append(self._oldest_ms[number])
-                kept._parts.append(part)
-                kept._length += len(part)
-        return kept
+    def remove_all(self, others: PendingTable) -> None:
+        """Remove entries, all of which must be here."""
+        if not others:
+            return
+        firsts, part, end = self._firsts, dict[int, Pending](), 0
+        for entry_id in chain.from_iterable(map(others._ordered_part, range(len(others._parts)))):
+            if entry_id >= end:
+                number = bisect_right(firsts, entry_id)
+                part, end = self._own_part(number - 1), firsts[number] if number < len(firsts) else _ID_END
+            del part[entry_id]
+        self._length -= len(others)
+        changed = slice(bisect_right(firsts, others.first_id) - 1, bisect_right(firsts, others.last_id))
+        parts = self._parts[changed]
+        self._unordered.difference_update(map(id, filterfalse(None, parts)))
+        firsts[changed] = compress(firsts[changed], parts)
+        self._oldest_ms[changed] = compress(self._oldest_ms[changed], parts)
+        self._parts[changed] = filter(None, parts)
 
     def _own_part(self, number: int) -> dict[int, Pending]:
         """Return a part that may be changed."""
@@ -319,11 +322,7 @@ class ConsumerGroup:
         consumer = self.consumers.pop(name, None)
         if consumer is None:
             return 0
-        if _MANY_TIMES * len(consumer.pending) > len(self.pending):  # for a million entries 50 ms instead of 500
-            self.pending = self.pending.without(name)
-        else:
-            for entry_id in map(_id_of, consumer.pending.items()):
-                self.pending.pop(entry_id)
+        self.pending.remove_all(consumer.pending)
         return len(consumer.pending)
 
     def copy(self) -> ConsumerGroup:
