@@ -140,6 +140,25 @@ def users_command(index: int, texts: Mapping[bytes, bytes], *, replaces_all: boo
     return [USERS, b"%d" % index, mode, *(arg for pair in texts.items() for arg in pair)]
 
 
+ADD_LIBRARIES: Final = b"ADDLIBRARIES"
+
+
+class NewLibrary(msgspec.Struct, array_like=True):
+    """A function library that was translated and has registered `functions`."""
+
+    name: bytes
+    text: bytes
+    functions: list[bytes]
+
+
+decode_libraries: Final = msgspec.msgpack.Decoder(list[NewLibrary]).decode
+
+
+def add_libraries_command(policy: bytes, libraries: list[NewLibrary]) -> list[bytes]:
+    """Make the internal command that does what FUNCTION RESTORE does, but translates nothing."""
+    return [ADD_LIBRARIES, policy, _encode(libraries)]
+
+
 EVICT: Final = b"EVICT"
 
 

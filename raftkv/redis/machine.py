@@ -42,6 +42,7 @@ from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE, NEWEST, SECOND_REL
 from raftkv.redis.eviction import KeyEvictor, evict
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.blocking import wait_of
+from raftkv.redis.handlers.functions import add_prepared
 from raftkv.redis.handlers.stream_reading import later_reads
 from raftkv.redis.notifications import MISSING, notifying
 from raftkv.redis.registry import COMMANDS, SPECS
@@ -201,7 +202,9 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return slices_of(self.keyspace)
 
     def restore(self, slices: Iterator[bytes]) -> None:
-        self._use(keyspace_from(slices, len(self.keyspace.databases)))
+        old = self.keyspace
+        self._use(keyspace_from(slices, len(old.databases)))
+        old.databases = []  # a reference cycle
 
     def count_types(self, items_max: int) -> Mapping[str, int]:
         """Half of the keys are the oldest ones, and half the newest ones."""
@@ -482,6 +485,7 @@ def _configure(db: Database, argv: list[bytes]) -> Reply:
 _LOG_ONLY: Final = (
     _internal(internal_commands.WATCH, transactions.watch, -2)
     | _internal(internal_commands.EVICT, evict, 2)
+    | _internal(internal_commands.ADD_LIBRARIES, add_prepared, 3)
     | _internal(CONFIGURE, _configure, -3)
 )
 

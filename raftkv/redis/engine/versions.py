@@ -54,5 +54,8 @@ OLDEST_FIRST_SINCE: Final = 11
 CANDIDATE_HASHES_SINCE: Final = 12
 """RESTORE reads hashes with fields that expire as the release candidates of Redis 7.4 wrote them."""
 
+PREPARED_LIBRARIES_SINCE: Final = 12
+"""Members have the internal command ADDLIBRARIES."""
+
 NEWEST: Final = 12
 """Version 11 is that of raftkv 0.3.0. No release has version 12 yet."""

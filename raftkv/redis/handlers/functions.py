@@ -5,17 +5,21 @@ raftkv/redis/scripting/libraries.py loads and calls them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from math import inf
 from typing import Final
+
+import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.commands.glob import glob_matcher
 from raftkv.commands.refusals import WRONG_FOOTER, Refused, wrong_words
 from raftkv.commands.replies import OK, Error, Reply, SetReply, Simple, printable
 from raftkv.commands.specs import Specs
+from raftkv.machine.internal_commands import MALFORMED, NewLibrary, add_libraries_command, decode_libraries
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import MEASURED_STEPS_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.limits import Budget
+from raftkv.redis.engine.versions import MEASURED_STEPS_SINCE, PREPARED_LIBRARIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.costs import Cost
 from raftkv.redis.handlers.scripting import (
@@ -39,6 +43,7 @@ command: Final = Specs("scripting", acl="scripting", version=SECOND_RELEASE)
 
 _BAD_COUNT: Final = Error("ERR Bad number of keys provided")
 _POLICIES: Final = frozenset({b"flush", b"append", b"replace"})
+_UNITS_PER_FUNCTION: Final = 3
 
 
 def _libraries(db: Database) -> Libraries:
@@ -76,20 +81,21 @@ def load(db: Database, argv: list[bytes]) -> Reply:
     name, _ = library_shebang(text)
     if name in db.keyspace.scripts.libraries and not options:
         return Error(f"ERR Library '{name.decode()}' already exists")
-    add_libraries(db.keyspace.scripts, [(_translated(db, text), text)], replace=bool(options))
+    library = _translated(db, text, db.keyspace.budget, db.keyspace.version)
+    add_libraries(db.keyspace.scripts, [library], replace=bool(options))
     return name
 
 
-def _translated(db: Database, text: bytes) -> Library:
-    db.keyspace.budget.spend(translation_steps(text))
+def _translated(db: Database, text: bytes, budget: Budget, version: int) -> NewLibrary:
+    budget.spend(translation_steps(text))
     libraries = _libraries(db)
     try:
-        library = libraries.translate(text, inf if db.keyspace.is_before(MEASURED_STEPS_SINCE) else REGISTRATIONS_MAX)
+        library = libraries.translate(text, inf if version < MEASURED_STEPS_SINCE else REGISTRATIONS_MAX)
     finally:
-        db.keyspace.budget.add(libraries.work)
+        budget.add(libraries.work)
     for name in library.functions:  # earlier functions with these names tell nothing about the new ones
         host_of(db).runner.work.pop(name, None)
-    return library
+    return NewLibrary(library.name, text, [each.name for each in library.functions.values()])
 
 
 @command("function|delete", 3, "write noscript")
@@ -164,22 +170,59 @@ def dump(db: Database, _argv: list[bytes]) -> Reply:
 
 @command("function|restore", -3, "write denyoom noscript")
 def restore(db: Database, argv: list[bytes]) -> Reply:
+    policy = _policy_of(argv)
+    return _add(db, policy, [*_each_translated(db, argv[2], db.keyspace.budget, db.keyspace.version)])
+
+
+def preparing_restore(db: Database, argv: list[bytes], version: int) -> Iterator[list[bytes] | None]:
+    """Translate the libraries of a FUNCTION RESTORE, and yield None after each one. Then yield the command for the log.
+    Raises Refused. This changes no state. `version`: the one in force."""
+    if version < PREPARED_LIBRARIES_SINCE:
+        yield argv
+        return
+    policy, libraries = _policy_of(argv), []
+    for library in _each_translated(db, argv[2], Budget(), version):
+        libraries.append(library)
+        yield None
+    yield add_libraries_command(policy, libraries)
+
+
+def add_prepared(db: Database, argv: list[bytes]) -> Reply:
+    """Execute the internal command ADDLIBRARIES."""
+    try:
+        libraries = decode_libraries(argv[2])
+    except msgspec.DecodeError:
+        return MALFORMED
+    names = [name for library in libraries for name in library.functions]
+    db.keyspace.budget.spend(_UNITS_PER_FUNCTION * len(names))
+    for name in names:  # as in `_translated`
+        host_of(db).runner.work.pop(name.lower(), None)
+    return _add(db, argv[1], libraries)
+
+
+def _policy_of(argv: list[bytes]) -> bytes:
     if len(argv) > 4:
-        return wrong_words("FUNCTION", argv[1])
+        raise Refused(wrong_words("FUNCTION", argv[1]))
     policy = argv[3].lower() if len(argv) == 4 else b"append"
     if policy not in _POLICIES:
-        return Error("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
+        raise Refused(Error("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."))
+    return policy
+
+
+def _each_translated(db: Database, payload: bytes, budget: Budget, version: int) -> Iterator[NewLibrary]:
+    """Yield the libraries of a payload. Raises Refused at the first wrong one."""
     try:
         # Nothing was counted yet. So `spend` refuses this command if those before it were too much work.
-        on_unpacked = costs.counting_unpacked(db, db.keyspace.budget.spend)
-        texts: Iterable[bytes] = libraries_in(argv[2], db.keyspace.version, on_unpacked)
-        if db.keyspace.is_before(MEASURED_STEPS_SINCE):
-            texts = [*texts]
-        libraries = [(_translated(db, text), text) for text in texts]  # The first wrong library ends this.
+        texts: Iterable[bytes] = libraries_in(payload, version, costs.counting_unpacked(db, budget.spend))
+        for text in [*texts] if version < MEASURED_STEPS_SINCE else texts:
+            yield _translated(db, text, budget, version)
     except WrongFooter:
-        return WRONG_FOOTER
+        raise Refused(WRONG_FOOTER) from None
     except Malformed as error:
-        return Error(f"ERR {error}")
+        raise Refused(Error(f"ERR {error}")) from None
+
+
+def _add(db: Database, policy: bytes, libraries: list[NewLibrary]) -> Reply:
     store = db.keyspace.scripts
     before = store.libraries, store.functions
     if policy == b"flush":

@@ -17,6 +17,7 @@ from functools import lru_cache
 from typing import Final
 
 from raftkv.commands.refusals import Refused
+from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.registry import COMMANDS
 from raftkv.redis.scripting.host import ScriptHost
@@ -43,7 +44,7 @@ def script_growth(keyspace: Keyspace, argv: list[bytes]) -> bool | None:
         return _function_may_grow(keyspace, argv[1].lower())
     if name == b"function":
         return argv[1].lower() in (b"load", b"restore")
-    return None
+    return True if name == ADD_LIBRARIES.lower() else None
 
 
 @lru_cache(100)

@@ -10,7 +10,7 @@ While a library is loaded, it has no globals but `redis`, as in Redis 7.0. `_loa
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections import defaultdict
 from math import inf
 from typing import Any, Final, NamedTuple
 
@@ -18,6 +18,7 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.lua.engine import Engine, Program, unknown_field
 from raftkv.lua.values import LOADING_RULES, LuaError, OutOfSteps, ReadonlyTable, Table, Value, array, type_name
+from raftkv.machine.internal_commands import NewLibrary
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.script_store import STEPS_MAX, ScriptStore
 from raftkv.redis.scripting.library import failure, loading_fields, redis_fields
@@ -98,6 +99,8 @@ class Libraries:
         if not functions:
             raise Refused(Error("ERR No functions registered"))
         program = translated(self._calling, code, _SOURCE, _CANNOT_COMPILE)
+        # A callback may be part of a reference cycle, and each call registers a new one.
+        functions = {key: each._replace(callback=None) for key, each in functions.items()}
         library = self._libraries[text] = Library(name, program, functions, self._registrations, self.work)
         if len(self._libraries) > LIBRARIES_MAX:
             del self._libraries[next(iter(self._libraries))]
@@ -212,20 +215,26 @@ def _flags(table: Value) -> tuple[str, ...]:
 # The libraries of the keyspace
 
 
-def add_libraries(store: ScriptStore, libraries: Iterable[tuple[Library, bytes]], *, replace: bool) -> None:
-    """Add libraries with their texts to the keyspace. All are added, or none. Raises Refused if a name is taken.
+def add_libraries(store: ScriptStore, libraries: list[NewLibrary], *, replace: bool) -> None:
+    """Add libraries to the keyspace. All are added, or none. Raises Refused if a name is taken.
 
     replace: a library takes the place of one with the same name.
     """
     texts, functions = dict(store.libraries), dict(store.functions)
-    for library, text in libraries:
-        if library.name in texts:
-            if not replace:
-                raise Refused(Error(f"ERR Library {library.name.decode()} already exists"))
-            functions = {name: owner for name, owner in functions.items() if owner != library.name}
-        for key, function in library.functions.items():
-            if key in functions:
-                raise Refused(Error(f"ERR Function {function.name.decode()} already exists"))
-            functions[key] = library.name
-        texts[library.name] = text
+    replaced = texts.keys() & [library.name for library in libraries]
+    owned: defaultdict[bytes, list[bytes]] = defaultdict(list)
+    for key, owner in functions.items() if replaced else ():
+        if owner in replaced:
+            owned[owner].append(key)
+    for library in libraries:
+        if library.name in texts and not replace:
+            raise Refused(Error(f"ERR Library {library.name.decode()} already exists"))
+        for key in owned.pop(library.name, ()):
+            del functions[key]
+        for name in library.functions:
+            if name.lower() in functions:
+                raise Refused(Error(f"ERR Function {name.decode()} already exists"))
+            functions[name.lower()] = library.name
+            owned[library.name].append(name.lower())
+        texts[library.name] = library.text
     store.replace_libraries(texts, functions)
