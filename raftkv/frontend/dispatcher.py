@@ -19,7 +19,8 @@ Each command meets these checks, in this order. The first one that applies deals
     5. it is the connection's own     its handler is executed
     6. it is a read with MAXLAG       it is answered when this member's state is new enough
     7. it may wait for a key          see `first_try.py`
-    8. otherwise                      it is collected for the machine
+    8. it restores many libraries     see `function_restore.py`
+    9. otherwise                      it is collected for the machine
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ import msgspec
 
 from raftkv.commands.command import DIRTY, LOCAL, Command, Kind
 from raftkv.commands.replies import OK, Encoded, Error, Reply
-from raftkv.frontend import first_try
+from raftkv.frontend import first_try, function_restore
 from raftkv.frontend.access import is_quick, refusal
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, ForMachine, NoReply
@@ -166,6 +167,8 @@ class Dispatcher(msgspec.Struct, eq=False):
                 self._execute(partial(read_within, client, lag_ms), spec, argv, must_wait=bool(self.commands))
             elif (spec.wait_ms or spec.is_system) and (wait_ms := first_try.wait_ms_of(client, spec, argv)) is not None:
                 self._execute(partial(first_try.execute, client, wait_ms), spec, argv, must_wait=self.position > 0)
+            elif function_restore.is_long(spec, argv):
+                self._execute(partial(function_restore.execute, client), spec, argv, must_wait=self.position > 0)
             else:
                 self._take_for_machine(spec, argv)
         return len(commands) if client.closed or client.close_when_sent else self.position

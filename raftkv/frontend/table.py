@@ -30,6 +30,7 @@ class CommandTable(dict[bytes, Command]):
             for name, spec in commands.items()
             if spec.kind is not LOCAL
             and spec.wait_ms is None
+            and spec.name != "function"  # see `function_restore.py`
             and name in machine.commands
             and not (member.audit is not None and is_audited(spec))
         }

@@ -9,12 +9,13 @@ ordinary way, through `Replica.submit`. With one group, all keys are here.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
 from raftkv.commands.replies import Reply
 from raftkv.group.reads import ReadExecutor
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import changes_of, waiting_of
+from raftkv.redis.handlers.functions import preparing_restore
 from raftkv.redis.machine import RedisMachine
 
 
@@ -65,6 +66,12 @@ class MachineView:
 
     def give_back(self, argv: list[bytes], reply: Reply) -> list[bytes] | None:
         return waiting_of(self._machine).give_back(argv, reply)
+
+    def preparing_restore(self, argv: list[bytes]) -> Iterator[list[bytes] | None]:
+        """See `redis/handlers/functions.py`. Only the Redis machine has anything to prepare."""
+        if not isinstance(self._machine, RedisMachine):
+            return iter([argv])
+        return preparing_restore(self._machine.keyspace.databases[0], argv, self._system_machine.version)
 
     def settings(self) -> Mapping[str, int | bytes]:
         return self._machine.settings()
