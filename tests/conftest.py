@@ -23,7 +23,7 @@ SHOWN_LINES = 25
 """Of the log of each member, when a test fails."""
 
 gc.set_threshold(50_000, 20, 100)
-"""As in a real member (`raftkv/server/app.py`)."""
+"""Collections are rare, as in a real member (`raftkv/server/collector.py`)."""
 
 
 signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -10,7 +10,7 @@ from raftkv.lua.compiler import Compiled, Globals, Shape, compile_program
 from raftkv.lua.operations import BLOCK_NAME, CHUNK, stack_overflow
 from raftkv.lua.parser import parse
 from raftkv.lua.scopes import Scopes
-from raftkv.lua.values import Function, LuaError, Runtime
+from raftkv.lua.values import LuaError, Runtime
 
 TRANSLATION_DEPTH_MAX: Final = 150
 """How many calls may be on the stack when a script has a text translated. Translating needs many calls of Python."""
@@ -27,25 +27,22 @@ class Chunk:
     """Translates a text. Raises LuaError for a text that is not Lua, and for one that is too large.
 
     name: for error messages.
-    namespace: all names that compiled code may use.
     loader: the runtime of the script that loads this text, and takes the steps for it. None: no script does.
     """
 
-    def __init__(
-        self, text: bytes, name: bytes, names: Globals, namespace: dict[str, Any], loader: Runtime | None = None
-    ) -> None:
+    def __init__(self, text: bytes, name: bytes, names: Globals, loader: Runtime | None = None) -> None:
         self.name = name
         self.is_loaded = loader is not None
         self._text = text
         self._names = names
-        self._namespace = namespace | {CHUNK: self}
         self._size = 0
         self._resumables: Resumables = {}
         self.compiled = self._compile(loader, is_resumable=False)
 
-    def function(self) -> Function:
-        """Return a new function that runs the text."""
-        return FunctionType(self.compiled.code, self._namespace)
+    def function(self, namespace: dict[str, Any]) -> FunctionType:
+        """Return a function that runs the text. `namespace`: all names that compiled code may use. The chunk keeps
+        neither of them, because that would be a reference cycle."""
+        return FunctionType(self.compiled.code, namespace | {CHUNK: self})
 
     def resumables(self, runtime: Runtime) -> Resumables:
         """Return the functions of this chunk in the form for coroutines. The first use in each run takes the steps for

@@ -82,8 +82,8 @@ class Engine:
         """
         has_keys = name == b"user_script"
         names = Globals(self._known, self._with_list, ONLY_IN_SCRIPTS if has_keys else frozenset())
-        chunk = Chunk(text, name, names, self._namespace)
-        function = chunk.function()
+        chunk = Chunk(text, name, names)
+        function = chunk.function(self._namespace)
         if chunk.compiled.takes_lists:
             return function
         if not has_keys:
@@ -92,9 +92,10 @@ class Engine:
             return self._with_globals(function)
         return lambda argv, keys: function(array(argv), array(keys))
 
-    def _load_in_script(self, text: bytes, name: bytes) -> Chunk:
+    def _load_in_script(self, text: bytes, name: bytes) -> FunctionType:
         """Compile a text for `loadstring` or `load`. Takes steps."""
-        return Chunk(text, name, Globals(self._known, self._with_list, frozenset()), self._namespace, self.runtime)
+        chunk = Chunk(text, name, Globals(self._known, self._with_list, frozenset()), self.runtime)
+        return chunk.function(self._namespace)
 
     def run(
         self,
@@ -127,7 +128,7 @@ class Engine:
         return run
 
 
-def _standard_libraries(runtime: Runtime, translate: Callable[[bytes, bytes], Chunk]) -> dict[bytes, Value]:
+def _standard_libraries(runtime: Runtime, translate: Callable[[bytes, bytes], FunctionType]) -> dict[bytes, Value]:
     """Return the globals that redis-server gives to each script, without `redis`."""
     modules = {
         b"bit": bits,

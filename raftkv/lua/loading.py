@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from types import FunctionType
 from typing import Any, Final
 
 from raftkv.lua.arguments import NOTHING, function_argument, text_argument
 from raftkv.lua.base import spend_for_error
-from raftkv.lua.chunks import Chunk
 from raftkv.lua.numbers import to_text
 from raftkv.lua.values import BYTES_PER_STEP, Function, LuaError, Runtime, Value, first
 
@@ -20,14 +20,14 @@ _NAME_IN_SYNTAX_ERRORS_MAX: Final = 80
 _LINE: Final = re.compile(rb"[^\r\n]*")
 
 
-def library(runtime: Runtime, translate: Callable[[bytes, bytes], Chunk]) -> dict[bytes, Function]:
+def library(runtime: Runtime, translate: Callable[[bytes, bytes], FunctionType]) -> dict[bytes, Function]:
     """Return both functions. translate: gets a text and its name, and takes steps."""
 
     def loaded(text: bytes, source: bytes) -> Any:
         """Return a function, or nil and the syntax error. A run translates the same text only once."""
         runtime.spend(_LOAD_STEPS + (len(text) + len(source)) // BYTES_PER_STEP)
         name = _shown(source, _NAME_MAX)
-        known: dict[tuple[bytes, bytes], Chunk] = runtime.kept.setdefault("loaded", {})
+        known: dict[tuple[bytes, bytes], FunctionType] = runtime.kept.setdefault("loaded", {})
         if (text, name) not in known:
             try:
                 known[text, name] = translate(text, name)
@@ -36,7 +36,8 @@ def library(runtime: Runtime, translate: Callable[[bytes, bytes], Chunk]) -> dic
                 if error.level:
                     return [None, error.value]
                 return [None, _shown(source, _NAME_IN_SYNTAX_ERRORS_MAX) + error.value.removeprefix(name)]
-        return known[text, name].function()
+        function = known[text, name]
+        return FunctionType(function.__code__, function.__globals__)  # a new one: scripts can compare functions
 
     def loadstring(text: Value = NOTHING, source: Value = None, *_: Value) -> Any:
         runtime.require_complete("loadstring")

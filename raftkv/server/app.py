@@ -15,7 +15,6 @@ stops in the same way (`embed.py`). This file contains only what concerns the wh
 
 from __future__ import annotations
 
-import gc
 import resource
 import signal
 import sys
@@ -28,6 +27,7 @@ from raftkv.errors import ConfigError, Fatal, Unavailable
 from raftkv.net.event_loop import EventLoop
 from raftkv.runtime.logs import open_log
 from raftkv.runtime.memory import PROGRAM
+from raftkv.server.collector import Collector
 from raftkv.server.embed import run_server
 from raftkv.server.file_modes import exposed_settings_file
 from raftkv.server.machine_loading import make_machine
@@ -55,9 +55,14 @@ def run(settings: Settings, load: Callable[[], Settings] | None = None, file: st
 
 async def _serve(settings: Settings, load: Callable[[], Settings], log: Any) -> None:
     _tune_process()
+    collector = Collector(freezes=settings.machine.class_ == "redis")
+    PROGRAM.measure()
+    trio.lowlevel.spawn_system_task(collector.run)
     # Listen for signals before the member reads its log, so that it can be stopped while it does.
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
-        async with run_server(settings, lambda: make_machine(settings), log=log, make_event_loop=EventLoop) as server:
+        async with run_server(
+            settings, lambda: collector.begin(make_machine(settings)), log=log, make_event_loop=EventLoop
+        ) as server:
             used = settings
             async for number in signals:
                 if number != signal.SIGHUP:
@@ -87,8 +92,3 @@ def _tune_process() -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    # Objects that live as long as the process need no garbage collection. The data itself has no reference cycles.
-    gc.collect()
-    gc.freeze()
-    PROGRAM.measure()
-    gc.set_threshold(50_000, 20, 100)

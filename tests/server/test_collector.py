@@ -1,0 +1,303 @@
+"""Garbage collection visits no data, and what it has frozen is still freed (`raftkv/server/collector.py`).
+
+The tests count objects. Members run in this process, which collects and freezes whenever a client has an answer.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import json
+import socket
+import weakref
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import partial
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+import raftkv
+from raftkv.redis.machine import RedisMachine
+from raftkv.server import collector
+from raftkv.server.collector import Collector
+from raftkv.web.console import TOKEN_HEADER
+from tests.integration.cluster import Client, ReplyError
+from tests.redis_machine.casework import MachineClient
+from tests.support.certificates import CertificateAuthority
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_until
+
+
+@pytest.fixture(autouse=True)
+def own_collector() -> Iterator[None]:
+    thresholds = gc.get_threshold()
+    yield
+    gc.set_threshold(*thresholds)
+    gc.freeze()
+
+
+def freeze() -> None:
+    gc.collect()
+    gc.freeze()
+
+
+def frozen_garbage() -> Counter[str]:
+    """Free the frozen objects that nothing refers to but cycles, and return their types."""
+    gc.collect()
+    gc.unfreeze()
+    gc.set_debug(gc.DEBUG_SAVEALL)
+    gc.collect()
+    gc.set_debug(0)
+    found = Counter(type(each).__qualname__ for each in gc.garbage)
+    gc.garbage.clear()
+    freeze()
+    return found
+
+
+class Cycle:
+    def __init__(self) -> None:
+        self.me = self
+
+
+# ---- what is visited
+
+
+def with_lists(count: int) -> MachineClient:
+    client = MachineClient()
+    for number in range(count):
+        client.call(b"RPUSH", b"%d" % number, b"x" * 10_000)
+    return client
+
+
+def test_a_snapshot_is_loaded_without_a_visit() -> None:
+    slices = list(with_lists(500).machine.snapshot())
+    machine = Collector(freezes=True).begin(RedisMachine())
+    gc.set_threshold(100)
+    visited = []
+
+    def count(phase: str, _info: object) -> None:
+        if phase == "start":
+            visited.append(len(gc.get_objects()))
+
+    gc.callbacks.append(count)
+    try:
+        machine.restore(iter(slices))
+        gc.collect()
+    finally:
+        gc.callbacks.remove(count)
+    assert len(visited) <= 3
+    assert visited[-1] < 100
+
+
+def test_survivors_are_frozen_and_garbage_is_not(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(collector, "INTERVAL_MS", 1)
+    monkeypatch.setattr(collector, "FREEZE_MS", 0)
+
+    async def main() -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(Collector(freezes=True).run)
+            data, garbage = [b"element"], weakref.ref(Cycle())
+            while any(each is data for each in gc.get_objects()):
+                await trio.lowlevel.checkpoint()
+            assert garbage() is None
+            nursery.cancel_scope.cancel()
+
+    trio.run(main)
+
+
+def test_the_cycles_of_an_incarnation_end_before_the_next_one() -> None:
+    collecting = Collector(freezes=True)
+    machine = collecting.begin(RedisMachine())
+    freeze()
+    old = weakref.ref(machine)
+    del machine
+    collecting.begin(RedisMachine())
+    assert old() is None
+
+
+def test_nothing_is_frozen_for_the_machine_of_a_user() -> None:
+    slices = list(RedisMachine().snapshot())
+    collecting = Collector(freezes=False)
+    state = Cycle()
+    collecting.begin(RedisMachine()).restore(iter(slices))
+    trio.run(collecting.run)
+    assert any(each is state for each in gc.get_objects())
+
+
+# ---- what is freed
+
+CYCLES = "local t = {} t.t = t local function f() return f, t end "
+SCRIPTS = (
+    "return 1",
+    "return _G.KEYS",
+    "return loadstring('return 1')()",
+    "return coroutine.wrap(function() coroutine.yield(1) f() end)()",
+    "for k, v in pairs(t) do error(t) end",
+    "return redis.call('nothing', t)",
+    "return cjson.encode(t)",
+    "local function g() return f() end return select('#', g())",
+    "wrong(",
+)
+
+
+def test_scripts_and_libraries_leave_no_cycles(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftkv.redis.scripting.host.SCRIPTS_MAX", 2)
+    monkeypatch.setattr("raftkv.redis.scripting.libraries.LIBRARIES_MAX", 2)
+    client = MachineClient()
+    frozen_garbage()
+    for script in SCRIPTS * 2:
+        library = f"#!lua name=a\n{CYCLES} redis.register_function('f', function() f() {script} end)"
+        for argv in (("EVAL", CYCLES + script, "0"), ("FUNCTION", "LOAD", "REPLACE", library), ("FCALL", "f", "0")):
+            client.call(*map(str.encode, argv))
+            freeze()
+    assert not frozen_garbage()
+
+
+def test_data_leaves_no_cycles() -> None:
+    client = MachineClient()
+    many = " ".join(map(str, range(10_000)))
+    writes = [f"{name} {name} {many}" for name in ("RPUSH", "SADD", "ZADD", "HSET")]
+    writes += ["HEXPIRE HSET 100 FIELDS 1 0", "XADD x * a b", "XGROUP CREATE x g 0", "XREADGROUP GROUP g c STREAMS x >"]
+    writes += ["SCAN 0", "HSCAN HSET 0", "SMEMBERS SADD", "KEYS *", "SETBIT bits 99999999 1", "EXPIRE bits 100"]
+    frozen_garbage()
+    for end in (lambda: client.call(b"FLUSHALL"), lambda: client.machine.restore(iter([*client.machine.snapshot()]))):
+        for line in writes:
+            client.call(*line.encode().split())
+            freeze()
+        end()
+        while client.machine.free_memory():
+            pass
+        assert not frozen_garbage()
+
+
+class Members:
+    """Three members, for a client in another thread."""
+
+    def __init__(self, servers: list[Any], http_port: int, authority: CertificateAuthority) -> None:
+        self.servers, self.http_port, self.tls = servers, http_port, authority.client_context()
+
+    def freeze(self) -> None:
+        trio.from_thread.run_sync(freeze)
+
+    @contextlib.contextmanager
+    def client(self, *lines: str, at: int = 0, tls: bool = False) -> Iterator[Client]:
+        with Client(self.servers[at].port) as client:
+            self.freeze()
+            if tls:
+                client.sock = self.tls.wrap_socket(client.sock, server_hostname="localhost")
+            for line in lines:
+                with contextlib.suppress(ReplyError):
+                    client(*line.split())
+                self.freeze()
+            yield client
+
+    def wait_for_clients(self, field: str, count: int, at: int = 0) -> None:
+        with self.client(at=at) as client:
+            wait_until(field, lambda: f"\n{field}:{count}\r" in client("INFO", "clients").decode())
+        self.freeze()
+
+
+SESSIONS = (
+    ["PING"],
+    ["SET a 1", "GET a", "GET a", "NOTHING", "INFO", "CLIENT LIST", "CONFIG SET maxmemory 0", "WAIT 1 0", "QUIT"],
+    ["AUTH nobody wrong"],
+    ["ACL SETUSER u on >p +@all ~a", "AUTH u p", "GET a", "GET a", "SORT a", "ACL DELUSER u"],
+    ["SUBSCRIBE a", "PSUBSCRIBE a*"],
+    ["PUBLISH a b", "MONITOR"],
+    ["HELLO 3", "CLIENT TRACKING ON", "GET a"],
+    ["HELLO 3", "CLIENT TRACKING ON BCAST PREFIX b"],
+    ["WATCH a", "MULTI", "INCR a", "EXEC", "WATCH a", "MULTI", "INCR a"],
+    ["BLPOP q 0.001", "XREAD BLOCK 1 STREAMS s $", "CLUSTER COUNTKEYSINSLOT 1", "RAFT.VERIFY"],
+    ["SETRANGE long 3000000 x", "GET long"],
+)
+
+
+def connections(members: Members) -> None:
+    for lines in SESSIONS:
+        for at, tls in ((0, False), (1, True)):
+            with members.client(*lines, at=at, tls=tls):
+                pass
+    for line in ("BLPOP q r 0", "XREAD BLOCK 0 STREAMS s $"):
+        with members.client() as client:
+            client.send(*line.split())
+            members.wait_for_clients("blocked_clients", 1)
+        members.wait_for_clients("blocked_clients", 0)
+    for said in (b"\x16", b"\x16\3\1\0\1x", b"*x\r\n", b"*2\r\n", b"GET long\r\n" * 5):
+        with members.client() as client:
+            client.sock.sendall(said)
+            members.wait_for_clients("blocked_clients", 0)
+
+
+def http(members: Members) -> None:
+    def ask(method: str, path: str, token: str = "", **body: str) -> bytes:
+        with contextlib.closing(HTTPConnection("127.0.0.1", members.http_port)) as connection:
+            connection.connect()
+            members.freeze()
+            headers = {"Content-Type": "application/json", TOKEN_HEADER: token}
+            connection.request(method, path, json.dumps(body), headers)
+            answer = connection.getresponse().read()
+            members.freeze()
+            return answer
+
+    token = json.loads(ask("POST", "/api/login"))["token"]
+    for path in ("/", "/metrics", "/nothing", "/api/state"):
+        ask("GET", path, token)
+    ask("POST", "/api/login", user="nobody", password="wrong")
+    ask("POST", "/api/logout", token)
+    with socket.create_connection(("127.0.0.1", members.http_port)) as sock:
+        sock.sendall(b"\0\r\n\r\n")
+        assert sock.recv(100).startswith(b"HTTP/1.1 400")
+        members.freeze()
+
+
+def reconnecting_members(members: Members) -> None:
+    links = members.servers[0]._supervisor.member._links
+    with members.client() as waiting:
+        waiting.send("BLPOP", "q", 0)
+        members.wait_for_clients("blocked_clients", 1)
+        for peer in (2, 3, 2):
+            old = wait_until("there is a link", partial(links.get, peer))
+            members.freeze()
+            trio.from_thread.run_sync(old.close, "test")
+            wait_until("there is a new link", partial(links.get, peer))
+        for number in (2, 1, 3):
+            members.freeze()
+            with members.client(f"RAFT.TRANSFER_LEADER {number}"):
+                pass
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("act", [connections, http, reconnecting_members])
+def test_members_leave_no_cycles(tmp_path: Path, act: Callable[[Members], None]) -> None:
+    authority, [http_port] = CertificateAuthority(tmp_path), free_ports(1)
+    settings = {"tls.clients": "optional", "tls.cert_file": authority.member_file, "storage.fsync": "off"}
+    settings |= {"tls.ca_cert_file": authority.ca_file, "storage.segment_bytes": 1 << 22, "tls.members": "required"}
+    settings |= {"tls.member_names": "localhost", "tls.auth_clients": "no"}
+    settings |= {"peer.secret_file": str(tmp_path / "secret")}
+    (tmp_path / "secret").write_text("0123456789abcdef" * 4)
+    (tmp_path / "secret").chmod(0o600)
+
+    def count(members: Members) -> Counter[str]:
+        with members.client("INFO"):  # the first one leaves a cache of importlib
+            trio.from_thread.run_sync(frozen_garbage)
+        act(members)
+        for at in range(3):
+            members.wait_for_clients("connected_clients", 1, at)
+        return trio.from_thread.run_sync(frozen_garbage)
+
+    async def main() -> Counter[str]:
+        with raftkv.local_members(3) as addresses:
+            async with contextlib.AsyncExitStack() as stack:
+                servers = []
+                for number in addresses:
+                    own = settings | {"http.port": http_port if number == 1 else 0}
+                    opened = raftkv.open_server(data=tmp_path / str(number), id=number, members=addresses, settings=own)
+                    servers.append(await stack.enter_async_context(opened))
+                await servers[0].await_leader()
+                return await trio.to_thread.run_sync(count, Members(servers, http_port, authority))
+
+    assert not trio.run(main)
