@@ -177,7 +177,7 @@ def test_transactions_have_the_form_of_old_logs() -> None:
 def test_internal_commands_have_their_names() -> None:
     names = {value for value in vars(internal_commands).values() if isinstance(value, bytes)}
     # The leader uses these only when all members have their version. Only users with restrictions need LIMITED.
-    later = {b"EVICT", b"ONBEHALF", b"RAFT.USERS", b"LIMITED"}
+    later = {b"EVICT", b"ONBEHALF", b"RAFT.USERS", b"LIMITED", b"ADDLIBRARIES"}
     assert names - later == {b"EXEC", b"WATCH", b"CONFIGURE", b"RAFT.SETTINGS"}, (
         f"Older members do not have the same internal commands, and their states would differ: {STOP_ALL_MEMBERS}"
     )
