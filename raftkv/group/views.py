@@ -15,6 +15,7 @@ from raftkv.commands.replies import Reply
 from raftkv.group.reads import ReadExecutor
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import changes_of, waiting_of
+from raftkv.redis.engine.tables import HashTable
 from raftkv.redis.handlers.functions import preparing_restore
 from raftkv.redis.machine import RedisMachine
 
@@ -109,10 +110,12 @@ class MachineView:
     def count_types(self, items_max: int) -> Mapping[str, int]:
         return self._machine.count_types(items_max)
 
-    def list_keys(self, database: int) -> list[bytes]:
-        """All keys of a database, expired ones too. Only the Redis machine has any."""
-        machine = self._machine
-        return list(machine.keyspace.databases[database].values) if isinstance(machine, RedisMachine) else []
+    def list_keys(self, database: int) -> Iterator[bytes]:
+        """All keys that a database has now, expired ones too. Only the Redis machine has any."""
+        if not isinstance(self._machine, RedisMachine):
+            return iter(())
+        values = self._machine.keyspace.databases[database].values
+        return iter(values.frozen_view() if type(values) is HashTable else list(values))
 
     def existing_keys(self, database: int, keys: Iterable[bytes]) -> list[bytes]:
         """Those keys from `list_keys` that are neither deleted nor expired."""

@@ -5,22 +5,23 @@ Only the leader chooses. Its choice is the internal command EVICT, which all mem
 Redis draws some keys at random, and deletes the one that suits the policy best. A Python dict cannot draw keys. So this
 happens in three steps::
 
-    listing    all keys that may be deleted, listed at one moment (30 ms for a million keys)
+    listing    all keys that may be deleted, listed at one moment
        |       a sample is every n-th key of the listing: old and new ones, from all databases
     sample     about 1000 keys, ranked by their last use, their count of uses, or their deadline
        |       one in `eviction_samples` of them, or in 64, is chosen: those that rank lowest
     chosen     deleted one after the other, unless they were used in the meantime
 
 A listing serves until each of its keys was in a sample. By then a fifth of them are gone, with the usual settings.
+A large table (`engine/tables.py`) can draw keys. It is not listed, and its share of each sample is drawn.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import islice
-from math import gcd
+from itertools import islice, repeat
+from math import ceil, gcd
 from operator import itemgetter
-from typing import Final
+from typing import Final, TypeGuard
 from zlib import crc32
 
 import msgspec
@@ -31,9 +32,11 @@ from raftkv.commands.replies import Reply
 from raftkv.machine.eviction import Deletion, EvictionSettings, Evictor
 from raftkv.machine.internal_commands import EXEC, MALFORMED, ON_BEHALF, commands_in, decode_evicted, evict_command
 from raftkv.redis.change_stream import stream_keys
+from raftkv.redis.engine import tables
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
 from raftkv.redis.engine.lazy_free import members_waiting
+from raftkv.redis.engine.tables import HashTable
 from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.registry import SPECS
 
@@ -262,10 +265,18 @@ class _Listing:
     """All keys that may be deleted, as of one moment. They are taken out in samples."""
 
     def __init__(self, databases: Sequence[Database], only_expiring: bool) -> None:
-        self._keys: dict[int, list[bytes | None]] = {
-            database.number: [*_candidates(database, only_expiring)] for database in databases if database.values
-        }
-        self.length = length = sum(map(len, self._keys.values()))
+        self._keys: dict[int, list[bytes | None]] = {}
+        self._only_expiring = only_expiring
+        self._drawn: list[tuple[Database, int]] = []
+        """The databases that are not listed, each with its number of keys."""
+
+        for database in databases:
+            keys = _candidates(database, only_expiring)
+            if _is_drawn(keys):
+                self._drawn.append((database, len(keys)))
+            elif database.values:
+                self._keys[database.number] = [*keys]
+        self.length = length = sum(map(len, self._keys.values())) + sum(length for _, length in self._drawn)
         self._step = max(1, length // SAMPLE_KEYS)
         while gcd(self._step, 2 * 3 * 5 * 7 * 11) > 1:
             self._step += 1  # keys may have been written in a pattern, such as a user's name, address and age in turn
@@ -282,8 +293,22 @@ class _Listing:
             taken = keys[self._next :: self._step]
             keys[self._next :: self._step] = [None] * len(taken)  # so that the names of deleted keys are freed
             sample.append((number, [key for key in taken if key is not None]))
+        for database, length in self._drawn:
+            count = len(range(self._next, length, self._step))
+            sample.append((database.number, _some(database, _candidates(database, self._only_expiring), count)))
         self._next += 1
         return sample
+
+
+def _is_drawn(keys: Mapping[bytes, object]) -> TypeGuard[HashTable[object]]:
+    return type(keys) is HashTable and len(keys) > tables.DICT_KEYS_MAX
+
+
+def _some(database: Database, keys: Mapping[bytes, object], count: int) -> list[bytes]:
+    """Return about `count` different keys, old and new ones."""
+    if not _is_drawn(keys):
+        return list(islice(keys, 0, None, max(1, ceil(len(keys) / max(1, count)))))
+    return list(dict.fromkeys(map(keys.choose, repeat(database.keyspace.read_random(), count))))
 
 
 def _candidates(database: Database, only_expiring: bool) -> Mapping[bytes, object]:
@@ -297,8 +322,8 @@ def _length(databases: Iterable[Database]) -> int:
 
 
 def _estimated_bytes(database: Database, step: int) -> int:
-    """Estimate the memory of all keys of a database from every `step`-th one."""
-    sample = list(islice(database.values, 0, None, step))
+    """Estimate the memory of all keys of a database from one in `step` of them."""
+    sample = _some(database, database.values, len(database.values) // step + 1)
     return sum(database.size_bytes(key, samples=5) for key in sample) * len(database.values) // max(1, len(sample))
 
 

@@ -14,6 +14,7 @@ from raftkv.commands.replies import Error
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.machine.internal_commands import EVICT, MALFORMED, evict_command, exec_command
 from raftkv.redis import eviction
+from raftkv.redis.engine import tables
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
 from raftkv.redis.eviction import KeyEvictor
 from raftkv.redis.machine import RedisMachine
@@ -309,3 +310,20 @@ def test_long_names_of_keys_do_not_make_a_huge_entry() -> None:
         client.call(b"SET", name, b"x")
         client.advance(1000)
     assert [make_room(client, 1 << 30) for _ in range(3)] == [1, 1, 1]
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "volatile-lru"])
+def test_a_large_table_is_not_listed(policy: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_compiled = sys.maxsize > tables.DICT_KEYS_MAX
+    monkeypatch.setattr(tables, "DICT_KEYS_MAX", 100 if is_compiled else sys.maxsize)
+    client = client_with(policy)
+    for number in range(4000):
+        client.time_ms += 1
+        client.call(b"SET", b"%d" % number, b"x" * 100, b"EX", b"1000")
+    evictor = client.machine.evictor
+    assert 4000 * 100 < evictor.data_bytes() < 4000 * 500
+    assert make_room(client, 50_000) > 100
+    assert bool(evictor._listing._keys) != is_compiled
+    assert client.call(b"EXISTS", *(b"%d" % number for number in range(2000, 4000))) == 2000
+    client.call(b"FLUSHALL")
+    assert make_room(client) == 0

@@ -4,15 +4,14 @@ Redis keeps an index by slot, which every write pays for. Here the keys are look
 rare. A walk over all keys takes one slice of some milliseconds in each tick, and a member does one walk at a time. So
 nobody is delayed by more than a slice. A million keys take about a second and a half.
 
-The walk covers the keys that existed when it began, and leaves out those that are gone when it reaches them. Writing
-the list of keys is one pause of about 20 ms for a million. The index of SCAN needs no list, but its first user would
-wait thirty times as long for the index to be made.
+The walk covers the keys that existed when it began, and leaves out those that are gone when it reaches them.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Final
 
 from raftkv.commands.keys import SLOTS, hash_slot
@@ -122,7 +121,7 @@ class KeyWalk:
         self.found: list[bytes] = []
         self._slot = slot
         self._limit = limit
-        self._left: list[bytes] = []
+        self._left: Iterator[bytes] = iter(())
 
     def begin(self, answer: Callable[[], Reply]) -> Reply | NoReply:
         """Reply with `answer()` when the walk is over. Return the result from a handler."""
@@ -140,12 +139,11 @@ class KeyWalk:
                 return False
             frontend.key_walker = self.client
             self._left = frontend.replica.machine_view.list_keys(_DATABASE)
-        # The walk goes from the end to the beginning, so that the list is freed in slices, too.
-        self._look_at(self._left[-SLICE_KEYS:])
-        del self._left[-SLICE_KEYS:]
-        is_over = not self._left or len(self.found) == self._limit
+        keys = list(islice(self._left, SLICE_KEYS))
+        self._look_at(keys)
+        is_over = len(keys) < SLICE_KEYS or len(self.found) == self._limit
         if is_over:
-            frontend.key_walker = None
+            frontend.key_walker, self._left = None, iter(())
         return is_over
 
     def _look_at(self, keys: list[bytes]) -> None:
