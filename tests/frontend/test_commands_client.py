@@ -218,3 +218,13 @@ def test_list_and_kill_have_the_same_filters(cluster: Cluster, filters: str, nam
 )
 def test_wrong_filters(client: Client, filters: str, error: str) -> None:
     assert client.ask(f"client list {filters}") == client.ask(f"client kill {filters}") == Error(f"ERR {error}")
+
+
+def test_a_long_list_of_clients_is_made_over_several_ticks(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftkv.frontend.handlers.client.LINES_AT_ONCE", 2)
+    client, *_ = [cluster.connect() for _ in range(5)]
+    client.send([b"CLIENT", b"LIST"])
+    assert client.is_silent
+    cluster.advance(50)
+    assert client.receive().count(b"\n") == 5
+    assert client.pipeline("multi", "client list", "exec")[2][0].count(b"\n") == 5

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -10,6 +11,7 @@ import pytest
 from raftkv.commands.replies import OK, Push, Simple
 from raftkv.frontend.parts import tracking
 from raftkv.group.events import KeysChanged
+from raftkv.redis.engine import tables
 from tests.support.cluster import Client, Cluster
 
 
@@ -325,3 +327,14 @@ def test_prefixes_of_many_lengths(members: Cluster, others: int) -> None:
     members.connect().ask("mset " + " ".join(f"{key} 1" for key in [*keys, *(f"c{at}" for at in range(others))]))
     both = [changed("abc1", "abc2")]
     assert [received(members, client) for client in clients] == [[changed(*keys)], both, both, [], []]
+
+
+def test_a_large_table_of_keys_goes_on_reporting(members: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tables, "DICT_KEYS_MAX", 2 if sys.maxsize > tables.DICT_KEYS_MAX else sys.maxsize)
+    client, other = caching(members), members.connect()
+    for _ in range(2):
+        client.pipeline("mget a b c", "get d")
+        other.pipeline("set a 1", "set d 1")
+        assert received(members, client) == [changed("a"), changed("d")]
+        other.ask("flushall")
+        assert received(members, client) == [EVERYTHING]

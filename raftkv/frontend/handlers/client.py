@@ -20,6 +20,9 @@ from raftkv.redis.handlers.arguments import integer
 
 command: Final = LocalSpecs("connection", acl="connection")
 
+LINES_AT_ONCE: Final = 1000
+"""CLIENT LIST describes this many clients in one tick, which takes 10 to 20 ms."""
+
 _UNBLOCK_REASONS: Final = {b"timeout": None, b"error": Error("UNBLOCKED client unblocked via CLIENT UNBLOCK")}
 
 
@@ -34,14 +37,22 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 
 
 @command("client|list", -2, "admin noscript loading stale")
-def list_(client: ClientState, argv: list[bytes]) -> Reply:
+def list_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     clients = client.frontend.clients
     if len(argv) > 3 and argv[2].lower() == b"id" and kill.FILTERS.isdisjoint(map(bytes.lower, argv[3:])):
         ids = [integer(text, Error("ERR Invalid client ID")) for text in argv[3:]]
         chosen = [clients[number] for number in ids if number in clients]
     else:
         chosen = kill.matching(client, argv[2:], skips_me=False)
-    return Verbatim(b"".join(map(line, chosen)))
+    parts: list[bytes] = []
+
+    def poll() -> Reply | NoReply:
+        count = LINES_AT_ONCE if client.may_wait else len(chosen)
+        parts.append(b"".join([line(each) for each in chosen[:count] if not each.closed]))
+        del chosen[:count]
+        return NO_REPLY if chosen else Verbatim(b"".join(parts))
+
+    return client.answer_when(poll)
 
 
 @command("client|getname", 2, "noscript loading stale", is_quick=True)

@@ -18,8 +18,8 @@ from raftkv.runtime.member import Member
 from raftkv.runtime.memory import available_bytes
 from raftkv.settings import Settings
 
-UNAUTHENTICATED_AT_ONCE: Final = 1000
-"""How many clients that have not logged in are looked at in one tick."""
+CLOSED_AT_ONCE: Final = 1000
+"""How many idle clients one tick closes at most, and how many that have not logged in."""
 
 LIGHT_BYTES: Final = 1024
 """A client that takes up less memory counts as nothing, and does not have to be weighed after each command."""
@@ -111,9 +111,10 @@ class Limits(FrontendPart[LimitedClient]):
             if self.unauthenticated:
                 self._close_unauthenticated(now_ms)
             if idle_ms := self.member.settings.client.idle_timeout_ms:
-                for client in [each for each in self._clients.values() if each.last_active_ms < now_ms - idle_ms]:
-                    if not client.busy and not client.gets_messages:  # those wait for something
-                        client.close("idle")
+                quiet = (each for each in self._clients.values() if each.last_active_ms < now_ms - idle_ms)
+                idle = (each for each in quiet if not each.busy and not each.gets_messages)  # those wait for something
+                for client in list(islice(idle, CLOSED_AT_ONCE)):
+                    client.close("idle")
         return self.clients_bytes > 0
 
     def _close_largest(self) -> None:
@@ -133,7 +134,7 @@ class Limits(FrontendPart[LimitedClient]):
         settings = self.member.settings
         timeout_ms, unauthenticated_max = settings.client.login_timeout_ms, max(1, clients_max(settings) // 2)
         limit_ms = now_ms - timeout_ms if timeout_ms else 0
-        for client, since_ms in list(islice(self.unauthenticated.items(), UNAUTHENTICATED_AT_ONCE)):
+        for client, since_ms in list(islice(self.unauthenticated.items(), CLOSED_AT_ONCE)):
             if since_ms > limit_ms and len(self.unauthenticated) <= unauthenticated_max:
                 break
             client.close("did not log in")

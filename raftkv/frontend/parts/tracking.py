@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, MutableMapping, Sequence
 from itertools import islice
 from typing import Final, Protocol, Self
 
@@ -40,6 +40,8 @@ from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.pubsub.subscriptions import Subscriber
 from raftkv.frontend.parts.staleness import Staleness
 from raftkv.group.events import KeysChanged
+from raftkv.redis.engine import lazy_free
+from raftkv.redis.engine.tables import grown
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
 from raftkv.wire.resp_encode import encode
@@ -249,7 +251,7 @@ class TrackingTable(FrontendPart[TrackingClient]):
         """How many pairs of a key and a reader there are."""
 
         self._clients = clients
-        self._readers: dict[bytes, int | set[int]] = {}
+        self._readers: MutableMapping[bytes, int | set[int]] = {}
         """Key -> ids of the clients that have read it. Most keys have one reader, and need no set. A client stays here
         until the key changes, even if it is gone."""
 
@@ -376,9 +378,12 @@ class TrackingTable(FrontendPart[TrackingClient]):
             else:
                 readers.add(client_id)
             self.items += 1
+        if (larger := grown(table)) is not table:
+            self._readers = larger
+            self._report_changes()
         while self._is_too_large:
             # Many at once, because the first item of a dict is far away after others have left.
-            for key in list(islice(table, 1 + len(table) // 1000)):
+            for key in list(islice(self._readers, 1 + len(self._readers) // 1000)):
                 self._invalidate(key)
 
     @property
@@ -453,15 +458,17 @@ class TrackingTable(FrontendPart[TrackingClient]):
     def invalidate_all(self) -> None:
         """Have all clients drop everything."""
         self._forget_all()
+        self._report_changes()
         for tracking in list(self.trackings.values()):
             tracking.tell(None)
 
     def _forget_all(self) -> None:
-        self._readers.clear()
+        self._readers = {}
         self._name_bytes = self.items = 0
 
     def on_tick(self, now_ms: int) -> bool:
         """Have clients drop everything if this member may have missed changes."""
+        lazy_free.free_some()  # a large table that has ended. A user's state machine would not free it
         if self._has_adopted:  # only now, because messages may go to a client that was adopted later
             self._has_adopted = False
             self.invalidate_all()

@@ -46,6 +46,9 @@ WAIT_MS_MIN: Final = 20
 """The shortest time that a client waits. Redis always looks at the key before it waits. Here the leader looks, and only
 hears of the client meanwhile. With `BLPOP q 0.001`, a client would otherwise get nothing from a long queue."""
 
+ENDED_AT_ONCE: Final = 1000
+"""One tick ends the waiting of at most this many clients whose time limit has passed."""
+
 _STALE_SPARE: Final = 1000
 """The heap of time limits may always have this many entries more than it needs."""
 
@@ -229,11 +232,13 @@ class BlockedClients(FrontendPart[BlockedClient]):
         if self.member.is_stopping:
             for waiting in list(self._clients.values()):
                 self.stop(waiting)
-        while self.deadlines and self.deadlines[0][0] <= now_ms:
+        for _ in range(ENDED_AT_ONCE):
+            if not self.deadlines or self.deadlines[0][0] > now_ms:
+                return False
             late = self._clients.get(heappop(self.deadlines)[1])
             if late is not None:
                 self.stop(late)
-        return False
+        return True
 
     # ---- elements that nobody got
 
