@@ -212,6 +212,7 @@ SESSIONS = (
     ["HELLO 3", "CLIENT TRACKING ON BCAST PREFIX b"],
     ["WATCH a", "MULTI", "INCR a", "EXEC", "WATCH a", "MULTI", "INCR a"],
     ["BLPOP q 0.001", "XREAD BLOCK 1 STREAMS s $", "CLUSTER COUNTKEYSINSLOT 1", "RAFT.VERIFY"],
+    ["RAFT.SESSION OPEN", "SET b 1", "SAVE", "SET b 2", "SAVE"],
     ["SETRANGE long 3000000 x", "GET long"],
 )
 
@@ -276,7 +277,8 @@ def test_members_leave_no_cycles(tmp_path: Path, act: Callable[[Members], None])
     authority, [http_port] = CertificateAuthority(tmp_path), free_ports(1)
     settings = {"tls.clients": "optional", "tls.cert_file": authority.member_file, "storage.fsync": "off"}
     settings |= {"tls.ca_cert_file": authority.ca_file, "storage.segment_bytes": 1 << 22, "tls.members": "required"}
-    settings |= {"tls.member_names": "localhost", "tls.auth_clients": "no"}
+    settings |= {"tls.member_names": "localhost"}
+    settings |= {"tls.auth_clients": "no", "backup.directory": str(tmp_path / "b")}
     settings |= {"peer.secret_file": str(tmp_path / "secret")}
     (tmp_path / "secret").write_text("0123456789abcdef" * 4)
     (tmp_path / "secret").chmod(0o600)
