@@ -17,6 +17,7 @@ import os
 import re
 import stat
 import sys
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
@@ -93,6 +94,14 @@ class Files:
 
     def close(self, fd: int) -> None:
         os.close(fd)
+
+    def close_large(self, fd: int) -> None:
+        """Close a file without waiting. If it was removed while it was open, closing frees its blocks, which takes
+        seconds for gigabytes."""
+        if os.fstat(fd).st_nlink:
+            self.close(fd)
+        else:
+            threading.Thread(target=self.close, args=(fd,), name="raftkv-close", daemon=True).start()
 
     @contextlib.contextmanager
     def closing(self, fd: int) -> Iterator[int]:
@@ -223,11 +232,11 @@ class Files:
     def fdatasync(self, fd: int) -> None:
         getattr(os, "fdatasync", os.fsync)(fd)  # tools also run on macOS
 
-    def drop_cached(self, fd: int) -> None:
-        """Have the next read come from the disk, not from the page cache, if the system can do so. Unsynced pages stay
-        in the cache."""
+    def drop_cached(self, fd: int, offset: int = 0) -> None:
+        """Have the next read from `offset` on come from the disk, not from the page cache, if the system can do so.
+        Unsynced pages stay in the cache."""
         with contextlib.suppress(OSError, AttributeError):
-            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+            os.posix_fadvise(fd, offset, 0, os.POSIX_FADV_DONTNEED)
 
     # ---- free space
 

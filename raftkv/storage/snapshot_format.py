@@ -157,7 +157,7 @@ class SnapshotFile(SnapshotReader):
     def close(self) -> None:
         fd, self._fd = self._fd, -1
         if fd >= 0:
-            self._files.close(fd)
+            self._files.close_large(fd)
 
     def _read_header(self) -> tuple[SnapshotMeta, int, int]:
         """Returns the description, the seed for the checksums of the frames, and the offset of the first frame."""

@@ -14,6 +14,10 @@ with a single call, which returns once the batch is on disk. Then it notes where
 `read` finds it. If the live segment is full, a spare file becomes the next one: it gets its header first and
 then its name, so a segment always has a valid header. A full segment is never changed again.
 
+**Zeros make small writes fast.** The space of a segment is only reserved, so the first write to a block also has to
+sync the file system's journal. That takes up to three times as long. So now and then a batch has zeros behind it, and
+the next batches overwrite them. To fill whole segments in this way would write each byte of the log twice.
+
 **To open** a log, all of it is read and checked (`log_scan.py`). If a crash has left an unfinished batch at the end
 (`check_tail`), the file is cut there. Then everything that was found is synced once more, before anybody relies on it.
 
@@ -55,8 +59,15 @@ from raftkv.storage.spare_files import SpareFiles
 
 SEGMENT_BYTES = 64 << 20
 FIRST_SEGMENT_BYTES = 4 << 20
-"""The first segment is small, because a new member waits until it is filled with zeros. Each next one has twice the
-size, up to `segment_bytes`."""
+"""The first segment is small, so that little data takes little space. Each next one has twice the size, up to
+`segment_bytes`."""
+
+PAGE_BYTES = 4096
+BATCHES_PER_ZEROS = 64
+"""At most one of so many batches has zeros behind it. That is one page for each batch, and a sync writes at least one
+page anyway. So small batches always find zeros, and large ones write hardly any."""
+
+_ZEROS = bytes(BATCHES_PER_ZEROS * PAGE_BYTES)
 
 _READ_BYTES_MAX = 1 << 20
 """Entries that lie close together are read with one call, of about this size at most."""
@@ -144,6 +155,12 @@ class Wal(LogStore):
         self._spare_files = SpareFiles(files, directory, fsync=fsync, ahead=False)
         self._prepare_from = 0
         """The offset in the live segment from which on the next segment is prepared."""
+
+        self._zeros_end = 0
+        """The offset in the live segment up to which zeros were written."""
+
+        self._zeros_sequence = BATCHES_PER_ZEROS
+        """The number of the first batch that may have zeros behind it again."""
 
         self._hard_state = HardState()
         self._index = EntryIndex()
@@ -270,7 +287,7 @@ class Wal(LogStore):
                 buffers, size, written = encode_batch(writes, self._sequence, live.seed, live.end, bounds)
             if live.number != self._newest_recorded:
                 self._store_identity()
-            self._write(live.fd, buffers, live.end)
+            self._write_batch(buffers, live.end + size)
         except OSError as error:
             if error.errno in NO_SPACE:
                 # The disk may have a part of the batch. The next append writes all of it again, to the same place.
@@ -290,6 +307,21 @@ class Wal(LogStore):
             self._prepare_next()
         if snapshot_position is not None:
             self._remove_needless_segments()
+
+    def _write_batch(self, buffers: list[bytes], end: int) -> None:
+        """Write a batch that ends at `end` in the live segment, and the zeros behind it."""
+        live = self._live
+        if end <= self._zeros_end:
+            # The kernel would first read a page of zeros that is written only in part.
+            buffers.append(_ZEROS[: min(-end % PAGE_BYTES, live.size - end)])
+        elif self._sequence >= self._zeros_sequence and self._fsync:
+            zeros = _ZEROS[end % PAGE_BYTES :][: live.size - end]
+            self._zeros_end, self._zeros_sequence = end + len(zeros), self._sequence + BATCHES_PER_ZEROS
+            self._write(live.fd, [*buffers, zeros], live.end)
+            # The kernel may cache the zeros in large units. Each small batch would then make a whole unit dirty.
+            self._files.drop_cached(live.fd, live.end - live.end % len(_ZEROS))
+            return
+        self._write(live.fd, buffers, live.end)
 
     def _with_hard_state(
         self, writes: Sequence[Write], snapshot_position: LogPosition
@@ -327,6 +359,7 @@ class Wal(LogStore):
             raise
         self._live = Segment(number, path, seed, spare.size, SEGMENT_HEADER_BYTES, spare.fd)
         self._segments[number] = self._live
+        self._zeros_end = 0
         self._on_event("wal_segment", {"file": path, "bytes": spare.size})
         self._prepare_next()
 
@@ -348,11 +381,8 @@ class Wal(LogStore):
         needed = self._index.segment_of_first() or self._live.number
         if needed == self._oldest:
             return
-        self._join_remover()
-        oldest, self._oldest = self._oldest, needed
-        needless = [self._segments[number] for number in sorted(self._segments) if number < needed]
         self._remover = threading.Thread(
-            target=self._remove, args=(needless, oldest), name="raftkv-wal-remove", daemon=True
+            target=self._remove, args=(needed, self._remover), name="raftkv-wal-remove", daemon=True
         )
         self._remover.start()
         if not self._spare_files.ahead:
@@ -365,8 +395,8 @@ class Wal(LogStore):
             self._remover.join()
             self._remover = None
 
-    def _remove(self, segments: list[Segment], oldest: int) -> None:
-        """Remove `segments`. `oldest` is the number of the oldest segment before.
+    def _remove(self, needed: int, earlier: threading.Thread | None) -> None:
+        """Remove the segments before number `needed`, once the thread of the `earlier` removal has ended.
 
         Runs in its own thread, because no write should wait for it: IDENTITY takes two syncs, and a file system takes
         milliseconds to free 64 MB. After an error, the next append raises StorageFailed. If only the disk is full, the
@@ -376,6 +406,10 @@ class Wal(LogStore):
         its file was closed now, it would read from no file or from a wrong one. That looks like damage, and stops the
         member.
         """
+        if earlier is not None:
+            earlier.join()
+        oldest, self._oldest = self._oldest, needed
+        segments = [self._segments[number] for number in range(oldest, needed)]
         try:
             self._store_identity()
         except OSError as error:

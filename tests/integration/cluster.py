@@ -103,7 +103,7 @@ class Member:
         with self.log.open("ab") as log:
             # The members must not see settings of the person who runs the tests.
             env = {name: value for name, value in os.environ.items() if not name.startswith("RAFTKV_")}
-            # Each new member fills a segment with zeros. With the default size, the tests would write 25 GB of them.
+            # Each member reserves the space of whole segments. With the default size, the tests would take 25 GB.
             env |= {"RAFTKV_STORAGE_SEGMENT_BYTES": "4194304"} | self.env
             argv = [*self._argv, *more]
             if argv[:2] == [sys.executable, "-m"] and can_fork(env):

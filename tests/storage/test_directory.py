@@ -9,12 +9,14 @@ import sys
 import threading
 from collections.abc import Sequence
 from pathlib import Path
+from queue import SimpleQueue
 
 import pytest
 
 from raftkv.errors import BrokenInvariant, StorageCorrupt, StorageFailed, StorageFull, Unavailable
 from raftkv.storage import wal as wal_module
 from raftkv.storage.files import Buffer, Files
+from raftkv.storage.interface import Write
 from raftkv.storage.log_format import EntryIndex, EntryLocation
 from tests.storage.disks import entry, one, open_wal, reopened, segments
 
@@ -119,20 +121,19 @@ def test_the_newest_segment_counts_even_if_the_identity_does_not_name_it(tmp_pat
 
 
 class Gate(Files):
-    """Stops the writes of the helper thread until `go`, and tells when the first one has begun."""
+    """Stops the helper thread until `go`, and tells when it has begun."""
 
     def __init__(self) -> None:
         self.begun, self.go = threading.Event(), threading.Event()
         self.written_by = dict[str, set[int]]()
 
-    def pwritev(self, fd: int, buffers: Sequence[Buffer], offset: int) -> None:
+    def reserve(self, fd: int, size: int) -> None:
         name = os.readlink(f"/proc/self/fd/{fd}")
         if name.endswith("spare.tmp"):
             self.begun.set()
             assert self.go.wait(30)
-        if not any(bytes(buffers[0])):  # the header of the next segment is written by the append
-            self.written_by.setdefault(os.path.basename(name), set()).add(threading.get_ident())
-        super().pwritev(fd, buffers, offset)
+        self.written_by.setdefault(os.path.basename(name), set()).add(threading.get_ident())
+        super().reserve(fd, size)
 
 
 def test_the_helper_thread_prepares_the_next_segment_during_appends(tmp_path: Path) -> None:
@@ -183,16 +184,85 @@ def test_appends_never_change_the_size_of_a_segment(tmp_path: Path) -> None:
     assert {os.path.getsize(path) for path in segments(tmp_path)} == {4096}
 
 
+class Counting(Files):
+    """Notes where each write to a segment ends, and how many bytes it has. Syncs nothing."""
+
+    def __init__(self) -> None:
+        self.writes = list[tuple[int, int]]()
+
+    def _pwritev(self, fd: int, buffers: Sequence[Buffer], offset: int, flags: int) -> None:
+        size = sum(map(len, buffers))
+        self.writes.append((offset + size, size))
+        super()._pwritev(fd, buffers, offset, 0)
+
+    def fdatasync(self, fd: int) -> None:
+        pass
+
+
+@pytest.mark.parametrize("size", [100, 3500, 50_000])
+def test_small_batches_find_zeros_and_large_ones_are_not_written_twice(tmp_path: Path, size: int) -> None:
+    files, count = Counting(), 4 * wal_module.BATCHES_PER_ZEROS
+    wal = open_wal(tmp_path, files=files, fsync=True, segment_bytes=64 << 20)
+    for index in range(1, count + 1):
+        wal.append([one(index, data=b"x" * size)])
+    wal.close()
+    assert sum(written for _, written in files.writes) <= count * (size + 100 + 2 * wal_module.PAGE_BYTES)
+    if size < 4096:
+        ends = [end for end, _ in files.writes]
+        grown = [at for at in range(len(ends) - count // 2, len(ends)) if ends[at] > max(ends[:at])]
+        assert len(grown) <= 2, "the other batches have overwritten zeros"
+    assert len(reopened(tmp_path)[1]) == count
+
+
+def test_no_append_waits_until_segments_are_removed(tmp_path: Path) -> None:
+    go = threading.Event()
+
+    class Slow(Files):
+        def unlink(self, path: str) -> None:
+            assert not path.endswith(".wal") or go.wait(30)
+            super().unlink(path)
+
+    wal = open_wal(tmp_path, files=Slow(), prepare_ahead=True)
+    for index in range(1, 6):
+        wal.append([one(index, data=b"x" * 3000)])
+    for index in (2, 3, 4):
+        wal.append([Write(None, [], (index, 1))])
+    assert len(segments(tmp_path)) == 5
+    go.set()
+    wal.close()
+    assert len(segments(tmp_path)) == 1
+    wal = open_wal(tmp_path)
+    assert (wal.recovered.first_index, wal.recovered.last_index) == (5, 5)
+    wal.close()
+
+
+def test_another_thread_closes_a_large_file_that_was_removed(tmp_path: Path) -> None:
+    closed_by = SimpleQueue[int]()
+
+    class Telling(Files):
+        def close(self, fd: int) -> None:
+            super().close(fd)
+            closed_by.put(threading.get_ident())
+
+    files, path = Telling(), str(tmp_path / "file")
+    files.close_large(files.create(path))
+    assert closed_by.get_nowait() == threading.get_ident()
+    fd = files.open_read(path)
+    files.unlink(path)
+    files.close_large(fd)
+    assert closed_by.get(timeout=30) != threading.get_ident()
+
+
 def test_a_full_disk_is_an_error_when_the_next_segment_is_needed(tmp_path: Path) -> None:
     """Nothing was written, and the same append succeeds when there is room again."""
 
     class FullDisk(Files):
         is_full = False
 
-        def pwritev(self, fd: int, buffers: Sequence[Buffer], offset: int) -> None:
-            if self.is_full and os.readlink(f"/proc/self/fd/{fd}").endswith(".tmp"):
+        def reserve(self, fd: int, size: int) -> None:
+            if self.is_full:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-            super().pwritev(fd, buffers, offset)
+            super().reserve(fd, size)
 
     disk = FullDisk()
     wal = open_wal(tmp_path, files=disk, fsync=True, prepare_ahead=True)
