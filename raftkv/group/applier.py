@@ -75,7 +75,7 @@ class Applier:
             state.meter.longest_ns = taken_ns
         if taken_ns >= STALL_MS_MIN * 1_000_000:
             self._rests_until_ms = node.now_ms + (1 + REST) * taken_ns // 1_000_000
-        node.log.trim(state.applied)
+        node.log.trim(node.log.commit)  # a member that catches up gets entries faster than it applies them
 
     def _apply_entry(self, entry: Entry) -> int:
         """Apply one entry. Returns what it counts in `apply_commands_max`."""

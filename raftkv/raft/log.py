@@ -185,12 +185,12 @@ class Log:
         """How much memory the entries take that are kept for followers."""
         return self._tail_bytes
 
-    def trim(self, applied: int) -> None:
+    def trim(self, last: int) -> None:
         """Forget old entries in memory when they take more than `cache_bytes_max`, until they take half of that. Only
-        entries that are applied, committed and synced may go."""
+        entries up to `last` that are committed and synced may go."""
         if self._tail_bytes <= self._cache_bytes_max:
             return
-        keep_from = min(applied, self.commit, self.synced) + 1
+        keep_from = min(last, self.commit, self.synced) + 1
         count, too_many_bytes = 0, self._tail_bytes - self._cache_bytes_max // 2
         for entry in self._tail:
             if entry.index >= keep_from or too_many_bytes <= 0:
