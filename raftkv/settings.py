@@ -593,13 +593,20 @@ class SnapshotSection:
     """Snapshots: all data in one file, so that older log files can be deleted. Members go on serving meanwhile."""
 
     log_bytes_max: int = _setting(
-        256 * MIB,
+        0,
         "Take a snapshot when the log has grown by this much since the last one. Entries count at least 4 MiB for each"
-        " second that they take. A lower value means shorter restarts and less disk space, but more work.",
+        " second that they take. A lower value means shorter restarts and less disk space, but more work. 0: the size"
+        " of the last snapshot, and at least 256 MiB; only 256 MiB if the disk runs short.",
         "bytes",
-        ge=KIB,
+        ge=0,
     )
-    log_entries_max: int = _setting(1_000_000, "Take a snapshot also after this number of entries.", "entries", ge=1)
+    log_entries_max: int = _setting(
+        0,
+        "Take a snapshot also after this number of entries. 0: one for each KiB of the last snapshot, and at least a"
+        " million.",
+        "entries",
+        ge=0,
+    )
     keep: int = _setting(2, "How many snapshots stay on disk.", "snapshots", ge=1, le=1000)
     send_bytes_per_s_max: int = _setting(
         0,

@@ -63,6 +63,7 @@ class DiskWatch:
         self._is_low = not found.is_enough if was_low else found.is_low
         self._is_filling_up = found.is_filling_up
         self._member.replica.on_disk_measured(has_room=not self._is_low)
+        self._member.replica.snapshots.room_bytes = found.room
         fields = {"free_bytes": found.free, "reserve_bytes": found.reserve, "total_bytes": found.total}
         if self._is_low and not was_low:
             hint = "no space is left but the reserve: this member takes no new entries until there is room"

@@ -43,9 +43,14 @@ class DiskSpace(msgspec.Struct, frozen=True):
         return self.free < self.reserve
 
     @property
+    def room(self) -> int:
+        """How much more can be written before the disk is filling up."""
+        return self.free - WARNING_RESERVES * self.reserve
+
+    @property
     def is_filling_up(self) -> bool:
         """Whether it is time for a warning."""
-        return self.free < WARNING_RESERVES * self.reserve
+        return self.room < 0
 
     @property
     def is_enough(self) -> bool:

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from raftkv.group.parts import backups
+from raftkv.group.snapshots import log_length
 from raftkv.wire.peer import BackupOffer, BackupPlan
 from tests.support.cluster import Cluster
 
@@ -80,8 +80,7 @@ def test_entries_stay_until_the_archive_has_them(cluster):
 @pytest.mark.parametrize("has_room", [True, False])
 def test_entries_do_not_stay_without_limit(cluster, monkeypatch, has_room):
     if has_room:
-        monkeypatch.setattr(backups, "KEPT_BYTES_MIN", 20_000)
-        monkeypatch.setattr(backups, "MARK_BYTES", 1000)
+        monkeypatch.setattr(log_length, "ARCHIVE_BYTES_MIN", 20_000)
     follower = cluster.replicas[2]
     follower.backups.has_room = has_room
     offer(cluster, {2: BackupOffer(problem="gone")})

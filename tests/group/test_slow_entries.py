@@ -9,11 +9,11 @@ import pytest
 
 from raftkv.group.applier import REPLAYED_BYTES_PER_S, REST
 from raftkv.group.replica import Replica
+from raftkv.group.snapshots.log_length import LOG_BYTES_MIN
 from raftkv.group.timeouts import STALL_MS_MIN
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.membership import Membership
 from raftkv.redis.machine import RedisMachine
-from raftkv.settings import DEFAULTS
 from tests.group.alone import Alone
 
 
@@ -84,7 +84,7 @@ def test_a_member_without_a_leader_rests_after_an_entry_of_seconds(member: Busy)
 def test_slow_entries_make_a_snapshot_due_although_they_are_short() -> None:
     """Otherwise a restart could take as long as all commands of the last days together."""
     member = Busy(SlowMachine(1000))
-    entries = DEFAULTS.snapshot.log_bytes_max // REPLAYED_BYTES_PER_S
+    entries = LOG_BYTES_MIN // REPLAYED_BYTES_PER_S
     for _ in range(entries // 2):
         member.write(b"SET", b"a", b"1")
     member.advance(1000)

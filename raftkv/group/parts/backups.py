@@ -5,7 +5,7 @@ them, and tells all members its `BackupPlan`. A member writes while the last pla
 log, because it does no harm if two members write for a moment.
 
 All members keep the entries that the archive does not have yet, so each of them can take over without a gap. They do
-not keep them without limit: the cluster goes on if the archive is gone.
+not keep them without limit (`snapshots/log_length.py`): the cluster goes on if the archive is gone.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ import msgspec
 
 from raftkv.group.events import ChosenForBackups
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
-from raftkv.group.snapshots.manager import ENTRY_BYTES, Snapshots
+from raftkv.group.snapshots.log_length import KeptEntries
+from raftkv.group.snapshots.manager import Snapshots
 from raftkv.raft.state import Role
 from raftkv.wire.peer import BACKUPS_PROTOCOL, BackupOffer, BackupPlan
 
@@ -29,10 +30,6 @@ SILENT_MS: Final = 3500
 BEHIND_INTERVALS: Final = 10
 """A member is behind if it lacks entries that were committed so many intervals ago."""
 
-KEPT_BYTES_MIN: Final = 64 << 20
-"""A member keeps twice `snapshot.log_bytes_max` for the archive, and at least this much."""
-
-MARK_BYTES: Final = 1 << 20
 NOBODY: Final = "no member with a backup.directory answers"
 
 
@@ -48,12 +45,7 @@ class Backups(Part):
         """Member -> its last offer, and when it came."""
 
         self._commits: deque[int] = deque(maxlen=BEHIND_INTERVALS)
-        self._marks: deque[tuple[int, int]] = deque()
-        """(index, size of the log up to there) for kept entries, about one for each MARK_BYTES."""
-
-        self._given_up = 0
-        """Entries up to here are not kept, whether the archive has them or not."""
-
+        self._kept = KeptEntries(1)
         self._due_ms = 0
 
     @property
@@ -143,12 +135,5 @@ class Backups(Part):
         if self.group.node.id not in self._offers or not self.has_room:
             self._snapshots.kept_from = None
             return
-        marks, (applied, applied_bytes) = self._marks, self.group.state.extent
-        size_bytes = applied_bytes + applied * ENTRY_BYTES
-        if not marks or size_bytes - marks[-1][1] >= MARK_BYTES:
-            marks.append((applied, size_bytes))
-        kept_bytes_max = max(KEPT_BYTES_MIN, 2 * self.group.settings.snapshots.log_bytes_max)
-        while size_bytes - marks[0][1] > kept_bytes_max:
-            marks.popleft()
-            self._given_up = marks[0][0]
-        self._snapshots.kept_from = max(self.plan.index, self._given_up) + 1
+        may_stay = self._kept.first_within(self._snapshots.limits.for_archive, self.group.state.extent)
+        self._snapshots.kept_from = max(self.plan.index + 1, may_stay)

@@ -5,21 +5,24 @@ members.
     sender.py     sends the file to members that are too far behind   (the leader)
     receiver.py   receives the file                                   (a follower)
 
-A snapshot is due when enough entries or bytes have been applied since the last one, or when somebody asks. Afterwards
-the log begins after the snapshot. Only entries that are still in memory stay: they cost nothing, and a member that is
-a little behind then needs no snapshot.
+A snapshot is due when enough entries or bytes have been applied since the last one (`log_length.py`), or when somebody
+asks. Afterwards the log begins after the snapshot. Only entries stay that are still in memory, or that another member
+or the archive lacks.
 """
 
 from __future__ import annotations
 
 import errno
+import sys
 from collections.abc import Callable
-from typing import Final
+from contextlib import AbstractContextManager, nullcontext
 
 from raftkv.errors import Fatal, StorageCorrupt, Unsupported
 from raftkv.group.events import KeysChanged
+from raftkv.group.health import HealthExchange
 from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.snapshots.file_jobs import Job
+from raftkv.group.snapshots.log_length import KeptEntries, Length, LogLimits, limits_for
 from raftkv.group.snapshots.receiver import SnapshotReceiver
 from raftkv.group.snapshots.sender import SnapshotSender
 from raftkv.group.snapshots.slices import all_slices
@@ -30,12 +33,9 @@ from raftkv.raft.membership import decode_membership
 from raftkv.raft.messages import SnapshotChunk, SnapshotReply
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotReader, SnapshotStore
 
-ENTRY_BYTES: Final = 100
-"""About how much room an entry takes in the log beside its data."""
-
 
 class Snapshots(Part):
-    def __init__(self, group: ReplicaContext, store: SnapshotStore, cluster_id: str) -> None:
+    def __init__(self, group: ReplicaContext, store: SnapshotStore, health: HealthExchange, cluster_id: str) -> None:
         super().__init__(group)
         settings = group.settings.snapshots
         self.end_other_walk: Callable[[], None] | None = None
@@ -47,6 +47,12 @@ class Snapshots(Part):
 
         self.kept_from: int | None = None
         """The entries from here on stay in the log, because the archive needs them (`parts/backups.py`)."""
+
+        self.room_bytes = sys.maxsize
+        """How much more the disk can take before it is filling up (`runtime/disk_watch.py`)."""
+
+        self.installing: Callable[[SnapshotInfo], AbstractContextManager[None]] = lambda _info: nullcontext()
+        """Surrounds the loading of a received snapshot, during which the member does nothing else."""
 
         self.store = store
         self.settings = settings
@@ -65,6 +71,7 @@ class Snapshots(Part):
         """How many snapshots this member has taken since its start."""
 
         self._cluster_id = cluster_id
+        self._health = health
         self._report = group.report
         self._supported = True
         self._requested = self._serving = self._served = 0
@@ -74,6 +81,8 @@ class Snapshots(Part):
 
         self._covered_before = self._covered
         """The same for the snapshot before. It counts again if the newest one fails."""
+
+        self._kept = KeptEntries(self._covered[0] + 1)  # nobody knows how long the log before the snapshot is
 
     # ---- what commands may ask for
 
@@ -102,6 +111,16 @@ class Snapshots(Part):
 
     # ---- taking
 
+    @property
+    def limits(self) -> LogLimits:
+        snapshot_bytes = 0 if self.newest is None else self.newest.size_bytes
+        return limits_for(self.settings, snapshot_bytes, self._grown.size_bytes, self.room_bytes)
+
+    @property
+    def _grown(self) -> Length:
+        """The log since the newest snapshot began."""
+        return Length.between(self._covered, self.group.state.extent)
+
     def on_tick(self, tick: Tick) -> None:
         self.is_due = self._may_begin()
         if self.is_due or self.taker.wanted:
@@ -125,13 +144,10 @@ class Snapshots(Part):
         return taker.has_more
 
     def _may_begin(self) -> bool:
-        settings, applied = self.settings, self.group.state.extent
         if not self._supported and self.taker.wanted:
             self.taker.wanted = False
             self._served = self._requested
-        entries = applied[0] - self._covered[0]
-        size_bytes = applied[1] - self._covered[1] + entries * ENTRY_BYTES
-        full = entries >= settings.log_entries_max or size_bytes >= settings.log_bytes_max
+        full = self._grown.reaches(self.limits.due)
         return (full or self.taker.wanted) and self._supported and self.taker.may_begin(self.group.node.now_ms)
 
     def request(self, applied: int) -> int:
@@ -222,7 +238,8 @@ class Snapshots(Part):
         self.taker.abandon()
         if self.end_other_walk is not None:
             self.end_other_walk()
-        group.state.restore(self.store, info)
+        with self.installing(info):
+            group.state.restore(self.store, info)
         group.events.append(KeysChanged([(None, 0)]))
         for part in group.parts:
             part.on_restored()
@@ -272,11 +289,23 @@ class Snapshots(Part):
 
     def _cut_log(self) -> None:
         """Forget the entries that the newest snapshot contains, except those that are still in memory, and those that
-        another member or the archive is about to need."""
+        another member or the archive lacks."""
         node = self.group.node
         self.sender.follow(node.progress, node.log.memory_first, node.now_ms)
+        may_stay = self._kept.first_within(self.limits.for_members, self.group.state.extent)
         if self.newest is not None:
-            needed = (node.log.memory_first, self.sender.log_needed_from, self.kept_from)
+            lacked = max(may_stay, self._lowest_match() + 1)
+            needed = (node.log.memory_first, lacked, self.sender.log_needed_from, self.kept_from)
             index = min(self.newest.meta.index, *(first - 1 for first in needed if first is not None))
             if index > node.log.snapshot_index:
                 node.compact(index)
+
+    def _lowest_match(self) -> int:
+        """The last entry that all members are known to have. Followers know it, too, because they may lead next."""
+        node, told = self.group.node, self._health.matches
+        matches = [
+            node.progress[peer].match if peer in node.progress else told.get(peer, 0)
+            for peer in node.members
+            if peer != node.id and peer != node.leader_id
+        ]
+        return min(matches, default=node.log.last_index)
