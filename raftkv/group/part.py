@@ -44,6 +44,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     bootstrap_index: the entry in which this leader sets the version of a new cluster. 0: there is none.
     gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
         answers them.
+    is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.
     """
 
     node: Node
@@ -62,6 +63,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     handlers: dict[type, Callable[[int, Any], None]] = {}
     bootstrap_index: int = 0
     gets_entries: bool = True
+    is_catching_up: bool = False
 
     @property
     def may_propose(self) -> bool:

@@ -56,6 +56,7 @@ from raftkv.group.part import ReplicaContext, Tick
 from raftkv.group.parts.backups import Backups
 from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.group.parts.blocking.queue import WaitingQueue
+from raftkv.group.parts.catching_up import CatchingUp
 from raftkv.group.parts.consistency_check import ConsistencyChecker, is_verify
 from raftkv.group.parts.contained_exceptions import ContainedExceptions
 from raftkv.group.parts.disk_room import DiskRoom
@@ -207,6 +208,7 @@ class Replica:
             self.disk_room,
             self.backups,  # before `snapshots`, which cuts the log
             self.snapshots,
+            CatchingUp(group, self.snapshots),
             self.eviction,
             self.effects,
             self._housekeeping,

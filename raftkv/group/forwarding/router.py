@@ -1,6 +1,6 @@
 """Where requests go on a member that does not lead. Each turn sends all requests that have gathered:
 
-    this member's own reads          stay here (`FollowerReads`)
+    this member's own reads          stay here (`FollowerReads`), unless this member is behind
     the leader is known and linked   one message to the leader; or the clients are told where the leader is
     otherwise                        wait for a leader, at most `no_leader_wait_ms`
 
@@ -83,7 +83,8 @@ class Router(Part):
         """Send the waiting requests to the leader, tell their clients where it is, or let them wait for one."""
         group, node = self.group, self.group.node
         pending = group.pending
-        if pending.reads.clients and group.gets_entries:
+        is_behind = group.is_catching_up or not (self._sync_receiver.is_settled and group.gets_entries)
+        if pending.reads.clients and not is_behind and self._sync_receiver.is_current:
             self._keep_reads()
         if self._follower_reads.wants_turn:
             self._follower_reads.ask(node.now_ms, pending.reads)
@@ -106,7 +107,6 @@ class Router(Part):
             pending.requeue([request for request in mine if request.commands])
             mine = [request for request in mine if not request.commands]
         leader_sync = self._sync_receiver.leader_sync
-        is_behind = not (self._sync_receiver.is_settled and group.gets_entries)
         wants_replies = is_behind or self._has_effects or not leader_sync.names_forwards
         for message in self.forwarder.forward(
             mine, leader_id, leader_sync, node.now_ms, group.settings.entry_bytes_max, wants_replies=wants_replies
