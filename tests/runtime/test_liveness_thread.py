@@ -45,3 +45,13 @@ def test_only_a_machine_that_does_not_answer_is_unreachable() -> None:
     assert not liveness.has(3)
     liveness.stop()
     far[2].close()
+
+
+def test_a_member_that_stands_still_says_that_it_lives_only_while_it_is_excused() -> None:
+    settings, terms = RaftSection(), count(1)
+    liveness = LivenessThread(settings, lambda: LivenessHeartbeat(next(terms), False), lambda: 0)
+    liveness.beat(2 * settings.stall_ms_max)
+    with liveness.excused():
+        liveness.beat(3 * settings.stall_ms_max)
+    liveness.beat(4 * settings.stall_ms_max)
+    assert next(terms) == 2, "one heartbeat was made"

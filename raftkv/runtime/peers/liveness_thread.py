@@ -20,7 +20,8 @@ from __future__ import annotations
 import errno
 import socket
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from queue import Empty, SimpleQueue
 from typing import Final
 
@@ -106,6 +107,7 @@ class LivenessThread:
         self._make_liveness = make_liveness
         self._turned_ms = turned_ms
         self._due_ms = 0
+        self._is_excused = False
         self._connections: dict[int, _Connection] = {}
         self._unreachable: list[tuple[int, int]] = []
         self._guard = threading.Lock()
@@ -135,13 +137,22 @@ class LivenessThread:
         for peer_id in list(self._connections):
             self._drop(peer_id)
 
+    @contextmanager
+    def excused(self) -> Iterator[None]:
+        """Go on sending while the body runs, however long the event loop stands still."""
+        self._is_excused = True
+        try:
+            yield
+        finally:
+            self._is_excused = False
+
     def beat(self, now_ms: int) -> None:
         """If a heartbeat interval has passed, send a liveness heartbeat to each member and note which ones have sent
         theirs."""
         if now_ms < self._due_ms:
             return
         self._due_ms = now_ms + self._interval_ms
-        is_stalled = now_ms - self._turned_ms() > self._stall_ms_max
+        is_stalled = now_ms - self._turned_ms() > self._stall_ms_max and not self._is_excused
         frame = b"" if is_stalled else encode_frame(self._make_liveness())
         with self._guard:
             for connection in list(self._connections.values()):
