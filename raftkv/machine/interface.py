@@ -526,7 +526,11 @@ class StateMachine(ABC):
 
     def restore(self, slices: Iterator[bytes]) -> None:
         """Replace the whole state by a snapshot. The slices are the same, and in the same order, as `snapshot` made
-        them."""
+        them.
+
+        Drop the old state first, or the member needs memory for both. Nobody uses the state meanwhile, nor after an
+        exception.
+        """
         raise Unsupported(f"the machine {self.name!r} has no snapshots")
 
     def free_memory(self) -> bool:

@@ -202,8 +202,14 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return slices_of(self.keyspace)
 
     def restore(self, slices: Iterator[bytes]) -> None:
-        old = self.keyspace
-        self._use(keyspace_from(slices, len(old.databases)))
+        """Free the old state first, so that the new one can have its memory."""
+        old, first = self.keyspace, list(islice(slices, 1))  # a snapshot of this very machine begins only now
+        old.entry = None  # no entry has removed these keys
+        for database in old.databases:
+            database.clear()
+        while free_some():
+            pass
+        self._use(keyspace_from(chain(first, slices), len(old.databases)))
         old.databases = []  # a reference cycle
 
     def count_types(self, items_max: int) -> Mapping[str, int]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import defaultdict
+from collections.abc import Iterator
 from functools import partial
 from random import Random
 from typing import Any
@@ -62,12 +63,13 @@ from raftkv.settings import Settings
 from raftkv.storage import disk_space
 from raftkv.storage.applying import Applying, check_log_end, open_applying
 from raftkv.storage.files import HOW_TO_REBUILD, Files
-from raftkv.storage.interface import LogStore, SnapshotStore
+from raftkv.storage.interface import LogStore, SnapshotInfo, SnapshotStore
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
 from raftkv.storage.snapshots import SnapshotFiles
 from raftkv.storage.wal import Wal
 from raftkv.web.console import Console
 from raftkv.web.http_port import HttpPort
+from raftkv.web.loading import health_checks
 
 HAND_OVER_MS = 1000
 """How long a leader that stops waits for another member to take over."""
@@ -292,6 +294,7 @@ class Incarnation:
             log_last_index=self.replica.node.log.last_index,
             compiled=compiled.STATUS,
         )
+        self.replica.snapshots.installing = partial(self._installing, ports)
         self.replica.apply()  # the first entries have the history, which this member must know before it meets others
         machine = self._machine
         identity = msgspec.structs.replace(
@@ -334,6 +337,15 @@ class Incarnation:
             nursery.start_soon(self._end_when_needed)
             await self.frontend.cluster_setup.run()
             nursery.cancel_scope.cancel()
+
+    @contextlib.contextmanager
+    def _installing(self, ports: Listeners, info: SnapshotInfo) -> Iterator[None]:
+        """The event loop stands still while it loads the leader's snapshot, for minutes with much data. Neither a
+        liveness probe nor the leader must take this member for dead."""
+        log, began_ms = self._plan.log, clock.now_ms()
+        with health_checks(ports.http(), "this member is loading the leader's snapshot", log), self._liveness.excused():
+            yield
+        log.info("snapshot_installed", index=info.meta.index, bytes=info.size_bytes, took_ms=clock.now_ms() - began_ms)
 
     @property
     def decided(self) -> tuple[SetupRequest, origin.ClusterOrigin] | None:

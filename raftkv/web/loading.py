@@ -1,8 +1,8 @@
-"""Health checks while a member starts: /livez says yes, and every other path says why the member does not serve yet.
+"""Health checks while a member loads data: /livez says yes, and every other path says why the member does not serve.
 
 Restoring a large snapshot keeps trio's thread busy. Without an answer, a liveness probe would end the member
-at each start. So a thread with a trio run of its own serves the HTTP port meanwhile. Connections that it has not
-accepted wait in the kernel's queue for the member's `HttpPort`.
+at each start, and at each snapshot from the leader. So a thread with a trio run of its own serves the HTTP port
+meanwhile. Connections that it has not accepted wait in the kernel's queue for the member's `HttpPort`.
 """
 
 from __future__ import annotations

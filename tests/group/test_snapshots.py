@@ -22,6 +22,7 @@ from raftkv.group.snapshots.taker import RETRY_MS
 from raftkv.raft.messages import SnapshotChunk, SnapshotReply
 from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import Progress
+from raftkv.redis.engine.lazy_free import LARGE_MEMBERS, members_waiting
 from raftkv.redis.machine import RedisMachine
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotReader
 from raftkv.storage.memory import MemorySnapshotStore
@@ -227,8 +228,8 @@ def test_old_snapshots_left_by_a_killed_process_are_removed_at_the_next_start() 
     store = MemorySnapshotStore()
     for index in (1, 2, 3, 4):
         store.create(SnapshotMeta(index, 1, 0, b"", "redis", 1, "")).finish()
-    group = Alone(RedisMachine(), snapshots=SnapshotSettings(keep=2)).replica.group
-    snapshots = Snapshots(group, store, "")
+    replica = Alone(RedisMachine(), snapshots=SnapshotSettings(keep=2)).replica
+    snapshots = Snapshots(replica.group, store, replica.health, "")
     [job] = snapshots.take_jobs()
     job.execute()
     assert [info.meta.index for info in store.list()] == [4, 3]
@@ -638,3 +639,18 @@ def test_old_received_snapshots_are_removed() -> None:
             "clients must drop their caches, because any key may have changed"
         )
     assert [info.meta.index for info in member.snapshots.list()] == [30]
+
+
+def test_the_old_state_is_freed_before_a_snapshot_is_loaded() -> None:
+    member = Alone(RedisMachine())
+    slices = list(member.replica.machine.snapshot())
+    for first in range(0, 2 * LARGE_MEMBERS, 1024):
+        member.write(b"MSET", *(b"%d" % (number // 2) for number in range(2 * first, 2 * (first + 1024))))
+    old, seen = member.replica.machine.keyspace.databases[0], []
+
+    def loading() -> Iterator[bytes]:
+        yield from slices
+        seen.append((len(old.values), members_waiting()))
+
+    member.replica.machine.restore(loading())
+    assert seen == [(0, 0)]

@@ -382,6 +382,7 @@ def test_incomplete_and_malformed_snapshots_are_refused(client: MachineClient) -
             client.machine.restore(iter(broken))
     with pytest.raises(ConfigError, match=r"redis\.databases"):
         RedisMachine(databases=4).restore(iter(slices))
+    client.machine.restore(iter(slices))
     assert client.machine.state_hash() == before
 
 

@@ -118,3 +118,30 @@ def test_only_the_leader_is_ready_if_all_disks_are_full(three: Cluster) -> None:
         replica.disk_room.on_measured(is_enough=False)
     three.advance(100)
     assert [problem(three, member) for member in (1, 2)] == ["", "the disk of this member is full"]
+
+
+@pytest.mark.slow
+async def test_a_member_lives_while_it_loads_the_snapshot_of_the_leader(tmp_path: Path) -> None:
+    port, first, second = free_ports(3)
+    answers = []
+
+    class Asking(RegisterMachine):
+        def restore(self, slices: Iterator[bytes]) -> None:
+            answers.extend(ask(port, path) for path in ("/livez", "/readyz"))
+            super().restore(slices)
+
+    async def has_loaded() -> bool:
+        return bool(answers)
+
+    settings = {"peer.port": first, "storage.log_cache_bytes_max": 0}
+    async with (
+        raftkv.open_server(Asking, data=tmp_path / "1", settings=settings) as server,
+        raftkv.connect([f":{server.port}"]) as client,
+    ):
+        await server.write("SET", "a")
+        await client.call("SAVE")
+        settings = {"peer.port": second, "http.port": port, "cluster.join": f"127.0.0.1:{server.port}"}
+        async with raftkv.open_server(Asking, data=tmp_path / "2", id=2, settings=settings):
+            await let_run_until("it has loaded the snapshot", has_loaded)
+            assert answers == [(200, "ok"), (503, "this member is loading the leader's snapshot")]
+            assert await trio.to_thread.run_sync(ask, port, "/livez") == (200, "ok")
