@@ -26,6 +26,10 @@ class RespClient:
         """Send a command. `reply` waits for its reply."""
         self._socket.sendall(hiredis.pack_command(words))  # type: ignore[arg-type]
 
+    def send_packed(self, data: bytes) -> None:
+        """Like `send`, for commands that are packed already."""
+        self._socket.sendall(data)
+
     def reply(self) -> Any:
         while (reply := self._reader.gets()) is False:
             data = self._socket.recv(65536)
