@@ -478,11 +478,11 @@ class RaftSection:
         ge=KIB,
     )
     proposals_inflight_max: int = _setting(
-        1,
+        0,
         "How many log entries may be on their way at the same time. New commands gather meanwhile, and become the"
-        " next entry.",
+        " next entry. 0: as many as the measured round trip and sync call for.",
         "entries",
-        ge=1,
+        ge=0,
         set_for="member",
     )
     joining_patience_ms: int = _setting(

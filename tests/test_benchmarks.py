@@ -299,6 +299,11 @@ if find_compiler() is not None:
         assert run.result().ops == 20
         assert run.result().seconds >= seconds_min
 
+    @pytest.mark.slow
+    def test_the_long_wire_and_slow_disk_can_be_built(tmp_path: Path) -> None:
+        done = subprocess.run([build(tmp_path, SOURCE.with_name("faraway.c"))], capture_output=True, check=False)
+        assert done.stderr.startswith(b"usage: faraway wire")
+
     def test_unknown_option_is_refused(loadgen: Path) -> None:
         done = subprocess.run([str(loadgen), "--host", "192.0.2.1"], capture_output=True, check=False)
         assert done.returncode == 1

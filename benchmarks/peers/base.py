@@ -4,13 +4,25 @@ from __future__ import annotations
 
 import shutil
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from benchmarks.loadgen import Workload
 from benchmarks.processes import ServerProcess, stop_all, wait_until
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 MEMBERS = 3
+
+
+class Hosts(NamedTuple):
+    """Where members listen for each other, and where they dial. Both are addresses of this machine."""
+
+    listening: str
+    dialled: str
+
+
+LOOPBACK = Hosts("127.0.0.1", "127.0.0.1")
 
 
 class Unavailable(Exception):
@@ -31,8 +43,14 @@ class Peer(ABC):
     # Program that must be on PATH.
     needs: str = ""
 
-    def __init__(self, directory: Path, checkout: Path = CHECKOUT) -> None:
-        """`checkout`: the directory of the source code, for peers that are written in Python."""
+    def __init__(
+        self, directory: Path, checkout: Path = CHECKOUT, *, hosts: Hosts = LOOPBACK, wrapper: Sequence[str] = ()
+    ) -> None:
+        """checkout: the directory of the source code, for peers that are written in Python.
+        wrapper: a command that runs each member.
+        """
+        self.hosts = hosts
+        self.wrapper = wrapper
         self.directory = directory
         self.checkout = checkout
         self.processes: list[ServerProcess] = []
@@ -78,7 +96,7 @@ class Peer(ABC):
         return next(iter(self.rows().values()))
 
     def add_process(self, name: str, argv: list[str]) -> ServerProcess:
-        process = ServerProcess(argv, self.directory / f"{name}.log", self.checkout)
+        process = ServerProcess([*self.wrapper, *argv], self.directory / f"{name}.log", self.checkout)
         self.processes.append(process)
         process.start()
         return process

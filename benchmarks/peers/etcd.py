@@ -28,16 +28,16 @@ class Etcd(Peer):
     def start(self) -> None:
         ports = free_ports(2 * MEMBERS)
         self.ports, peer_ports = ports[:MEMBERS], ports[MEMBERS:]
-        cluster = ",".join(f"m{at}=http://127.0.0.1:{port}" for at, port in enumerate(peer_ports))
+        cluster = ",".join(f"m{at}=http://{self.hosts.dialled}:{port}" for at, port in enumerate(peer_ports))
         for at, (port, peer_port) in enumerate(zip(self.ports, peer_ports, strict=True)):
-            client_url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
+            client_url = f"http://127.0.0.1:{port}"
             options = {
                 "name": f"m{at}",
                 "data-dir": str(self.directory / f"m{at}"),
                 "listen-client-urls": client_url,
                 "advertise-client-urls": client_url,
-                "listen-peer-urls": peer_url,
-                "initial-advertise-peer-urls": peer_url,
+                "listen-peer-urls": f"http://{self.hosts.listening}:{peer_port}",
+                "initial-advertise-peer-urls": f"http://{self.hosts.dialled}:{peer_port}",
                 "initial-cluster": cluster,
                 "quota-backend-bytes": str(QUOTA_BYTES),
                 "logger": "zap",

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from benchmarks.loadgen import Workload
 from benchmarks.loads import CALL_SCRIPT, SCRIPT
-from benchmarks.peers.base import CHECKOUT, MEMBERS, Peer
+from benchmarks.peers.base import CHECKOUT, LOOPBACK, MEMBERS, Peer
 from benchmarks.processes import free_ports
 from benchmarks.resp import as_mapping, ask
 
@@ -42,11 +42,14 @@ class Raftkv(Peer):
         self.ports = free_ports(2 * self.member_count)
         peer_ports = self.ports[self.member_count :]
         self.ports = self.ports[: self.member_count]
-        members = ",".join(f"{at + 1}=127.0.0.1:{port}" for at, port in enumerate(peer_ports))
+        members = ",".join(f"{at + 1}={self.hosts.dialled}:{port}" for at, port in enumerate(peer_ports))
         for at, (port, peer_port) in enumerate(zip(self.ports, peer_ports, strict=True)):
             data = self.directory / f"member{at + 1}"
             argv = [self.python, "-m", "raftkv", "serve", "--id", str(at + 1), "--port", str(port)]
             argv += ["--peer-port", str(peer_port), "--data", str(data), "--members", members, *self.flags]
+            if self.hosts != LOOPBACK:
+                argv += ["--peer-host", self.hosts.listening, "--peer-advertise", f"{self.hosts.dialled}:{peer_port}"]
+                argv += ["--peer-trust-network", "yes"]
             self.add_process(f"member{at + 1}", argv)
         self.wait_whole()
         ask(self.ports[0], "SCRIPT", "LOAD", SCRIPT)

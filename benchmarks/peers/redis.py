@@ -13,7 +13,7 @@ from pathlib import Path
 
 from benchmarks.loadgen import Workload
 from benchmarks.loads import CALL_SCRIPT, SCRIPT
-from benchmarks.peers.base import MEMBERS, Peer
+from benchmarks.peers.base import LOOPBACK, MEMBERS, Hosts, Peer
 from benchmarks.processes import free_ports, wait_until
 from benchmarks.resp import RespClient, ask
 
@@ -29,10 +29,12 @@ OPTIONS = {
 }
 
 
-def redis_argv(port: int, directory: Path, primary_port: int | None) -> list[str]:
+def redis_argv(port: int, directory: Path, primary_port: int | None, hosts: Hosts = LOOPBACK) -> list[str]:
     options = {**OPTIONS, "port": str(port), "dir": str(directory)}
+    if hosts != LOOPBACK:
+        options |= {"bind": f"127.0.0.1 {hosts.listening}", "protected-mode": "no"}
     argv = ["redis-server", *(word for name, value in options.items() for word in (f"--{name}", value))]
-    return argv if primary_port is None else [*argv, "--replicaof", f"127.0.0.1 {primary_port}"]
+    return argv if primary_port is None else [*argv, "--replicaof", f"{hosts.dialled} {primary_port}"]
 
 
 class Redis(Peer):
@@ -46,7 +48,7 @@ class Redis(Peer):
         self.ports = free_ports(self.member_count)
         for at, port in enumerate(self.ports):
             primary = self.ports[0] if at else None
-            self.add_process(f"redis{at}", redis_argv(port, self.member_directory(f"redis{at}"), primary))
+            self.add_process(f"redis{at}", redis_argv(port, self.member_directory(f"redis{at}"), primary, self.hosts))
         wait_until(lambda: self.try_write(0, 2.0), self.processes, "redis acknowledges a write")
         ask(self.ports[0], "SCRIPT", "LOAD", SCRIPT)
 

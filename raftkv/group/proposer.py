@@ -1,9 +1,8 @@
 """The way into the log.
 
-**The next entry** has all waiting writes, or the short ones if that is too much. It goes when enough requests are
-waiting (`request.py`), when not too many entries are on their way, and when all committed entries are answered: the
-clients of those entries come back with their next requests. `Proposer` also puts the time into the log, and commands of
-its own.
+**The next entry** has all waiting writes, or the short ones if that is too much. It goes when its pace allows
+(`pace.py`), and when all committed entries are answered: the clients of those entries may come back with their next
+requests. `Proposer` also puts the time into the log, and commands of its own.
 
 `Proposals` remembers each entry by (index, term), together with the requests that wait for it. What becomes of the
 entry is decided when entries are *applied*, whoever leads by then:
@@ -21,17 +20,23 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
+from typing import Final
 
 import msgspec
 
 from raftkv.group.forwarding.remote_replies import RemoteResponder
-from raftkv.group.part import Part, ReplicaContext, Tick
+from raftkv.group.pace import Pace
+from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.parts.eviction import Eviction
 from raftkv.group.request import OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Request, join
 from raftkv.group.state import Share
 from raftkv.group.system.commands import close_command, opens_session
 from raftkv.machine.interface import Batch, Origin, Waiter
+from raftkv.raft.node import Node
+
+REMOVAL_PAUSE_MS: Final = 5
+"""If more keys have expired than one entry removes, further entries follow. Reads get this much time between them."""
 
 _encode_batch = msgspec.msgpack.Encoder().encode
 
@@ -39,8 +44,14 @@ _encode_batch = msgspec.msgpack.Encoder().encode
 class Proposer(Part):
     def __init__(self, group: ReplicaContext, eviction: Eviction, waiting: WaitingQueue) -> None:
         super().__init__(group)
-        self.proposals = Proposals()
+        self.proposals = Proposals(group.node, group.pending.writes.pace)
         """Entries in the log whose outcome is not known yet."""
+
+        self.read_ms = 0
+        """When reads have last been begun, here or for another member."""
+
+        self._removed_ms = 0
+        """When the last entry has removed expired keys, if it has left some. Otherwise 0."""
 
         self._node = group.node
         self._state = group.state
@@ -53,6 +64,13 @@ class Proposer(Part):
     def on_lead(self) -> None:
         self._tell_deadline()
 
+    def on_applied(self, applied: Applied) -> None:
+        deadline_ms = self._time.deadline_due() if applied.context.removed and applied.is_own else None
+        self._removed_ms = 0
+        if deadline_ms is not None and deadline_ms <= self._time.applied_ms:
+            self._removed_ms = self._time.read_clock()
+            self.wake()
+
     def on_tick(self, tick: Tick) -> None:
         self.proposals.give_up_older_than(tick.timed_out_ms)
         self.wake()
@@ -62,8 +80,14 @@ class Proposer(Part):
         if self.group.may_propose:
             if self._eviction.next_deletion and not self._pending.writes.clients and not self.proposals.waiting:
                 self._propose_deletions()
-            self._tell_deadline()
-        return False
+            if self._node.now_ms >= min(self._removed_ms, self.read_ms) + REMOVAL_PAUSE_MS:
+                self._tell_deadline()
+        return self._removed_ms > 0 and self.group.may_propose
+
+    @property
+    def has_deadline_passed(self) -> bool:
+        """Whether the machine may still show something whose time is over."""
+        return self._removed_ms > 0 or self._time.deadline_due() is not None
 
     def on_restored(self) -> None:
         for request in self.proposals.on_skipped(self._state.applied):
@@ -73,10 +97,25 @@ class Proposer(Part):
     def has_room(self) -> bool:
         """Whether another entry may be proposed now. Committed entries are answered first, because their clients come
         back with the next requests."""
-        return (
-            len(self.proposals.waiting) < self.group.settings.proposals_inflight_max
-            and self._state.applied == self._node.log.commit
-        )
+        if self._state.applied != self._node.log.commit:
+            return False
+        in_flight, in_flight_max = len(self.proposals.waiting), self.group.settings.proposals_inflight_max
+        if in_flight_max or not in_flight:
+            return in_flight < (in_flight_max or 1)
+        return self._pending.writes.pace.allows(in_flight, self._node.now_ms) and not self._needs_settled_sessions()
+
+    def _needs_settled_sessions(self) -> bool:
+        """Whether waiting requests can only be judged while no entry is in flight: RAFT.ONCE while writes are refused
+        (`Admission`), and new sessions for which others have to give way."""
+        if not self._admission.has_system:
+            return False
+        commands = [argv for request in self._pending.writes if request.system for argv in request.commands]
+        if commands and self._admission.concerns([]):
+            return True
+        if not any(map(opens_session, commands)):
+            return False
+        commands += [argv for each in self.proposals.waiting if each.batch.system for argv in each.batch.commands]
+        return sum(map(opens_session, commands)) > self._state.system_machine.sessions.room
 
     def propose(self) -> None:
         """Put the waiting writes into the log. They are one entry, unless that would be too large or too much work."""
@@ -98,6 +137,7 @@ class Proposer(Part):
             if system and not self.proposals.waiting:  # an entry on its way could use the sessions that give way
                 self._make_room_for_sessions(commands)
             self._append(commands, databases, requests, system=system)
+            writes.on_begun(requests, len(self.proposals.waiting), self._node.now_ms)
 
     def _make_room_for_sessions(self, commands: list[list[bytes]]) -> None:
         """If these commands open more sessions than there may be, close others before, in an entry of its own."""
@@ -179,7 +219,9 @@ class Proposer(Part):
         batch = Batch(time_ms, seed, commands, databases, system, date_ms, waiters or [], origins, lag_ms)
         index = self._node.propose(_encode_batch(batch))
         began_ns = self._state.meter.begin_long()
-        self.proposals.waiting.append(Proposal(index, self._node.term, batch, requests, shares, began_ns))
+        self.proposals.waiting.append(
+            Proposal(index, self._node.term, batch, requests, shares, began_ns, self._node.now_ms)
+        )
         return index
 
 
@@ -213,10 +255,13 @@ class Proposal(msgspec.Struct, eq=False):
     requests: list[Request]
     shares: Sequence[Share] = ()
     began_ns: int = 0
+    began_ms: int = 0
 
 
 class Proposals:
-    def __init__(self) -> None:
+    def __init__(self, node: Node, pace: Pace) -> None:
+        self._node = node
+        self._pace = pace
         self.waiting: deque[Proposal] = deque()
         """Oldest first."""
 
@@ -228,6 +273,7 @@ class Proposals:
         while waiting and waiting[0].term < term:
             lost += waiting.popleft().requests
         if waiting and waiting[0].index == index and waiting[0].term == term:
+            self._pace.on_confirmed(waiting[0].began_ms, self._node.now_ms, self._node.sync_ms)
             return waiting.popleft(), lost
         return None, lost
 

@@ -5,10 +5,9 @@
     waiting  --round begins-->  in the round  --a quorum answers-->  confirmed  --applied-->  answered
                                      '--read ahead, if applied already--'
 
-One read round (`raft/reads.py`) is in flight at a time. Reads that arrive meanwhile wait for the next round, which
-begins when the confirmed reads are answered and their clients have come back (`request.py`).
+Reads that arrive during a round (`raft/reads.py`) wait for the next one. `pace.py` says when it begins.
 
-While the round is in flight, the leader *reads ahead*: it looks up the answers, and keeps them until the round is
+While a round is in flight, the leader *reads ahead*: it looks up the answers, and keeps them until the round is
 confirmed. That is as good as reading afterwards, because the state was read after the commands had arrived, at or
 after their read index. If the round fails, nobody sees the answers. So the time of the round trip is used.
 
@@ -23,11 +22,15 @@ and the client could have seen exactly this state then.
     waiting  --question sent-->  asked  --answer: the read index-->  confirmed  --applied up to there--> answered
 
 The waiting reads share one question, so any number of them costs the leader one place in a read round, and no reading.
-One question is in flight at a time. Reads that arrive meanwhile wait for the next one: the answer to a question that
-was asked before a read had arrived would not cover the writes in between.
+Reads that arrive later wait for the next question: the answer to one that was asked before a read had arrived would not
+cover the writes in between. If the asker and the leader are a quorum, the leader answers without a round.
 
 The question is a READ request without commands. So it travels, is repeated and waits for a leader like any other read.
 If it fails, its reads have failed.
+
+**Deadlines.** Reads that may show something whose deadline has passed wait for an entry that tells the machine the time
+(`log_time.py`). The leader does not know the keys of another member's reads. So an answer without a round has the
+leader's time, and the asker looks at the keys. If they need the entry, it asks again, and takes a round.
 """
 
 from __future__ import annotations
@@ -35,6 +38,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
+
+import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
@@ -44,108 +49,127 @@ from raftkv.group.callbacks import internal_error
 from raftkv.group.part import ReplicaContext
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import Request, RequestBatch, answer, by_age, join, prepare
-from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.machine.meter import READ_ROUND
 from raftkv.raft.state import Role
+from raftkv.redis.machine import RedisMachine
+from raftkv.redis.read_deadlines import ReadDeadlines
 
 ROUND_WEIGHT_MAX: Final = 4 * 1024 * 1024
 """The weight of the reads of one round, if it has several (`Request.weight`). All reads of a round are answered
 together, and nobody else is served meanwhile."""
 
 
+class _Round(msgspec.Struct, eq=False):
+    """number: that of `raft/reads.py`. None: the leader holds a lease.
+    replies: the answers, if they were read ahead."""
+
+    requests: list[Request]
+    read_index: int
+    term: int
+    number: int | None
+    began_ms: int
+    began_ns: int
+    replies: list[Reply] | None = None
+
+
 class LeaderReads:
     def __init__(self, group: ReplicaContext, proposer: Proposer, reader: ReadExecutor) -> None:
-        self.requests: list[Request] = []
-        """The reads in the round in flight. Empty: there is no round."""
+        self.rounds: deque[_Round] = deque()
+        """The rounds in flight, oldest first."""
 
-        self.confirmed: deque[tuple[int, list[Request], list[Reply] | None]] = deque()
-        """(read index, reads, their answers if they were read ahead)"""
+        self.confirmed: deque[_Round] = deque()
+        self.awaits_clock = False
+        """Whether answers were just read by lease, so that a turn has to look at the clock before they are sent."""
 
         self._node = group.node
         self._state = group.state
         self._pending = group.pending
         self._proposer = proposer
         self._reader = reader
-        self._ahead: list[Reply] | None = None
-        """The answers that were read ahead for the reads in the round."""
-
-        self.awaits_clock = False
-        """Whether the answers were read by lease, so that a turn has to look at the clock before they are sent."""
-
-        self._term = 0
-        self._number: int | None = 0
-        """The number of the round. None: the leader holds a lease."""
-
-        self._read_index = 0
-        self._began_ns = 0
 
     # ---- beginning
 
     @property
     def may_begin(self) -> bool:
-        """Whether the next round may begin. Confirmed reads are answered first, as with writes."""
+        """Whether the next round may begin."""
         reads = self._pending.reads
-        return not self.requests and not self.confirmed and reads.clients >= reads.expected
+        if reads.clients < reads.expected:
+            return False
+        in_flight = len(self.rounds) + len(self.confirmed)
+        return not in_flight or reads.pace.allows(in_flight, self._node.now_ms)
 
     def begin(self) -> None:
         """Begin a round for the waiting reads. Call this only if `may_begin`."""
-        node = self._node
-        self.requests = self._pending.reads.take(ROUND_WEIGHT_MAX)
-        if not self.requests:
+        node, time, reads = self._node, self._state.time, self._pending.reads
+        requests = reads.take(ROUND_WEIGHT_MAX)
+        if not requests:
             return
-        self._read_index = node.log.commit
-        deadline_ms = self._state.time.deadline_due()
-        if deadline_ms is not None:
-            self._read_index = self._proposer.index_after(deadline_ms)
-        self._term = node.term
-        self._began_ns = self._state.meter.begin_long()
+        read_index, self._proposer.read_ms = node.log.commit, node.now_ms
+        if self._proposer.has_deadline_passed and (deadline_ms := self._reader.awaited_ms(requests, time.now_ms)):
+            read_index = self._proposer.index_after(deadline_ms)
+        began_ns = self._state.meter.begin_long()
         has_lease = node.lease_from_ms is not None and node.holds_lease
-        self._number = None if has_lease else node.begin_read_round()
+        number = None if has_lease else node.begin_read_round()
+        self.rounds.append(_Round(requests, read_index, node.term, number, node.now_ms, began_ns))
+        reads.on_begun(requests, len(self.rounds), node.now_ms)
+
+    def without_round(self) -> tuple[int, int]:
+        """The answer to a question that needs no round: the read index, and `ForwardReply.time_ms`."""
+        self._proposer.read_ms = self._node.now_ms
+        return self._node.log.commit, self._state.time.now_ms if self._proposer.has_deadline_passed else 0
 
     # ---- in flight
 
     def settle(self) -> None:
-        """See whether the round in flight is confirmed. If leadership was lost, its reads are tried again."""
-        node = self._node
-        # The numbers of rounds begin again with each leadership, so only rounds of this one may be compared.
-        is_lost = node.role is not Role.LEADER or node.term != self._term
-        if self.awaits_clock and not is_lost and not node.holds_lease:
-            self._number = node.begin_read_round()
-            self.awaits_clock = False
-        if is_lost:
-            self._pending.requeue(self.requests)
-        elif self.awaits_clock or (self._number is not None and node.confirmed_round >= self._number):
-            self._state.meter.note(READ_ROUND, self._began_ns)
-            self.confirmed.append((self._read_index, self.requests, self._ahead))
-        else:
-            return
-        self.requests, self._ahead, self.awaits_clock = [], None, False
+        """See which rounds are confirmed. If leadership was lost, their reads are tried again."""
+        node, rounds = self._node, self.rounds
+        self.awaits_clock = False
+        while rounds:
+            oldest = rounds[0]
+            # The numbers of rounds begin again with each leadership, so only rounds of this one may be compared.
+            if node.role is not Role.LEADER or node.term != oldest.term:
+                self._pending.requeue(rounds.popleft().requests)
+                continue
+            if oldest.number is None and oldest.replies is not None and not node.holds_lease:
+                oldest.number = node.begin_read_round()
+            is_confirmed = (
+                oldest.replies is not None if oldest.number is None else node.confirmed_round >= oldest.number
+            )
+            if not is_confirmed:
+                return
+            self._state.meter.note(READ_ROUND, oldest.began_ns)
+            self._pending.reads.pace.on_confirmed(oldest.began_ms, node.now_ms)
+            self.confirmed.append(rounds.popleft())
 
     def serve(self) -> None:
-        """Answer the confirmed reads, and read ahead for those in the round."""
-        if self.requests:
+        """Answer the confirmed reads, and read ahead for those in flight."""
+        if self.rounds:
             self.settle()
-        while self.confirmed and self.confirmed[0][0] <= self._state.applied:
-            _, requests, replies = self.confirmed.popleft()
-            self._pending.reads.on_answered(requests)
-            answer(requests, self._reader.read_requests(requests) if replies is None else replies)
-        if self.requests and self._ahead is None and self._read_index <= self._state.applied:
-            self._ahead = self._reader.read_requests(self.requests)
-            self.awaits_clock = self._number is None
-            prepare(self.requests, self._ahead)
+        applied = self._state.applied
+        while self.confirmed and self.confirmed[0].read_index <= applied:
+            done = self.confirmed.popleft()
+            self._pending.reads.on_answered(done.requests)
+            answer(done.requests, self._reader.read_requests(done.requests) if done.replies is None else done.replies)
+        for each in self.rounds:
+            if each.replies is None and each.read_index <= applied:
+                each.replies = self._reader.read_requests(each.requests)
+                self.awaits_clock = self.awaits_clock or each.number is None
+                prepare(each.requests, each.replies)
 
     def give_up_older_than(self, since_ms: int) -> list[Request]:
         """Give up the reads that arrived before `since_ms`, and return them, whether they wait for the quorum or for
         the read index."""
-        late, rest = by_age(self.requests, since_ms)
-        if late:  # the answers no longer fit the requests
-            self.requests, self._ahead, self.awaits_clock = rest, None, False
-        for position, (read_index, requests, _) in enumerate(self.confirmed):
-            too_late, rest = by_age(requests, since_ms)
-            if too_late:
-                self.confirmed[position] = (read_index, rest, None)
-                late += too_late
+        late: list[Request] = []
+        for rounds in (self.rounds, self.confirmed):
+            for each in list(rounds):
+                too_late, each.requests = by_age(each.requests, since_ms)
+                if too_late:
+                    late += too_late
+                    each.replies = None  # they no longer fit the requests
+                if not each.requests:
+                    rounds.remove(each)
+        self.awaits_clock = self.awaits_clock and bool(self.rounds)
         return late
 
 
@@ -156,6 +180,15 @@ class ReadExecutor:
         self._time = group.state.time
         self._report = group.report
         self._meter = group.state.meter
+        self._deadlines = ReadDeadlines(self._machine) if type(self._machine) is RedisMachine else None
+
+    def awaited_ms(self, requests: Sequence[Request], now_ms: int) -> int:
+        """The running time that the machine must be told before it answers these reads, which have arrived by
+        `now_ms`. 0: it knows enough."""
+        if self._deadlines is None or not all(request.commands for request in requests):
+            return now_ms
+        awaited_ms = self._deadlines.last_ms(*join(requests), now_ms)
+        return awaited_ms if awaited_ms > self._time.applied_ms else 0
 
     def read_requests(self, requests: Sequence[Request]) -> list[Reply]:
         """Answer the reads of one round. They share one limit of work, so a very long one is answered alone. Otherwise
@@ -188,24 +221,32 @@ class ReadExecutor:
 
 
 class FollowerReads:
-    def __init__(self, state: ReplicatedState) -> None:
+    def __init__(self, group: ReplicaContext, reader: ReadExecutor) -> None:
         self.answered = 0
         """How many reads were answered here since the start."""
 
-        self._state = state
         self.waiting = RequestBatch()
         """Reads for which no question was asked yet."""
 
-        self.asked: _Question | None = None
-        """The question that is in flight."""
+        self.asked: list[Question] = []
+        """The questions that are in flight."""
 
-        self.confirmed: deque[tuple[int, list[Request]]] = deque()
+        self.confirmed: deque[Question] = deque()
+        self._needs_time = False
+        """`Question.needs_time` of the next question."""
+
+        self._node = group.node
+        self._state = group.state
+        self._reader = reader
 
     @property
     def wants_turn(self) -> bool:
         """Whether a question can be asked now."""
         waiting = self.waiting
-        return self.asked is None and not self.confirmed and waiting.clients >= waiting.expected
+        if waiting.clients < waiting.expected:
+            return False
+        in_flight = len(self.asked) + len(self.confirmed)
+        return not in_flight or waiting.pace.allows(in_flight, self._node.now_ms)
 
     def take(self, request: Request) -> None:
         self.waiting.add(request)
@@ -215,61 +256,72 @@ class FollowerReads:
         leader again."""
         return self.waiting.take_all()
 
-    def ask(self, now_ms: int, questions: RequestBatch) -> None:
+    def ask(self, questions: RequestBatch) -> None:
         """Add the question for the waiting reads to `questions`. It goes to the leader."""
-        requests = self.waiting.take(ROUND_WEIGHT_MAX)
+        requests, now_ms = self.waiting.take(ROUND_WEIGHT_MAX), self._node.now_ms
         if requests:
-            self.asked = _Question(self, requests)
-            questions.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked, now_ms))
+            self.asked.append(Question(self, requests, now_ms, needs_time=self._needs_time))
+            self._needs_time = self._needs_time and self.waiting.clients > 0
+            questions.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked[-1], now_ms))
+            self.waiting.on_begun(requests, len(self.asked), now_ms)
 
-    def on_answered(self, question: _Question, read_index: int) -> None:
-        self.asked = None
+    def on_answered(self, question: Question, read_index: int) -> None:
+        self.asked.remove(question)
+        self.waiting.pace.on_confirmed(question.asked_ms, self._node.now_ms)
+        question.read_index = read_index
         if question.requests:
-            self.confirmed.append((read_index, question.requests))
+            self.confirmed.append(question)
 
-    def on_own_answer(self, question: _Question) -> None:
+    def on_own_answer(self, question: Question) -> None:
         """This member leads by now, and has applied the read index."""
         self.on_answered(question, self._state.applied)
 
-    def on_failed(self, question: _Question, tell: Callable[[Request], None]) -> None:
-        self.asked = None
+    def on_failed(self, question: Question, tell: Callable[[Request], None]) -> None:
+        self.asked.remove(question)
         for request in question.requests:
             tell(request)
 
     def take_answerable(self) -> list[Request]:
-        """Take the reads that may be answered from the present state."""
-        if not self.confirmed or self.confirmed[0][0] > self._state.applied:
-            return []
-        _, requests = self.confirmed.popleft()
-        self.waiting.on_answered(requests)
-        for request in requests:
-            self.answered += request.clients
-        return requests
+        """Take reads that may be answered from the present state."""
+        while self.confirmed and self.confirmed[0].read_index <= self._state.applied:
+            question = self.confirmed.popleft()
+            requests = question.requests
+            if question.time_ms and self._reader.awaited_ms(requests, question.time_ms):
+                self._needs_time = True
+                self.waiting.add_all(requests)
+                continue
+            self.waiting.on_answered(requests)
+            for request in requests:
+                self.answered += request.clients
+            return requests
+        return []
 
     def give_up_older_than(self, since_ms: int) -> list[Request]:
         """Give up the reads that arrived before `since_ms`, and return them."""
         late = self.waiting.take_older_than(since_ms)
-
-        def keep(requests: list[Request]) -> list[Request]:
-            too_late, rest = by_age(requests, since_ms)
-            late.extend(too_late)
-            return rest
-
-        if self.asked is not None:
-            self.asked.requests = keep(self.asked.requests)
-        self.confirmed = deque((index, kept) for index, requests in self.confirmed if (kept := keep(requests)))
+        for question in (*self.asked, *self.confirmed):
+            too_late, question.requests = by_age(question.requests, since_ms)
+            late += too_late
+        self.confirmed = deque(question for question in self.confirmed if question.requests)
         return late
 
 
-class _Question:
-    """A question for the read index: the `Responder` that gets the answer, and the reads that wait for it."""
+class Question:
+    """A question for the read index: the `Responder` that gets the answer, and the reads that wait for it.
+
+    needs_time: whether the read index must cover all deadlines that have passed.
+    read_index, time_ms: the answer (`ForwardReply`).
+    """
 
     resp3 = False
     remote = False
     readonly = True
+    read_index = time_ms = 0
 
-    def __init__(self, reads: FollowerReads, requests: list[Request]) -> None:
+    def __init__(self, reads: FollowerReads, requests: list[Request], asked_ms: int, *, needs_time: bool) -> None:
         self.requests = requests
+        self.asked_ms = asked_ms
+        self.needs_time = needs_time
         self._reads = reads
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:

@@ -22,7 +22,7 @@ them, or none.
 
 A command meets these files, in this order. Every other capability is a part (`part.py`).
 
-    request.py       requests wait for their turn
+    request.py       requests wait for their turn, which pace.py chooses
     admission.py     the leader refuses what must not enter the log
     proposer.py      writes enter the log
     reads.py         reads are answered, here and on the other members
@@ -187,7 +187,8 @@ class Replica:
         self._proposer: Proposer = proposer
         self._reader = ReadExecutor(group)
         self.keys, self.machine_view = KeyView(state, self._reader), MachineView(state)
-        self.reads, self.follower_reads = LeaderReads(group, proposer, self._reader), FollowerReads(state)
+        self.reads = LeaderReads(group, proposer, self._reader)
+        self.follower_reads = FollowerReads(group, self._reader)
         self._timeouts = Timeouts(group, self.reads, self.follower_reads)
         self.users = UserChanges(group, self._timeouts)
         submit_again = estimating(self.submit, state)
@@ -218,7 +219,7 @@ class Replica:
             self.waiting,  # before `_queue`, so that the leader's own clients are served in the same turn
             self._queue,  # before `sync_sender`: a new leader empties its queue, and then asks who waits
             sync_sender,
-            ForwardReceiver(group, sync_sender, self.users, self.submit),
+            ForwardReceiver(group, sync_sender, self.users, self.reads, self.submit),
             self._router,
             sync_receiver,  # after `waiting` and `_router`, which first see what an entry or a snapshot has settled
             proposer,
@@ -358,7 +359,7 @@ class Replica:
     @property
     def answers_writes(self) -> bool:
         """Whether clients may wait for the entries that this member applies."""
-        return self.node.role is Role.LEADER or bool(self._router.forwarder.in_flight)
+        return self.node.role is Role.LEADER or bool(self._router.forwarder.in_flight or self.follower_reads.confirmed)
 
     def on_message(self, sender: int, message: PeerMessage) -> None:
         """Raises ProtocolError if no member of this version sends such a message. The link then has to be closed."""
@@ -369,7 +370,7 @@ class Replica:
             return
         if kind is HeartbeatReply:
             node.on_message(sender, message)  # type: ignore[arg-type]
-            self.can_answer = self.can_answer or bool(self.reads.requests)
+            self.can_answer = self.can_answer or bool(self.reads.rounds)
             self.needs_turn = self.needs_turn or node.role is not Role.LEADER
             return
         self.needs_turn = True
@@ -438,6 +439,11 @@ class Replica:
             self._timeouts.hold_long(now_ms)
         self.node.on_clock(now_ms)
         self.state.time.on_clock(now_ms)
+        pending = self.group.pending
+        if (pending.writes.clients or pending.reads.clients) and self._can_begin:  # the pace may allow it by now
+            self.needs_turn = True
+        if self.follower_reads.waiting.clients and self.follower_reads.wants_turn:
+            self.needs_turn = True
 
     def on_wall_clock(self, now_ms: int, date_ms: int) -> None:
         """See `HealthExchange.on_date`."""
@@ -480,7 +486,7 @@ class Replica:
         node, pending, follower_reads = self.node, self.group.pending, self.follower_reads
         if (
             (self._proposer.proposals.waiting or self._router.forwarder.in_flight)  # writes are in flight
-            or (self.reads.requests or self.reads.confirmed)  # reads, at the leader
+            or (self.reads.rounds or self.reads.confirmed)  # reads, at the leader
             or (follower_reads.waiting.clients or follower_reads.asked or follower_reads.confirmed)  # and elsewhere
             or (pending.writes.clients or pending.reads.clients or pending.admin)  # requests wait for their turn
             or self.group.awake  # a part has work
@@ -504,7 +510,7 @@ class Replica:
         node, group = self.node, self.group
         if node.entered or node.leader_id != self._known_leader_id:
             self._on_role()
-        if self.reads.requests:
+        if self.reads.rounds:
             self.reads.settle()
         if group.awake or group.pending.admin:
             self._poll_parts()
@@ -578,11 +584,13 @@ class Replica:
             self.users.have_changed = False
             self.needs_turn = self.can_answer = True
             return True
-        if self.reads.requests or self.reads.confirmed:
+        if self.reads.rounds or self.reads.confirmed:
             self.reads.serve()
         if self.follower_reads.confirmed:
             while requests := self.follower_reads.take_answerable():
                 answer(requests, self._reader.read_requests(requests))
+            if node.role is Role.LEADER:  # it was elected since it asked, and some reads may have to ask again
+                group.pending.reads.add_all(self.follower_reads.requeue())
             self.needs_turn = self.needs_turn or self.follower_reads.wants_turn
         has_more = state.applied < node.log.commit and not self.applier.rests
         if group.awake:

@@ -11,13 +11,7 @@ Exactly one method of a responder is called, exactly once. The method tells what
 **Requests that wait** are in `PendingRequests`: they are not in the log, in no read round, and not on their way to the
 leader. A request that was certainly not executed comes back there, and is tried again under its old deadline, by
 this member or by the next leader. Requests of other members do not come back: their own member decides.
-
-An entry costs every member about the same, however many commands it has, and so does a read round. Clients that have
-just got their replies mostly send the next command at once. If the leader proposed an entry for the first few of them,
-the others would wait for the next entry, and the clients would stay split into two groups that take turns. So the next
-entry waits until all expected clients are there: those that waited when the last replies were sent, and those that got
-the replies. It waits at most until nothing has arrived for about a millisecond, or until the next tick. A lone client
-never waits.
+`pace.py` says when the waiting requests go.
 """
 
 from __future__ import annotations
@@ -31,6 +25,7 @@ import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
+from raftkv.group.pace import Pace
 
 _T = TypeVar("_T")
 
@@ -364,7 +359,7 @@ class PendingRequests:
 class RequestBatch:
     """The waiting requests of one kind. They should go when `clients` has reached `expected`."""
 
-    __slots__ = ("_is_overtaken", "_requests", "clients", "expected", "holds_long")
+    __slots__ = ("_is_overtaken", "_requests", "clients", "expected", "holds_long", "pace")
 
     def __init__(self) -> None:
         self._requests: deque[Request] = deque()
@@ -374,6 +369,7 @@ class RequestBatch:
         self.expected = 1
         """How many clients will probably wait soon. Never 0."""
 
+        self.pace = Pace()
         self.holds_long = False
         """Whether long requests have to wait, because the member leaves time to short ones (`Timeouts.hold_long`)."""
 
@@ -394,6 +390,8 @@ class RequestBatch:
     def on_quiet(self) -> None:
         """Expect no further clients. If all requests have to wait anyway, expect one more."""
         is_held = self.holds_long and all(request.weight > LONG_WEIGHT for request in self._requests)
+        if not self.holds_long and 0 < self.clients < self.expected:
+            self.pace.was_in_vain = True
         self.expected = self.clients + 1 if is_held else 1
 
     def take_all(self) -> list[Request]:
@@ -451,9 +449,14 @@ class RequestBatch:
             self.add_all(rest)
         return late
 
+    def on_begun(self, requests: Iterable[Request], in_flight: int, now_ms: int) -> None:
+        """These requests have been taken as a batch, and so many batches are in flight with it."""
+        if not self.pace.waits:
+            self.pace.on_begun(in_flight, sum([request.weight for request in requests]), now_ms)
+
     def on_answered(self, requests: Iterable[Request]) -> None:
-        """These requests have just been answered. Their clients will probably come back."""
-        expected = self.clients
+        """These requests have just been answered. Their clients may come back."""
+        answered = 0
         for request in requests:
-            expected += request.clients
-        self.expected = expected or 1
+            answered += request.clients
+        self.expected = self.pace.on_answered(answered, self.clients)

@@ -12,6 +12,7 @@
     node.compact(index)                  forget the entries up to `index`: a snapshot has them
     node.install_snapshot(...)           a snapshot of the leader is durable here: the log goes on after it
     node.begin_read_round()              leader: prove once more that this member leads
+    node.is_confirmed_by(peer, term)     leader: whether a follower's question is proof enough
     node.on_synced(sequence)             all disk writes up to that number are durable
     node.on_link_reset(peer)             messages that were in flight to `peer` may be lost
     node.on_link_lost(peer)              there is no connection to `peer` any more
@@ -199,6 +200,10 @@ class Node(RaftState):
             raise NotLeader(self.leader_id)
         return reads.begin_round(self)
 
+    def is_confirmed_by(self, peer: int, term: int) -> bool:
+        """See `reads.is_confirmed_by`."""
+        return reads.is_confirmed_by(self, peer, term)
+
     def campaign(self) -> None:
         """Stand for election, as if the election timeout had passed. This succeeds only if no leader is heard. Does
         nothing while a leader may count on this member for its lease."""
@@ -227,6 +232,7 @@ class Node(RaftState):
             assert self._durable_term <= done.term <= self.term
             self.log.synced = max(self.log.synced, done.index)
             self._durable_term = done.term
+            self.sync_ms = self.now_ms - done.since_ms
         self.log.check()
         if self.role is Role.LEADER:
             replication.commit_what_a_quorum_has(self)

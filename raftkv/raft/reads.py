@@ -6,7 +6,10 @@ all earlier rounds, because it was given after they began::
 
     reads arrive --> round 7 goes out --> a quorum answers 7 --> the reads are answered from the committed state
 
-Any number of reads costs one round, and no disk write.
+Any number of reads costs one round, and no disk write. Several rounds may be in flight.
+
+**A follower's question** for the read index leaves after its reads have arrived, and names its term. So for these reads
+it proves as much as an answer to a round. If this follower and the leader are a quorum, they need no round.
 
 **Leases** (thesis, 6.4.1; off by default) save the round, and rely on clocks instead. A voter that has answered a round
 grants no vote for `election_timeout_ms_min`, not even to itself (`RaftState.has_granted_lease`). So nobody else leads
@@ -62,6 +65,17 @@ def begin_round(state: RaftState) -> int:
     return state.round
 
 
+def is_confirmed_by(state: RaftState, peer: int, term: int) -> bool:
+    """Whether the commit index covers all that was committed before `peer` sent a message in `term`. `peer` must not
+    have lost its data, because it may have forgotten a later term."""
+    return (
+        state.leads_and_is_ready
+        and term == state.term
+        and peer in state.voters
+        and are_enough(state.voter_sets, (peer,))
+    )
+
+
 def _next_round(state: RaftState) -> None:
     assert state.confirmed_round <= state.round  # otherwise the new round would count as confirmed, unasked
     state.round += 1
@@ -91,9 +105,9 @@ def _quickest(state: RaftState) -> tuple[int, ...]:
     """The voters that answered last: as many as make a quorum with this member.
 
     Asking more would wake them for nothing. If one of these does not answer, the next tick asks everybody
-    (`ask_again`)."""
-    if len(state.voter_sets) > 1:
-        return state.voter_peers  # during a change of the members, which is short
+    (`ask_again`). So does the next round, if it comes first: a lost packet then delays no read."""
+    if len(state.voter_sets) > 1 or state.confirmed_round < state.round - 1:
+        return state.voter_peers
     progress, voter_set = state.progress, state.voter_sets[0]
     wanted = voter_set.needed - voter_set.has_self
     before = state.round - 1

@@ -222,7 +222,7 @@ def send_appends(state: RaftState) -> None:
             and progress.inflight_bytes < settings.inflight_bytes_max
         ):
             _send_append(state, peer, progress, shared)
-        if peer in state.awaiting_commit and progress.commit_told < log.commit == log.last_index == progress.next - 1:
+        if peer in state.awaiting_commit and progress.commit_told < log.commit < progress.next:
             # An Append without entries. A heartbeat would have to wait until this follower's disk has the entries, too.
             progress.commit_told = log.commit
             append = Append(state.term, log.commit, log.term(log.commit), log.commit, [], only_tells_commit=True)

@@ -366,6 +366,9 @@ class RaftState:
         self._unsynced: deque[Unsynced] = deque()
         """Oldest first. Invariant: none has an index above `log.last_index`, or a term above `term`."""
 
+        self.sync_ms = 0
+        """How long the last disk write took."""
+
         self._durable_term = self.term
         """Invariant: `_durable_term <= term`, and a leader's term is durable."""
 

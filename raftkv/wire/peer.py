@@ -159,6 +159,8 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     incarnation: names the sender in the entry of these writes (`machine.interface.Origin`). 0: the entry names nobody.
     term, leader_sync: the leader sync that these writes follow (`group/forwarding/leader_sync.py`).
     wants_replies: whether the leader sends the replies. Otherwise the sender has them when it applies the entry.
+    may_skip_round: for a question for the read index. The sender has not lost its data, is still in `term`, and heeds
+        `ForwardReply.time_ms`. Members before version 0.4.0 neither send this field nor heed it.
     """
 
     request_id: int
@@ -172,6 +174,10 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     term: int = 0
     leader_sync: int = 0
     wants_replies: bool = True
+    may_skip_round: bool = False
+
+
+_Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 
 class ForwardReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=19):
@@ -180,12 +186,14 @@ class ForwardReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=1
 
     more: the next message has further replies, because all together would not fit into a frame.
     unfinished: `replies` has a piece of a single reply, and the next message has the next piece.
+    time_ms: the leader's running time, if deadlines have passed that the read index does not cover. Otherwise 0.
     """
 
     request_id: int
     replies: list[bytes]
     more: bool = False
     unfinished: bool = False
+    time_ms: _Milliseconds = 0
 
 
 class ForwardRefused(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=20):
@@ -216,9 +224,6 @@ class StateDigest(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=22
     index: int
     digest: bytes
     version: str = ""
-
-
-_Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 
 class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):

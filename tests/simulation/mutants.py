@@ -15,12 +15,14 @@ from random import Random
 import msgspec
 import pytest
 
+from raftkv.commands.command import READ
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.group import log_time, state
 from raftkv.group.applier import Applier
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
 from raftkv.group.forwarding.remote_replies import RemoteResponder
+from raftkv.group.forwarding.router import Router
 from raftkv.group.health import HealthExchange
 from raftkv.group.log_time import LogTime, LowerBound
 from raftkv.group.outbound import Outbound
@@ -29,7 +31,7 @@ from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.group.parts.blocking.queue import _Client
 from raftkv.group.parts.members import Goal, Members, _MembershipChange
 from raftkv.group.proposer import Proposal, Proposals, Proposer
-from raftkv.group.reads import FollowerReads
+from raftkv.group.reads import FollowerReads, LeaderReads, Question, ReadExecutor
 from raftkv.group.replica import Replica, Turn
 from raftkv.group.request import Request, RequestBatch
 from raftkv.group.settings import GroupSettings, SnapshotSettings
@@ -45,12 +47,13 @@ from raftkv.machine.interface import Context, Origin, StateMachine
 from raftkv.raft import election, reads, replication
 from raftkv.raft import membership as membership_module
 from raftkv.raft.log import Log
-from raftkv.raft.membership import Memberships
+from raftkv.raft.membership import Memberships, are_enough
 from raftkv.raft.messages import Entry, HardState, RaftMessage, SnapshotChunk, SnapshotReply
 from raftkv.raft.node import Node, Output
 from raftkv.raft.replication import advance_commit
 from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import Role, agreed
+from raftkv.redis import read_deadlines
 from raftkv.redis.engine import watches
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.watches import Watches, WatchTable
@@ -219,7 +222,7 @@ def with_failovers(seed: int) -> Scenario:
         members=3,
         replica=GroupSettings(
             raft=RaftSettings(election_timeout_ms_min=100, election_timeout_ms_max=200, heartbeat_interval_ms=20),
-            proposals_inflight_max=random.choice((1, 3)),
+            proposals_inflight_max=random.choice((0, 3)),
             entry_bytes_max=random.choice((1, 4 * 1024 * 1024)),
             apply_commands_max=random.choice((1, 10_000)),
             no_leader_wait_ms=20_000,
@@ -831,10 +834,10 @@ def joins_a_question_that_was_asked_before(monkeypatch: pytest.MonkeyPatch) -> N
     """A read that arrives after a question to the leader uses the answer to this question."""
 
     def take(self: FollowerReads, request: Request) -> None:
-        if self.asked is None:
-            self.waiting.add(request)
+        if self.asked:
+            self.asked[-1].requests.append(request)
         else:
-            self.asked.requests.append(request)
+            self.waiting.add(request)
 
     monkeypatch.setattr(FollowerReads, "take", take)
 
@@ -843,9 +846,160 @@ def believes_its_own_commit_index(monkeypatch: pytest.MonkeyPatch) -> None:
     """A follower does not ask the leader, and uses its own commit index."""
 
     def take(self: FollowerReads, request: Request) -> None:
-        self.confirmed.append((self._state.applied, [request]))
+        self.confirmed.append(Question(self, [request], 0, needs_time=False))
 
     monkeypatch.setattr(FollowerReads, "take", take)
+
+
+# ---- several rounds in flight, and reads without a round
+
+
+def far_apart(seed: int) -> Scenario:
+    """Three distant members with many clients, so that several entries, rounds and questions are in flight."""
+    return Scenario(
+        seed=seed,
+        replica=GroupSettings(
+            raft=RaftSettings(election_timeout_ms_min=150, election_timeout_ms_max=600, heartbeat_interval_ms=50)
+        ),
+        duration_ms=2000,
+        delay_us=(5000, 15_000),
+        frames=False,
+        clients=12,
+        think_us=(200, 20_000),
+        client_timeout_ms=300,
+        faults={"isolate_leader": 2, "one_way": 3, "trigger_election": 4, "pause_leader": 1},
+    )
+
+
+def five_far_apart(seed: int) -> Scenario:
+    return msgspec.structs.replace(far_apart(seed), members=5)
+
+
+def changing_far_apart(seed: int) -> Scenario:
+    faults = {"change_members": 8, "transfer_leader": 1}
+    return msgspec.structs.replace(far_apart(seed), spares=2, fault_interval_ms=(20, 100), faults=faults)
+
+
+def losing_data_far_apart(seed: int) -> Scenario:
+    """With waiting clients, the members know each other's versions."""
+    return msgspec.structs.replace(far_apart(seed), waiting_clients=1, faults={"lose_data": 1})
+
+
+def asking_late(seed: int) -> Scenario:
+    """Questions are on their way for so long that their leader is elected again meanwhile."""
+    faults = {"one_way": 1, "trigger_election": 2}
+    return msgspec.structs.replace(far_apart(seed), fault_interval_ms=(50, 200), faults=faults)
+
+
+def _skips_the_round_if(patch: pytest.MonkeyPatch, rule: Callable[[Node, int, int], bool]) -> None:
+    patch.setattr(reads, "is_confirmed_by", lambda node, peer, term: node.leads_and_is_ready and rule(node, peer, term))
+
+
+def takes_any_two_for_a_quorum(patch: pytest.MonkeyPatch) -> None:
+    """The question of any voter saves the round, however many voters there are."""
+    _skips_the_round_if(patch, lambda node, peer, term: term == node.term and peer in node.voters)
+
+
+def believes_a_learners_question(patch: pytest.MonkeyPatch) -> None:
+    """With three voters, the question of any member saves the round."""
+
+    def rule(node: Node, peer: int, term: int) -> bool:
+        return term == node.term and any(are_enough(node.voter_sets, [voter]) for voter in node.voter_peers)
+
+    _skips_the_round_if(patch, lambda node, peer, term: not node.membership.is_joint and rule(node, peer, term))
+
+
+def forgets_the_outgoing_voters(patch: pytest.MonkeyPatch) -> None:
+    """In a joint membership, asker and leader need to be a quorum of one set of voters only."""
+
+    def rule(node: Node, peer: int, term: int) -> bool:
+        return term == node.term and any(are_enough([voters], [peer]) for voters in node.voter_sets)
+
+    _skips_the_round_if(patch, rule)
+
+
+def believes_a_question_of_any_term(patch: pytest.MonkeyPatch) -> None:
+    """A question from an earlier term of the same leader saves the round."""
+    _skips_the_round_if(patch, lambda node, peer, term: are_enough(node.voter_sets, [peer]))
+
+
+def believes_a_member_without_its_data(patch: pytest.MonkeyPatch) -> None:
+    """A member that may have forgotten a later term says that its question needs no round."""
+    forward = Forwarder.forward
+    patch.setattr(Forwarder, "forward", lambda *given, **named: forward(*given, **named | {"has_data": True}))
+
+
+def answers_questions_before_its_first_commit(patch: pytest.MonkeyPatch) -> None:
+    """A new leader answers with its commit index before it has committed an entry. Members ask only after its leader
+    sync, which follows this commit. So this second guard is left out, too."""
+    route = Router.route
+
+    def hasty(self: Router) -> None:
+        route(self)
+        group, node = self.group, self.group.node
+        if node.leader_id in group.links.connected and not self._sync_receiver.is_current:
+            waiting = group.pending.reads.take_all()
+            group.pending.reads.add_all(each for each in waiting if each.commands)
+            questions = [each for each in waiting if each.kind is READ and not each.commands]
+            to = (node.leader_id, LeaderSync(node.term, 0, 0), node.now_ms, 1)
+            for message in self.forwarder.forward(questions, *to, wants_replies=True, has_data=True):
+                group.links.send(node.leader_id, message)
+
+    patch.setattr(Router, "route", hasty)
+    patch.setattr(
+        reads, "is_confirmed_by", lambda node, peer, term: term == node.term and are_enough(node.voter_sets, [peer])
+    )
+
+
+def confirms_all_rounds_with_the_oldest(patch: pytest.MonkeyPatch) -> None:
+    """The answer to one round also counts for the rounds that have begun since."""
+    count = reads._count
+
+    def hasty(node: Node) -> None:
+        before = node.confirmed_round
+        count(node)
+        node.confirmed_round = node.round if node.confirmed_round > before else before
+
+    patch.setattr(reads, "_count", hasty)
+
+
+def uses_one_answer_for_all_questions(patch: pytest.MonkeyPatch) -> None:
+    """The answer to one question also counts for the reads of later questions."""
+    on_answered = FollowerReads.on_answered
+
+    def hasty(self: FollowerReads, question: Question, read_index: int) -> None:
+        for other in self.asked:
+            if other is not question:
+                question.requests, other.requests = question.requests + other.requests, []
+        on_answered(self, question, read_index)
+
+    patch.setattr(FollowerReads, "on_answered", hasty)
+
+
+def opens_sessions_beside_other_entries(patch: pytest.MonkeyPatch) -> None:
+    """A new session does not wait until no entry is in flight, so no other can give way."""
+    patch.setattr(Proposer, "_needs_settled_sessions", lambda self: False)
+
+
+def looks_at_no_deadlines(patch: pytest.MonkeyPatch) -> None:
+    """No read waits for an entry that tells the time."""
+    patch.setattr(ReadExecutor, "awaited_ms", lambda self, requests, now_ms: 0)
+
+
+def takes_every_read_for_one_with_keys(patch: pytest.MonkeyPatch) -> None:
+    """Only the deadlines of its arguments count for a read such as KEYS."""
+    patch.setattr(read_deadlines, "_names_its_keys", lambda spec: True)
+
+
+def is_content_with_any_entry_in_flight(patch: pytest.MonkeyPatch) -> None:
+    """A read waits for an entry in flight, although the time of this entry is before the deadline of its key."""
+    index_after = Proposer.index_after
+    patch.setattr(Proposer, "index_after", lambda self, deadline_ms: index_after(self, 0))
+
+
+def tells_the_asker_no_time(patch: pytest.MonkeyPatch) -> None:
+    """An answer without a round does not say that deadlines have passed."""
+    patch.setattr(LeaderReads, "without_round", lambda self: (self._node.log.commit, 0))
 
 
 # ---- reads by lease
@@ -981,13 +1135,13 @@ def names_a_client_in_two_entries(patch: pytest.MonkeyPatch) -> None:
 
 MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     (acknowledges_before_sync, draw_scenario, {"durable before promised"}),
-    (reads_before_its_first_entry, changing_leaders, {"linearizability", "liveness", "bounded waiting"}),
-    (leads_without_a_no_op, changing_leaders, {"linearizability", "liveness", "log time"}),
+    (reads_before_its_first_entry, changing_leaders, {"linearizability", "liveness", "bounded waiting", "read index"}),
+    (leads_without_a_no_op, changing_leaders, {"linearizability", "liveness", "log time", "read index"}),
     (counts_itself_before_sync, draw_scenario, {"commitment"}),
     (forgets_its_vote, draw_scenario, {"durable before promised"}),
-    (half_is_a_majority, with_four_members, {"commitment"}),
+    (half_is_a_majority, with_four_members, {"commitment", "read index"}),
     (votes_for_outdated_logs, draw_scenario, {"leader completeness"}),
-    (reads_without_a_round, with_stale_leaders, {"linearizability"}),
+    (reads_without_a_round, with_stale_leaders, {"linearizability", "read index"}),
     (repeats_forwarded_writes, with_failovers, {"linearizability"}),
     (takes_lost_leadership_for_lost_writes, draw_scenario, {"linearizability"}),
     (matches_proposals_by_index_alone, with_snapshots, {"state machine safety", "linearizability", "bounded waiting"}),
@@ -1021,10 +1175,18 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     ),
     (says_done_before_it_is_committed, with_changes, {"a change that is answered is committed"}),
     (goes_by_a_membership_that_was_cut, with_changes, {"membership in force"}),
-    (counts_learners, with_changes, {"commitment", "leader completeness"}),
+    (counts_learners, with_changes, {"commitment", "leader completeness", "read index"}),
     (reads_before_it_is_applied, reading_locally, {"linearizability"}),
     (joins_a_question_that_was_asked_before, reading_locally, {"linearizability"}),
     (believes_its_own_commit_index, reading_locally, {"linearizability"}),
+    (takes_any_two_for_a_quorum, five_far_apart, {"read index"}),
+    (believes_a_learners_question, changing_far_apart, {"read index"}),
+    (forgets_the_outgoing_voters, changing_far_apart, {"read index"}),
+    (believes_a_question_of_any_term, asking_late, {"read index"}),
+    (believes_a_member_without_its_data, losing_data_far_apart, {"read index"}),
+    (answers_questions_before_its_first_commit, far_apart, {"read index"}),
+    (confirms_all_rounds_with_the_oldest, five_far_apart, {"read index", "linearizability"}),
+    (uses_one_answer_for_all_questions, far_apart, {"linearizability"}),
     (notes_no_changes, with_transactions, {"linearizability"}),
     (restores_no_watches, with_transactions, {"state machine safety"}),
     (notes_no_changes_once_restored, with_transactions, {"state machine safety"}),
@@ -1043,4 +1205,5 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
 ]
 """Four mutants are not in this list, because random runs find them too rarely. Other tests set up the situation on
 purpose: test_figure_8.py for `commits_an_old_term_by_counting`, test_directed.py for `answers_on_any_link`, and
-test_directed_snapshots.py for `takes_skipped_writes_for_lost` and `cuts_what_a_snapshot_in_progress_needs`."""
+test_directed_snapshots.py for `takes_skipped_writes_for_lost` and `cuts_what_a_snapshot_in_progress_needs`.
+test_distance.py has those about expired keys and new sessions, because the clients' history knows neither."""

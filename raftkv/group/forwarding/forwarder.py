@@ -47,6 +47,7 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import ProtocolError
 from raftkv.group.deferral import Submit, continued
+from raftkv.group.reads import Question
 from raftkv.group.request import (
     CHANGE_UNKNOWN,
     OUTCOME_UNKNOWN,
@@ -119,6 +120,10 @@ class _Forwarded(msgspec.Struct, eq=False):
                 request.responder.on_unknown(CHANGE_UNKNOWN if self.is_change else error)
 
 
+def _may_skip_round(request: Request) -> bool:
+    return isinstance(request.responder, Question) and not request.responder.needs_time
+
+
 class Forwarder:
     """Keeps the requests that are on their way to the leader, and finds out what has become of them."""
 
@@ -140,11 +145,12 @@ class Forwarder:
         weight_max: int,
         *,
         wants_replies: bool,
+        has_data: bool = False,
     ) -> list[Forward]:
         """The messages that carry `requests` to the leader: one for each kind and RESP version. There are more if one
         would weigh more than `weight_max`. Requests for raftkv's own state go apart, and so do questions for the read
         index. Long requests go apart, because the leader lets short ones overtake them. Each ADMIN request goes alone,
-        because the leader may answer it much later."""
+        because the leader may answer it much later. `has_data`: whether this member has not lost its data."""
         parts: list[list[Request]] = []
         weights: list[int] = []
         filling: dict[tuple[object, ...], int] = {}
@@ -165,7 +171,8 @@ class Forwarder:
             first = part[0]
             incarnation = self.incarnation if first.kind is Kind.WRITE else 0
             head = (self._last_id, int(first.kind), first.responder.resp3, *join(part), first.system, weight)
-            messages.append(Forward(*head, incarnation, leader_sync.term, leader_sync.number, wants_replies))
+            skips = has_data and not first.commands and all(map(_may_skip_round, part))
+            messages.append(Forward(*head, incarnation, leader_sync.term, leader_sync.number, wants_replies, skips))
             is_certain = leader_sync.names_forwards or first.kind is not Kind.WRITE
             forwarded = _Forwarded(messages[-1], part, leader_id, leader_sync, now_ms, is_certain)
             self.in_flight[self._last_id] = forwarded
@@ -240,6 +247,8 @@ class Forwarder:
             own = replies[start:stop] if request.commands else replies
             for position, error in (request.refusals or {}).items():  # in ascending order
                 own.insert(position, encode(error, request.responder.resp3))
+            if message.time_ms and isinstance(request.responder, Question):
+                request.responder.time_ms = message.time_ms
             request.responder.on_encoded(own)
             start = stop
 

@@ -9,19 +9,26 @@ from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.group.parts.users import UserChanges
+from raftkv.group.reads import LeaderReads
 from raftkv.group.request import Request, split_weight
 from raftkv.raft.state import Role
-from raftkv.wire.peer import Forward, ForwardRefused
+from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
 
 
 class ForwardReceiver(Part):
     def __init__(
-        self, group: ReplicaContext, sync_sender: LeaderSyncSender, users: UserChanges, submit: Submit
+        self,
+        group: ReplicaContext,
+        sync_sender: LeaderSyncSender,
+        users: UserChanges,
+        reads: LeaderReads,
+        submit: Submit,
     ) -> None:
         super().__init__(group)
         sync_sender.forgetting.append(self._forget)
         self._sync_sender = sync_sender
         self._users = users
+        self._reads = reads
         self._submit = submit
 
     def messages(self) -> Handlers:
@@ -53,6 +60,10 @@ class ForwardReceiver(Part):
             links.send(origin, ForwardRefused(message.request_id, node.leader_id))
         elif message.commands and self._users.known.get(origin, 0) < self._users.index:
             links.send(origin, ForwardRefused(message.request_id, node.id, self._users.index))
+        elif message.may_skip_round and not message.commands and node.is_confirmed_by(origin, message.term):
+            node.on_asked(origin)
+            index, time_ms = self._reads.without_round()
+            links.send(origin, ForwardReply(message.request_id, [b"%d" % index], time_ms=time_ms))
         else:
             node.on_asked(origin)
             size_bytes, cost = split_weight(message.weight, sum(map(len, map(b"".join, message.commands))))

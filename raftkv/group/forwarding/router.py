@@ -87,7 +87,7 @@ class Router(Part):
         if pending.reads.clients and not is_behind and self._sync_receiver.is_current:
             self._keep_reads()
         if self._follower_reads.wants_turn:
-            self._follower_reads.ask(node.now_ms, pending.reads)
+            self._follower_reads.ask(pending.reads)
         if not pending:
             return
         mine = pending.take_all()
@@ -108,8 +108,9 @@ class Router(Part):
             mine = [request for request in mine if not request.commands]
         leader_sync = self._sync_receiver.leader_sync
         wants_replies = is_behind or self._has_effects or not leader_sync.names_forwards
+        weight_max, has_data = group.settings.entry_bytes_max, not node.is_blank
         for message in self.forwarder.forward(
-            mine, leader_id, leader_sync, node.now_ms, group.settings.entry_bytes_max, wants_replies=wants_replies
+            mine, leader_id, leader_sync, node.now_ms, weight_max, wants_replies=wants_replies, has_data=has_data
         ):
             group.links.send(leader_id, message)
 

@@ -208,7 +208,7 @@ def _draw_settings(
             reply_bytes_max=sessions_random.choice((0, 10, 65_536)),
         ),
         forwards=random.random() < 0.85,
-        proposals_inflight_max=choice((1, 2, 5)),
+        proposals_inflight_max=choice((0, 2, 5)),
         entry_bytes_max=choice((1, 60, 4 * 1024 * 1024)),
         apply_commands_max=choice((1, 5, 10_000)),
         frame_bytes_max=choice((FRAME_SLACK_BYTES + 200, 64 * 1024 * 1024)),

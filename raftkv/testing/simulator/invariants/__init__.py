@@ -12,6 +12,7 @@ from raftkv.testing.simulator.invariants.leader_completeness import LeaderComple
 from raftkv.testing.simulator.invariants.log_matching import LogMatching
 from raftkv.testing.simulator.invariants.log_time import LogTimeIsMonotonic
 from raftkv.testing.simulator.invariants.membership_in_force import MembershipInForce
+from raftkv.testing.simulator.invariants.read_index import ReadIndex
 from raftkv.testing.simulator.invariants.state_machine_safety import StateMachineSafety
 from raftkv.testing.simulator.invariants.time_to_live import TimeToLive
 
@@ -25,5 +26,6 @@ ALL_INVARIANTS: tuple[type[Invariant], ...] = (
     LogTimeIsMonotonic,
     TimeToLive,
     MembershipInForce,
+    ReadIndex,
     BoundedWaiting,
 )

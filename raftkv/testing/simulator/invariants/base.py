@@ -46,14 +46,13 @@ class ObservedCluster(Observer):
     def is_quorum(self, ids: set[int]) -> bool:
         """Return whether these members are a quorum in any membership that ever was in a log. Which membership counted
         at that moment is checked by the tests of the consensus core."""
-        min_majority = self.settings.raft.min_majority
-        return any(
-            all(
-                len(ids.intersection(voters)) >= majority(len(voters), min_majority)
-                for voters in (membership.voters, membership.outgoing)
-                if voters
-            )
-            for membership in self.memberships
+        return any(self.is_quorum_of(membership, ids) for membership in self.memberships)
+
+    def is_quorum_of(self, membership: Membership, ids: set[int]) -> bool:
+        return all(
+            len(ids.intersection(voters)) >= majority(len(voters), self.settings.raft.min_majority)
+            for voters in (membership.voters, membership.outgoing)
+            if voters
         )
 
 

@@ -1,0 +1,108 @@
+"""When the next batch may go: the next entry, read round, or question for the read index. Each has its own `Pace`.
+
+A batch costs every member about the same, however many commands it has. There are two kinds of load.
+
+**Clients in a closed loop** send the next command as soon as they have a reply. If a batch went for the first few of
+them, the others would wait for the next one, and the clients would stay split into groups that take turns. So one batch
+is in flight, and the next one waits until all expected clients are there: those that waited when the last replies were
+sent, and those that got the replies. It waits at most until nothing has arrived for about a millisecond, or until the
+next tick. A lone client never waits.
+
+**Clients that arrive at random** gain nothing by waiting, neither for others nor for the batch in flight. So a batch
+goes in each millisecond in which requests wait. The measured time of a batch limits how many are in flight.
+
+Trying tells the two apart. In a closed loop, all expected clients come, and nobody comes while their batch is in
+flight. If that fails often, batches stop waiting, and try again much later. Between distant members they never wait:
+the round trip costs far more than a batch.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+IN_FLIGHT_MAX: Final = 64
+
+IN_FLIGHT_PER_MS: Final = 8
+"""With each 8 batches in flight, the next one waits a millisecond. So IN_FLIGHT_MAX fill a round trip of 230 ms."""
+
+WEIGHT_PER_MS: Final = 40_000
+"""About a millisecond of work (`Request.weight`). A batch does not follow another one sooner than that one is worked
+off. Otherwise long commands would queue up in the log, where short ones cannot overtake them."""
+
+DISTANT_MS: Final = 8
+"""Members are distant if a batch takes this long, not counting the disk."""
+
+CREDIT_MAX: Final = 32
+CREDIT_TO_TRY: Final = 3
+BATCHES_BETWEEN_TRIES: Final = 500
+
+
+class Pace:
+    __slots__ = (
+        "_confirmed_ms",
+        "_credit",
+        "_is_distant",
+        "_is_try",
+        "_next_ms",
+        "_trip_ms",
+        "_trying_ms",
+        "waits",
+        "was_in_vain",
+    )
+
+    def __init__(self) -> None:
+        self.waits = True
+        """Whether batches wait for the one in flight, and for the expected clients."""
+
+        self.was_in_vain = False
+        """Whether clients have waited for others who did not come, since the last answers."""
+
+        self._credit = CREDIT_MAX
+        """A wait that pays adds 1, and one that does not takes 2. Below 1, it counts the batches until the next try."""
+
+        self._trying_ms = -1
+        self._is_try = True
+        """Whether the last batch has begun after `_trying_ms`, when batches began to wait."""
+
+        self._trip_ms = 0.0
+        """How long a batch takes that queues behind no other."""
+
+        self._confirmed_ms = 0
+        self._is_distant = False
+        self._next_ms = 0
+
+    def allows(self, in_flight: int, now_ms: int) -> bool:
+        """Whether another batch may join those in flight. There is room for one and a half times what a round trip
+        holds. More would only queue up. And without a quorum, requests that stay here are certainly not executed."""
+        in_flight_max = min(int(1.5 * self._trip_ms) + 1, IN_FLIGHT_MAX)
+        return not self.waits and now_ms >= self._next_ms and in_flight < in_flight_max
+
+    def on_begun(self, in_flight: int, weight: int, now_ms: int) -> None:
+        self._next_ms = now_ms + max(1, in_flight // IN_FLIGHT_PER_MS, weight // WEIGHT_PER_MS)
+
+    def on_confirmed(self, began_ms: int, now_ms: int, sync_ms: int = 0) -> None:
+        """A batch is confirmed. `sync_ms`: the share of the disk. Only a batch that was alone can raise the measured
+        time. Otherwise a queue at a busy member would allow more batches, and these would lengthen the queue."""
+        taken_ms, before_ms = now_ms - began_ms, self._trip_ms
+        if taken_ms < before_ms:
+            self._trip_ms = taken_ms
+        elif began_ms >= self._confirmed_ms:
+            self._trip_ms = (before_ms + taken_ms) / 2
+        self._confirmed_ms = now_ms
+        self._is_distant = min(before_ms, taken_ms) - sync_ms >= DISTANT_MS  # one busy moment is no distance
+        self._is_try = began_ms >= self._trying_ms
+        if self._credit <= 0:
+            self._trying_ms = now_ms
+
+    def on_answered(self, answered: int, waiting: int) -> int:
+        """So many clients have got their replies, and so many wait. Returns how many the next batch expects."""
+        credit = self._credit
+        if credit <= 0:
+            credit = credit + 1 if credit else CREDIT_TO_TRY
+        elif self._is_try and (waiting or self.was_in_vain):
+            credit = credit - 2 if credit > 2 else -BATCHES_BETWEEN_TRIES
+        elif answered > 1 and credit < CREDIT_MAX:
+            credit += 1
+        self._credit, self.was_in_vain = credit, False
+        self.waits = credit > 0 and not self._is_distant
+        return (answered + waiting or 1) if self.waits else 1

@@ -1,0 +1,41 @@
+"""Finds out whether reads depend on deadlines that have passed.
+
+A key ends when an entry tells the machine that its time has come (`group/log_time.py`). A read that might show such a
+key has to wait for this entry. Most reads name their keys, and these have no deadline or a later one. Such reads need
+not wait, however many other keys expire meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from raftkv.commands.command import Command, Kind
+from raftkv.redis.machine import RedisMachine
+from raftkv.redis.types.expiring_hash import ExpiringHash
+
+
+class ReadDeadlines:
+    def __init__(self, machine: RedisMachine) -> None:
+        self._machine = machine
+        self._names = frozenset(name for name, spec in machine.commands.items() if _names_its_keys(spec))
+
+    def last_ms(self, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int) -> int:
+        """The last deadline up to `now_ms` on which the replies to these reads may depend. 0: there is none. Each
+        argument is taken for a key, which is quicker than to find the keys."""
+        last_ms, numbered = 0, self._machine.keyspace.databases
+        for position, (name, *words) in enumerate(commands):
+            if name not in self._names:
+                return now_ms
+            db = numbered[databases.get(position, 0)]
+            for word in words:
+                if db.hashes.count and type(db.values.get(word)) is ExpiringHash:
+                    return now_ms
+                deadline_ms = db.expires.get(word)
+                if deadline_ms is not None and last_ms < deadline_ms <= now_ms:
+                    last_ms = deadline_ms
+        return last_ms
+
+
+def _names_its_keys(spec: Command) -> bool:
+    """Scripts and SORT_RO may read any key."""
+    return spec.kind is Kind.READ and bool(spec.key_specs) and spec.group != "scripting" and spec.name != "sort_ro"

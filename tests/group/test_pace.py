@@ -1,0 +1,74 @@
+"""Batches wait for clients in a closed loop, but not for clients that arrive at random, nor between distant members."""
+
+from __future__ import annotations
+
+from itertools import count
+
+from raftkv.group.pace import BATCHES_BETWEEN_TRIES, IN_FLIGHT_MAX, WEIGHT_PER_MS, Pace
+
+CLOCK = count(step=1000)
+
+
+def run(pace: Pace, batches: int, *, late: int, trip_ms: int = 1, sync_ms: int = 0) -> list[int]:
+    """Answer batches of ten clients, during which `late` others arrive. Returns how many are expected after each."""
+    expected = []
+    for _ in range(batches):
+        began_ms = next(CLOCK)
+        pace.on_confirmed(began_ms, began_ms + trip_ms, sync_ms)
+        expected.append(pace.on_answered(10, late))
+    return expected
+
+
+def test_a_closed_loop_keeps_one_batch_in_flight_despite_some_late_clients() -> None:
+    pace = Pace()
+    for _ in range(100):
+        assert run(pace, 1, late=2) + run(pace, 3, late=0) == [12, 10, 10, 10]
+    assert not pace.allows(1, 5000)
+
+
+def test_random_arrivals_stop_the_waiting_and_a_closed_loop_brings_it_back() -> None:
+    pace = Pace()
+    assert run(pace, 100, late=3, trip_ms=2)[20:] == [1] * 80
+    assert pace.allows(1, 5000)
+    assert run(pace, BATCHES_BETWEEN_TRIES, late=0)[-1] == 10
+
+
+def test_waits_for_clients_that_do_not_come_stop_too() -> None:
+    pace = Pace()
+    for _ in range(20):
+        pace.was_in_vain = True
+        run(pace, 1, late=0)
+    assert not pace.waits
+
+
+def test_a_round_trip_is_distance_but_neither_a_slow_disk_nor_a_busy_moment() -> None:
+    assert run(Pace(), 10, late=0, trip_ms=20)[-1] == 1
+    assert run(Pace(), 10, late=0, trip_ms=20, sync_ms=19)[-1] == 10
+    pace = Pace()
+    run(pace, 1, late=0, trip_ms=500)
+    assert run(pace, 1, late=0) == [10]
+
+
+def test_the_measured_time_limits_the_batches_in_flight() -> None:
+    for trip_ms, in_flight_max in ((0, 1), (3, 5), (500, IN_FLIGHT_MAX)):
+        pace = Pace()
+        run(pace, 100, late=3, trip_ms=trip_ms)
+        assert not pace.allows(in_flight_max, 5000)
+        assert pace.allows(in_flight_max - 1, 5000)
+
+
+def test_a_queue_allows_no_more_batches() -> None:
+    pace = Pace()
+    run(pace, 100, late=3, trip_ms=3)
+    began_ms = next(CLOCK) - 1000
+    for later_ms in range(100):
+        pace.on_confirmed(began_ms + later_ms, began_ms + later_ms + 50)
+    assert not pace.allows(5, 5000)
+
+
+def test_no_batch_follows_a_long_one_before_that_is_worked_off() -> None:
+    pace = Pace()
+    run(pace, 10, late=0, trip_ms=20)
+    pace.on_begun(1, 50 * WEIGHT_PER_MS, 5000)
+    assert not pace.allows(1, 5049)
+    assert pace.allows(1, 5050)

@@ -1,0 +1,187 @@
+"""Members that are far apart, by the simulator's clock; and reads while keys expire."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+from statistics import median
+
+import msgspec
+import pytest
+
+from raftkv.commands.command import Kind
+from raftkv.group.settings import GroupSettings
+from raftkv.redis.engine import database
+from raftkv.testing.simulator.history import Operation, Outcome
+from raftkv.testing.simulator.scenario import Scenario
+from raftkv.testing.simulator.simulation import Simulation
+from raftkv.wire.peer import Forward
+from tests.simulation import mutants
+from tests.simulation.directing import PATIENT, elect
+from tests.simulation.test_directed import ask, wait
+
+pytestmark = pytest.mark.slow
+
+TRIP_MS, SYNC_MS = 20, 1.5
+LEADER, FOLLOWER = 1, 2
+SET, GET = [[b"SET", b"r1", b"x"]], [[b"GET", b"r1"]]
+
+
+def far_apart(members: int = 3, **settings: int) -> Simulation:
+    scenario = Scenario(
+        members=members,
+        replica=GroupSettings(raft=PATIENT, **settings),
+        tick_ms=10,
+        delay_us=(10_000, 10_000),
+        sync_us=(1500, 1500),
+        frames=False,
+    )
+    simulation = Simulation(scenario)
+    simulation.start()
+    simulation.run_for(100)
+    elect(simulation, LEADER)
+    simulation.run_for(100)
+    return simulation
+
+
+def arrive(simulation: Simulation, at: int, kind: Kind, commands: list[list[bytes]]) -> list[Operation]:
+    """Let 400 requests arrive at random, 1,000 in a second. Returns them while the last ones are still in flight."""
+    operations: list[Operation] = []
+    random, after_us = Random(1), 0
+    for _ in range(400):
+        after_us += int(random.expovariate(1 / 1000))
+        simulation.schedule.after(
+            after_us, lambda: operations.append(ask(simulation, simulation.members[at], kind, commands))
+        )
+    simulation.run_for(after_us // 1000 + 1)
+    return operations
+
+
+def p50_ms(simulation: Simulation, operations: list[Operation]) -> float:
+    wait(simulation, *operations)
+    assert {operation.outcome for operation in operations} == {Outcome.OK}
+    return median(operation.returned_us - operation.invoked_us for operation in operations) / 1000
+
+
+@pytest.mark.parametrize(
+    ("members", "at", "kind", "least_ms"),
+    [
+        (3, LEADER, Kind.WRITE, TRIP_MS + SYNC_MS),
+        (3, FOLLOWER, Kind.WRITE, 2 * TRIP_MS + SYNC_MS),
+        (3, LEADER, Kind.READ, TRIP_MS),
+        (3, FOLLOWER, Kind.READ, TRIP_MS),
+        (5, FOLLOWER, Kind.READ, 2 * TRIP_MS),
+    ],
+)
+def test_a_request_takes_hardly_longer_than_it_must(members: int, at: int, kind: Kind, least_ms: float) -> None:
+    simulation = far_apart(members)
+    operations = arrive(simulation, at, kind, SET if kind is Kind.WRITE else GET)
+    assert least_ms <= p50_ms(simulation, operations) <= 1.2 * least_ms
+
+
+def test_a_read_at_a_follower_takes_one_round_trip_beside_writes() -> None:
+    """The follower must hear of each commit, although further entries are in flight."""
+    simulation = far_apart()
+    for after_ms in range(0, 450, 15):
+        simulation.schedule.after(after_ms * 1000, ask, simulation, simulation.members[LEADER], Kind.WRITE, SET)
+    operations = arrive(simulation, FOLLOWER, Kind.READ, GET)
+    wait(simulation, *operations)
+    assert max(each.returned_us - each.invoked_us for each in operations[200:350]) <= 1200 * TRIP_MS
+
+
+def test_the_question_of_an_older_member_takes_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
+    simulation = far_apart()
+    send = simulation.network.send
+
+    def as_of_old(sender: int, receiver: int, message: object, link: object) -> None:
+        if isinstance(message, Forward):
+            message = msgspec.convert(msgspec.to_builtins(message, builtin_types=[bytes])[:-1], Forward)
+        send(sender, receiver, message, link)
+
+    monkeypatch.setattr(simulation.network, "send", as_of_old)
+    assert p50_ms(simulation, [ask(simulation, simulation.members[FOLLOWER], Kind.READ, GET)]) >= 2 * TRIP_MS
+
+
+def test_a_limit_that_somebody_has_set_holds() -> None:
+    simulation = far_apart(proposals_inflight_max=2)
+    arrive(simulation, LEADER, Kind.WRITE, SET)
+    assert simulation.members[LEADER].replica.status().proposals_waiting == 2
+
+
+def test_a_session_gives_way_while_entries_are_in_flight() -> None:
+    simulation = far_apart(sessions=mutants.SessionLimits(sessions_max=1))
+    leader, opening = simulation.members[LEADER], [[b"RAFT.SESSION", b"OPEN"]]
+    wait(simulation, ask(simulation, leader, Kind.WRITE, opening))
+    arrive(simulation, LEADER, Kind.WRITE, SET)
+    second = ask(simulation, leader, Kind.WRITE, opening)
+    wait(simulation, second)
+    assert isinstance(second.replies[0], int)
+
+
+# ---- keys that expire
+
+
+def expiring(monkeypatch: pytest.MonkeyPatch) -> Simulation:
+    """Return a cluster that has begun to remove expired keys, and needs seconds for it."""
+    monkeypatch.setattr(database, "SWEEP_KEYS_MAX", 1)
+    simulation = far_apart()
+    commands = [*SET, *([b"SET", b"k%d" % number, b"x", b"PX", b"30"] for number in range(200))]
+    wait(simulation, ask(simulation, simulation.members[LEADER], Kind.WRITE, commands))
+    simulation.run_for(100)
+    return simulation
+
+
+@pytest.mark.parametrize("at", [LEADER, FOLLOWER])
+def test_reads_do_not_wait_for_the_removal_of_other_keys(at: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    simulation = expiring(monkeypatch)
+    for member in simulation.members.values():
+        member.disk.slow_factor = 50
+    operations = arrive(simulation, at, Kind.READ, [*GET, [b"GET", b"k199"]])
+    assert p50_ms(simulation, operations) <= 1.2 * TRIP_MS
+    assert all(operation.replies == [b"x", None] for operation in operations)
+
+
+def test_without_reads_one_removal_follows_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    simulation = expiring(monkeypatch)
+    before = len(simulation.observed.committed)
+    simulation.run_for(10 * (TRIP_MS + 4))
+    assert len(simulation.observed.committed) - before >= 10
+
+
+@pytest.mark.parametrize("at", [LEADER, FOLLOWER])
+@pytest.mark.parametrize("read", [[b"EXISTS", b"t1"], [b"KEYS", b"t*"]])
+def test_no_read_shows_a_key_that_has_expired(at: int, read: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+    """An entry with an earlier time is always in flight."""
+    simulation = expiring(monkeypatch)
+    for member in simulation.members.values():
+        member.disk.slow_factor = 20
+    for ttl_ms in (101, 117, 133):
+        write = ask(simulation, simulation.members[LEADER], Kind.WRITE, [[b"SET", b"t1", b"x", b"PX", b"%d" % ttl_ms]])
+        simulation.run_until(lambda: b"t1" in simulation.members[LEADER].log[-1].data, 1000, "the entry")
+        simulation.run_for(ttl_ms + 1)
+        operation = ask(simulation, simulation.members[at], Kind.READ, [read])
+        wait(simulation, write, operation)
+        assert operation.replies in ([0], [[]])
+
+
+@pytest.mark.parametrize(
+    ("mutant", "at", "read"),
+    [
+        (mutants.looks_at_no_deadlines, LEADER, [b"EXISTS", b"t1"]),
+        (mutants.takes_every_read_for_one_with_keys, LEADER, [b"KEYS", b"t*"]),
+        (mutants.is_content_with_any_entry_in_flight, LEADER, [b"EXISTS", b"t1"]),
+        (mutants.tells_the_asker_no_time, FOLLOWER, [b"EXISTS", b"t1"]),
+    ],
+)
+def test_expired_keys_are_found(
+    mutant: Callable[[pytest.MonkeyPatch], None], at: int, read: list[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mutant(monkeypatch)
+    with pytest.raises(AssertionError):
+        test_no_read_shows_a_key_that_has_expired(at, read, monkeypatch)
+
+
+def test_sessions_that_cannot_give_way_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    mutants.opens_sessions_beside_other_entries(monkeypatch)
+    with pytest.raises(AssertionError):
+        test_a_session_gives_way_while_entries_are_in_flight()
