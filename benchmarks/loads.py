@@ -30,6 +30,8 @@ class Load:
     pipeline: int
     about: str
     with_redis_benchmark: bool = False
+    value_bytes: int = 3
+    pause_s: float = 0.0  # between a reply and the client's next command
 
 
 LOADS = [
