@@ -151,8 +151,8 @@ def send_each(list ends not None, list messages not None):
         end, message = ends[at], messages[at]
         if end is None:
             continue
-        size = PyBytes_Size(message)
-        if type(end) is int:
+        size = sum(map(len, message)) if type(message) is tuple else PyBytes_Size(message)
+        if type(end) is int and type(message) is not tuple:
             fd = end
             sent = max(0, send(fd, PyBytes_AsString(message), size, MSG_DONTWAIT | MSG_NOSIGNAL))
         else:

@@ -182,6 +182,9 @@ def test_sockets(way: int) -> None:
         ends = [ours.fileno(), WithTls(), NO_END, full.fileno(), None]
         assert send(ends, [b"hello", b"1234", b"lost", b"late", None]) == (7, [(1, 2), (2, 0), (3, 0)])
         assert theirs.recv(100) == b"hello"
+        pieces = (b"12", b"34")
+        assert send(ends[:4], [pieces] * 4) == (6, [(1, 2), (2, 0), (3, 0)])
+        assert theirs.recv(100) == b"1234"
         theirs.send(b"to you")
         ends = [ours.fileno(), silent.fileno(), WithTls(), NO_END]
         assert receive(ends, 4) == [b"to y", None, b"secr", None]

@@ -33,7 +33,7 @@ from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL
 from raftkv.frontend.parts.users import Account
 from raftkv.frontend.table import lowest_kind
 from raftkv.group.request import Responder
-from raftkv.net.event_loop import End, EventLoop, receive_each, send_each
+from raftkv.net.event_loop import End, EventLoop, Message, joined, receive_each, send_each
 from raftkv.wire.resp_encode import encode_separately, encode_shares
 from raftkv.wire.resp_parse import whole_commands
 
@@ -189,7 +189,7 @@ class ClientBatch(msgspec.Struct, eq=False):
     size_bytes: int = 0
     cost: int = 0
     counts: list[int] = []
-    encoded: list[bytes | None] = []
+    encoded: Sequence[Message | None] = ()
     prepared: list[Reply] | None = None
 
     def add(self, client: FastPathClient, commands: list[list[bytes]]) -> None:
@@ -245,14 +245,14 @@ class ClientBatch(msgspec.Struct, eq=False):
             else:
                 ends.append(None)
                 if data is not None:
-                    client.on_encoded([data])
+                    client.on_encoded([joined(data)])
         sent_bytes, rest = send_each(ends, encoded)
         if clients:
             clients[0].traffic.sent_bytes += sent_bytes
         for position, sent in rest:
             data = encoded[position]
             assert data is not None
-            clients[position].send(data[sent:])
+            clients[position].send(joined(data)[sent:])
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         for client, share in zip(self.clients, self._shares(replies), strict=True):

@@ -25,7 +25,7 @@ import select
 import socket
 import struct
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 import trio
@@ -256,6 +256,13 @@ End = int | TlsSocket
 
 NO_END = -1
 
+Message = bytes | tuple[bytes, ...]
+"""Bytes to send, whole or in pieces. The system takes all pieces in one call, so nobody has to copy them."""
+
+
+def joined(message: Message) -> bytes:
+    return message if isinstance(message, bytes) else b"".join(message)
+
 
 @has_compiled
 def receive_each(ends: list[End], count: int) -> list[bytes | None]:
@@ -270,7 +277,7 @@ def receive_each(ends: list[End], count: int) -> list[bytes | None]:
 
 
 @has_compiled
-def send_each(ends: list[End | None], messages: list[bytes | None]) -> tuple[int, list[tuple[int, int]]]:
+def send_each(ends: list[End | None], messages: Sequence[Message | None]) -> tuple[int, list[tuple[int, int]]]:
     """Send each message to its end, if it has one. Returns how many bytes were sent. Beside that, returns (position,
     bytes sent) for each end that did not take the whole message; a second try tells why. Hot."""
     sent_bytes = 0
@@ -278,12 +285,13 @@ def send_each(ends: list[End | None], messages: list[bytes | None]) -> tuple[int
     for position, (end, message) in enumerate(zip(ends, messages, strict=True)):
         if end is None or message is None:
             continue
+        pieces = (message,) if isinstance(message, bytes) else message
         try:
-            sent = os.write(end, message) if isinstance(end, int) else end.send(message)
+            sent = os.writev(end, pieces) if isinstance(end, int) else end.send(joined(message))
         except OSError:
             sent = 0
         sent_bytes += sent
-        if sent < len(message):
+        if sent < sum(map(len, pieces)):
             rest.append((position, sent))
     return sent_bytes, rest
 

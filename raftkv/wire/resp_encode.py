@@ -53,6 +53,10 @@ _ITEMS_AT_ONCE: Final = WEIGHT_MAX // 4
 because an item that is encoded alone takes four times as long."""
 
 _VALUE_BYTES_AT_ONCE: Final = 1024 * 1024
+UNCOPIED_BYTES_MIN: Final = 8 * 1024
+"""`encode_separately` does not copy a value of this length. The copies for many clients would be made before the first
+is sent. They would not fit into the processor's caches, and the system would hand out their memory anew each time."""
+
 _UNLIMITED: Final = 1 << 62
 
 _JOINED_MIN: Final = 8
@@ -110,12 +114,12 @@ def _encode_into(out: ReplyBuffer, reply: Reply, resp3: bool) -> None:
     (_WRITERS.get(type(reply)) or _inherited_writer(reply))(out, reply, resp3)
 
 
-def encode_separately(replies: Iterable[Reply], resp3: bool) -> list[bytes | None]:
-    """Encode each reply for itself. None takes the place of a huge reply.
+def encode_separately(replies: Iterable[Reply], resp3: bool) -> list[bytes | tuple[bytes, ...] | None]:
+    """Encode each reply for itself. A long value is a tuple of pieces. None takes the place of a huge reply.
 
     Hot: clients without a pipeline get these replies. So the most frequent types have code of their own.
     """
-    encoded: list[bytes | None] = []
+    encoded: list[bytes | tuple[bytes, ...] | None] = []
     append = encoded.append
     for reply in replies:
         if type(reply) is bytes and len(reply) <= _SMALL_MAX:
@@ -126,6 +130,8 @@ def encode_separately(replies: Iterable[Reply], resp3: bool) -> list[bytes | Non
             append(_OK)
         elif type(reply) is int and 0 <= reply <= _SMALL_MAX:
             append(_SMALL_INTEGERS[reply])
+        elif type(reply) is bytes and UNCOPIED_BYTES_MIN <= len(reply) <= WEIGHT_MAX * WEIGHT_BYTES:
+            append((b"$%d\r\n" % len(reply), reply, _CRLF))
         else:
             try:
                 append(encode_together([reply], resp3))

@@ -26,6 +26,7 @@ from raftkv.commands.replies import (
     SpelledDouble,
     Verbatim,
 )
+from raftkv.net.event_loop import joined
 from raftkv.wire.resp_encode import (
     WEIGHT_BYTES,
     WEIGHT_MAX,
@@ -90,7 +91,14 @@ def test_many_are_one_behind_the_other(resp3: bool) -> None:
     assert encode_together(replies, resp3) == b"".join(encoded)
     assert encode_together(replies[3:7], resp3) == b"".join(encoded[3:7])
     assert encode_together([], resp3) == b""
-    assert encode_separately(replies, resp3) == encoded
+    assert list(map(joined, encode_separately(replies, resp3))) == encoded
+
+
+def test_a_long_value_is_not_copied() -> None:
+    value = bytes(100_000)
+    [pieces] = encode_separately([value], False)
+    assert pieces[1] is value
+    assert joined(pieces) == encode(value, False)
 
 
 def test_subclasses_are_what_they_are_made_of() -> None:
