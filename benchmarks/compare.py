@@ -74,7 +74,7 @@ def main(
         raise typer.BadParameter(f"unknown: {', '.join(unknown)}; known are: {', '.join(known)}")
     scratch = Path(tempfile.mkdtemp(prefix="raftkv-compare-"))
     other = RedisWait(scratch / "old") if is_redis else Raftkv(scratch / "old", old.resolve())
-    clusters = [other, Raftkv(scratch / "new", new.resolve())]
+    clusters: list[Peer] = [other, Raftkv(scratch / "new", new.resolve())]
     try:
         if lacking := [name for name in names if other.workload(known[name].kind) is None]:
             raise typer.BadParameter(f"{other.name} has no load {', '.join(lacking)}")

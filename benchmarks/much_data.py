@@ -22,7 +22,6 @@ from pathlib import Path
 from random import Random
 from typing import Annotated, Any, Final
 
-import hiredis
 import typer
 
 from benchmarks.peers.base import Peer
@@ -47,6 +46,10 @@ class OneMember(Raftkv):
 
 def bulk(word: bytes) -> bytes:
     return b"$%d\r\n%b\r\n" % (len(word), word)
+
+
+def packed(*words: bytes) -> bytes:
+    return b"*%d\r\n" % len(words) + b"".join(map(bulk, words))
 
 
 def batches(head: str, item: str, first: int, stop: int) -> Iterator[bytes]:
@@ -144,7 +147,7 @@ class Run:
         self._await_snapshots()
         before, random = self._snapshots(), Random(1)
         words = [(b"large:%d" % number, random.randbytes(LARGE_BYTES)) for number in range(100)]
-        command = hiredis.pack_command((b"MSET", *(word for pair in words for word in pair)))
+        command = packed(b"MSET", *(word for pair in words for word in pair))
         with self._disk_bytes("until the next snapshot"):
             while self._snapshots() == before and not self._is_saving():
                 self._send([command] * 50)
@@ -157,8 +160,7 @@ class Run:
 
         def expire_at(deadline_s: float) -> None:
             template = b"".join(
-                hiredis.pack_command(("PEXPIREAT", f"key:######{last:03d}", int(deadline_s * 1000)))
-                for last in range(BATCH)
+                packed(b"PEXPIREAT", b"key:######%03d" % last, b"%d" % (deadline_s * 1000)) for last in range(BATCH)
             )
             numbers = range(first // BATCH, stop // BATCH)
             self._send((template.replace(b"######", b"%06d" % each) for each in numbers), replies=BATCH)

@@ -28,8 +28,8 @@ difference, which the leader changes only if it is wrong by more than DATE_ERROR
 deadline as Unix time reads exactly the same one back.
 
 Keys expire by the time of entries alone. If the running time has passed the machine's next deadline, the leader first
-commits an empty batch with the new time, and then answers reads. Otherwise a client could see a key gone on one leader,
-and back on the next.
+commits an empty batch with the new time, and then answers the reads that may show such a key. Otherwise a client could
+see a key gone on one leader, and back on the next.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ import select
 import socket
 import struct
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Protocol
 
 import trio
@@ -277,7 +277,7 @@ def receive_each(ends: list[End], count: int) -> list[bytes | None]:
 
 
 @has_compiled
-def send_each(ends: list[End | None], messages: Sequence[Message | None]) -> tuple[int, list[tuple[int, int]]]:
+def send_each(ends: list[End | None], messages: list[Message | None]) -> tuple[int, list[tuple[int, int]]]:
     """Send each message to its end, if it has one. Returns how many bytes were sent. Beside that, returns (position,
     bytes sent) for each end that did not take the whole message; a second try tells why. Hot."""
     sent_bytes = 0

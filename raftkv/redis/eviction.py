@@ -83,6 +83,7 @@ class KeyEvictor(Evictor):
         self._only_writes = False
         """Whether the policy asks only when keys were written."""
 
+        self._read_ms = 0
         self._reads: set[int] = set()
         """The CRC-32 of keys that were read here, for the other members."""
 
@@ -128,6 +129,7 @@ class KeyEvictor(Evictor):
 
     def on_reads(self, commands: Sequence[list[bytes]], now_ms: int) -> None:
         """These reads were answered here."""
+        self._read_ms = now_ms
         if self._only_writes:
             return
         if len(commands) > READS_NOTED_MAX:
@@ -167,7 +169,7 @@ class KeyEvictor(Evictor):
 
     def on_reads_elsewhere(self, reads: Iterable[int]) -> None:
         if self.notes_use and not self._only_writes:
-            now_ms = self._keyspace.clock_ms
+            now_ms = max(self._read_ms, self._keyspace.clock_ms)
             self._table(now_ms).on_used(reads, now_ms)
 
     # ---- the choice

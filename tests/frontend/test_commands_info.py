@@ -329,6 +329,7 @@ def test_status_of_the_leader(three: Cluster) -> None:
         b"first": 1,
         b"quorum": 2,
         b"cluster_id": three.frontend.cluster_id.encode(),
+        b"history": three.frontend.replica.machine_view.history().hex().encode(),
         b"founders": {b"%d" % member: b"127.0.0.1:%d" % (8000 + member) for member in (1, 2, 3)},
         b"voters": [1, 2, 3],
         b"outgoing": [],

@@ -220,6 +220,16 @@ def test_a_client_that_leaves_or_sends_more_does_not_disturb_its_batch(desk: Des
     assert clients[2].connection.closed
 
 
+def test_long_values_reach_idle_clients_and_those_that_have_sent_more(desk: Desk, cluster: Cluster) -> None:
+    clients = idle(cluster, 2)
+    values = [letter * resp_encode.UNCOPIED_BYTES_MIN for letter in (b"a", b"b")]
+    post(clients, "get a", "get b")
+    request = desk.take()
+    post(clients[1:], "get more")
+    request.answer(*values)
+    assert received(clients) == values
+
+
 def test_a_huge_reply_among_small_ones(desk: Desk, cluster: Cluster) -> None:
     clients = idle(cluster, 3)
     item: Reply = b"x"

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK
+from raftkv.group import proposer
 from raftkv.machine.interface import ReadContext
 from raftkv.redis.engine import database
 from raftkv.redis.types import expiring_hash
@@ -170,6 +171,7 @@ def test_a_year_of_hash_fields_none_expires_early_and_none_stays(
 ) -> None:
     monkeypatch.setattr(database, "SWEEP_FIELDS_MAX", 2)
     monkeypatch.setattr(expiring_hash, "UNORDERED_MAX", 8)
+    monkeypatch.setattr(proposer, "REMOVAL_PAUSE_MS", 0)  # the clock stands still during a check
     three.does_jobs = True
     year = Year(three, Random(SEED))
     end_ms = year.now_ms + 365 * DAY_MS

@@ -9,6 +9,7 @@ import raftkv
 from raftkv.datadir.skipped_entries import SkippedEntries, SkippedEntry
 from raftkv.errors import StorageCorrupt
 from raftkv.group.parts import backups as part
+from raftkv.group.snapshots import log_length
 from raftkv.runtime import backups
 from raftkv.storage.archive import Archive
 from raftkv.storage.files import Files
@@ -151,8 +152,7 @@ async def test_an_entry_that_is_skipped_after_it_was_archived_is_not_restored(tm
 @pytest.mark.parametrize("is_too_long", [False, True])
 async def test_a_full_disk_leaves_a_gap_only_if_it_lasts_too_long(tmp_path, disk, monkeypatch, is_too_long):
     if is_too_long:
-        monkeypatch.setattr(part, "KEPT_BYTES_MIN", 0)
-        monkeypatch.setattr(part, "MARK_BYTES", 1)
+        monkeypatch.setattr(log_length, "ARCHIVE_BYTES_MIN", 0)
     async with member(tmp_path) as server:
         await server.write("INCR", "n")
         await archived(server)

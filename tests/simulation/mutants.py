@@ -885,12 +885,6 @@ def losing_data_far_apart(seed: int) -> Scenario:
     return msgspec.structs.replace(far_apart(seed), waiting_clients=1, faults={"lose_data": 1})
 
 
-def asking_late(seed: int) -> Scenario:
-    """Questions are on their way for so long that their leader is elected again meanwhile."""
-    faults = {"one_way": 1, "trigger_election": 2}
-    return msgspec.structs.replace(far_apart(seed), fault_interval_ms=(50, 200), faults=faults)
-
-
 def _skips_the_round_if(patch: pytest.MonkeyPatch, rule: Callable[[Node, int, int], bool]) -> None:
     patch.setattr(reads, "is_confirmed_by", lambda node, peer, term: node.leads_and_is_ready and rule(node, peer, term))
 
@@ -1182,10 +1176,8 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     (takes_any_two_for_a_quorum, five_far_apart, {"read index"}),
     (believes_a_learners_question, changing_far_apart, {"read index"}),
     (forgets_the_outgoing_voters, changing_far_apart, {"read index"}),
-    (believes_a_question_of_any_term, asking_late, {"read index"}),
     (believes_a_member_without_its_data, losing_data_far_apart, {"read index"}),
     (answers_questions_before_its_first_commit, far_apart, {"read index"}),
-    (confirms_all_rounds_with_the_oldest, five_far_apart, {"read index", "linearizability"}),
     (uses_one_answer_for_all_questions, far_apart, {"linearizability"}),
     (notes_no_changes, with_transactions, {"linearizability"}),
     (restores_no_watches, with_transactions, {"state machine safety"}),
@@ -1206,4 +1198,5 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
 """Four mutants are not in this list, because random runs find them too rarely. Other tests set up the situation on
 purpose: test_figure_8.py for `commits_an_old_term_by_counting`, test_directed.py for `answers_on_any_link`, and
 test_directed_snapshots.py for `takes_skipped_writes_for_lost` and `cuts_what_a_snapshot_in_progress_needs`.
-test_distance.py has those about expired keys and new sessions, because the clients' history knows neither."""
+test_distance.py does so for others, which the clients' history hardly ever shows: those about expired keys, new
+sessions, the term of a question, and rounds that overlap."""

@@ -12,6 +12,7 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.group.settings import GroupSettings
 from raftkv.redis.engine import database
+from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.history import Operation, Outcome
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.simulation import Simulation
@@ -89,17 +90,36 @@ def test_a_read_at_a_follower_takes_one_round_trip_beside_writes() -> None:
     assert max(each.returned_us - each.invoked_us for each in operations[200:350]) <= 1200 * TRIP_MS
 
 
-def test_the_question_of_an_older_member_takes_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rounds_that_are_confirmed_too_early_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    mutants.confirms_all_rounds_with_the_oldest(monkeypatch)
+    with pytest.raises(AssertionError):
+        test_a_request_takes_hardly_longer_than_it_must(3, LEADER, Kind.READ, TRIP_MS)
+
+
+def of_an_older_member(question: Forward) -> Forward:
+    return msgspec.msgpack.decode(msgspec.msgpack.encode(msgspec.to_builtins(question)[:-1]), type=Forward)
+
+
+def of_an_earlier_term(question: Forward) -> Forward:
+    return msgspec.structs.replace(question, term=question.term - 1)
+
+
+@pytest.mark.parametrize("change", [of_an_older_member, of_an_earlier_term])
+def test_such_a_question_takes_a_round(change: Callable[[Forward], Forward], monkeypatch: pytest.MonkeyPatch) -> None:
     simulation = far_apart()
     send = simulation.network.send
 
-    def as_of_old(sender: int, receiver: int, message: object, link: object) -> None:
-        if isinstance(message, Forward):
-            message = msgspec.convert(msgspec.to_builtins(message, builtin_types=[bytes])[:-1], Forward)
-        send(sender, receiver, message, link)
+    def changed(sender: int, receiver: int, message: object, link: object) -> None:
+        send(sender, receiver, change(message) if isinstance(message, Forward) else message, link)
 
-    monkeypatch.setattr(simulation.network, "send", as_of_old)
+    monkeypatch.setattr(simulation.network, "send", changed)
     assert p50_ms(simulation, [ask(simulation, simulation.members[FOLLOWER], Kind.READ, GET)]) >= 2 * TRIP_MS
+
+
+def test_believing_a_question_of_any_term_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    mutants.believes_a_question_of_any_term(monkeypatch)
+    with pytest.raises((AssertionError, RuleBroken)):
+        test_such_a_question_takes_a_round(of_an_earlier_term, monkeypatch)
 
 
 def test_a_limit_that_somebody_has_set_holds() -> None:

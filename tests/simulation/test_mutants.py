@@ -48,6 +48,7 @@ def test_the_simulator_finds_each_bug(
             Simulation(kind(seed)).run()
         except SimulationFailed as failed:
             found = failed
+            print(f"seed {seed} has found it")
             break
     assert found is not None, "no seed found it"
     assert found.rule in rules, str(found)
