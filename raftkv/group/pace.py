@@ -12,8 +12,9 @@ next tick. A lone client never waits.
 goes in each millisecond in which requests wait. The measured time of a batch limits how many are in flight.
 
 Trying tells the two apart. In a closed loop, all expected clients come, and nobody comes while their batch is in
-flight. If that fails often, batches stop waiting, and try again much later. Between distant members they never wait:
-the round trip costs far more than a batch.
+flight. If that fails often, batches stop waiting, and try again much later. A batch with forwarded requests is no
+failure: a follower's clients arrive in several messages, even in a closed loop. Between distant members batches never
+wait, because the round trip costs far more than a batch.
 """
 
 from __future__ import annotations
@@ -94,12 +95,12 @@ class Pace:
         if self._credit <= 0:
             self._trying_ms = now_ms
 
-    def on_answered(self, answered: int, waiting: int) -> int:
+    def on_answered(self, answered: int, waiting: int, *, is_forwarded: bool = False) -> int:
         """So many clients have got their replies, and so many wait. Returns how many the next batch expects."""
         credit = self._credit
         if credit <= 0:
             credit = credit + 1 if credit else CREDIT_TO_TRY
-        elif self._is_try and (waiting or self.was_in_vain):
+        elif self._is_try and (waiting or self.was_in_vain) and not is_forwarded:
             credit = credit - 2 if credit > 2 else -BATCHES_BETWEEN_TRIES
         elif answered > 1 and credit < CREDIT_MAX:
             credit += 1

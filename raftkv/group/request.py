@@ -456,7 +456,8 @@ class RequestBatch:
 
     def on_answered(self, requests: Iterable[Request]) -> None:
         """These requests have just been answered. Their clients may come back."""
-        answered = 0
+        answered, is_forwarded = 0, False
         for request in requests:
             answered += request.clients
-        self.expected = self.pace.on_answered(answered, self.clients)
+            is_forwarded = is_forwarded or request.responder.remote
+        self.expected = self.pace.on_answered(answered, self.clients, is_forwarded=is_forwarded)

@@ -33,6 +33,13 @@ def test_random_arrivals_stop_the_waiting_and_a_closed_loop_brings_it_back() -> 
     assert run(pace, BATCHES_BETWEEN_TRIES, late=0)[-1] == 10
 
 
+def test_forwarded_requests_do_not_stop_the_waiting() -> None:
+    pace = Pace()
+    for _ in range(100):
+        pace.on_answered(1, 1, is_forwarded=True)
+    assert pace.waits
+
+
 def test_waits_for_clients_that_do_not_come_stop_too() -> None:
     pace = Pace()
     for _ in range(20):
