@@ -77,7 +77,8 @@ def p50_ms(simulation: Simulation, operations: list[Operation]) -> float:
 def test_a_request_takes_hardly_longer_than_it_must(members: int, at: int, kind: Kind, least_ms: float) -> None:
     simulation = far_apart(members)
     operations = arrive(simulation, at, kind, SET if kind is Kind.WRITE else GET)
-    assert least_ms <= p50_ms(simulation, operations) <= 1.2 * least_ms
+    assert p50_ms(simulation, operations) <= 1.2 * least_ms
+    assert min(each.returned_us - each.invoked_us for each in operations) >= 1000 * least_ms
 
 
 def test_a_read_at_a_follower_takes_one_round_trip_beside_writes() -> None:
