@@ -104,6 +104,20 @@ def _parse_window(window, list commands not None):
     return at
 
 
+def _short_arguments(given, Py_ssize_t position, Py_ssize_t count_max, list found not None):
+    if type(given) is not bytes or not 0 <= position <= PyBytes_Size(given):
+        return python["_short_arguments"](given, position, count_max, found)
+    cdef const char *data = PyBytes_AsString(given)
+    cdef Py_ssize_t at, size = 0, end = PyBytes_Size(given)
+    for _ in range(count_max):
+        at = _after_header(data, position, end, c'$', ARG_BYTES_MAX, &size)
+        if at < 0 or end - at < size + 2 or data[at + size] != c'\r' or data[at + size + 1] != c'\n':
+            break
+        found.append(PyBytes_FromStringAndSize(data + at, size))
+        position = at + size + 2
+    return position
+
+
 def whole_commands(data):
     if type(data) is not bytes or PyBytes_Size(data) > ARG_BYTES_MAX:
         return python["whole_commands"](data)

@@ -107,6 +107,8 @@ def test_requests(data: bytes, draw: st.DataObject | None) -> None:
         data = data[:cut] + draw.draw(st.binary(min_size=1, max_size=1)) + data[cut + 1 :]
     check("_parse_window", data, [])
     check("whole_commands", data)
+    for position in range(len(data) + 1 if len(data) < 300 else 0):
+        check("_short_arguments", data, position, 3, [])
 
 
 # Replies

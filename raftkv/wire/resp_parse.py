@@ -71,6 +71,9 @@ the wire, and take far more memory than their lengths say."""
 _PORTION_BYTES: Final = 256 * 1024
 """Waiting bytes are kept in portions of at least this size. Many small portions would take too much memory."""
 
+_FEW_ARGUMENTS: Final = 4
+"""It does not pay to read so few arguments at once."""
+
 _STAR: Final = ord("*")
 _CR: Final = ord("\r")
 
@@ -338,7 +341,9 @@ class RequestParser:
             if not self._read_count():
                 return False
         while self._counts_left:
-            if not self._read_argument():
+            if self._counts_left > _FEW_ARGUMENTS and self._bulk_bytes < 0 and self.authenticated:
+                self._read_short_arguments()
+            if self._counts_left and not self._read_argument():
                 return False
         if self._room_bytes < 0:
             self._ready.append(TooLarge())
@@ -377,6 +382,17 @@ class RequestParser:
         self._counts_left = max(count, 0)
         self._room_bytes = self._command_bytes_max - self._counts_left * ARG_BYTES
         return True
+
+    def _read_short_arguments(self) -> None:
+        """Read the next arguments of a long command at once, unless they could make it too large."""
+        if self._room_bytes >= len(self._data) - self._position:
+            found: list[bytes] = []
+            self._position = _short_arguments(self._data, self._position, self._counts_left, found)
+            size_bytes = sum(map(len, found))
+            self._argv += found
+            self._argv_bytes += size_bytes + len(found) * _ARGUMENT_OVERHEAD_BYTES
+            self._room_bytes -= size_bytes
+            self._counts_left -= len(found)
 
     def _read_argument(self) -> bool:
         if self._bulk_bytes < 0 and not self._read_bulk_header():
@@ -493,6 +509,20 @@ def _parse_window(window: bytes, commands: list[list[bytes]]) -> int:
     if at == last and not pieces[last]:
         return len(window)
     return len(window) - sum(map(len, pieces[at:])) - 2 * (last - at)
+
+
+@has_compiled
+def _short_arguments(data: bytes, position: int, count_max: int, found: list[bytes]) -> int:
+    """Append the complete arguments from `position` on to `found`, while they are in the usual form and no longer than
+    a window. Returns the position behind them."""
+    for _ in range(count_max):
+        start = data.find(b"\r\n", position, position + len(_BULK_HEADERS[-1]) + 2) + 2
+        length = _BULK_LENGTHS.get(data[position : start - 2], -1) if start > 1 else -1
+        if length < 0 or data[start + length : start + length + 2] != b"\r\n":
+            break
+        found.append(data[start : start + length])
+        position = start + length + 2
+    return position
 
 
 def _join_cut_command(pieces: list[bytes], start: int) -> tuple[list[bytes], int]:

@@ -1176,7 +1176,6 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     (takes_any_two_for_a_quorum, five_far_apart, {"read index"}),
     (believes_a_learners_question, changing_far_apart, {"read index"}),
     (forgets_the_outgoing_voters, changing_far_apart, {"read index"}),
-    (believes_a_member_without_its_data, losing_data_far_apart, {"read index"}),
     (answers_questions_before_its_first_commit, far_apart, {"read index"}),
     (uses_one_answer_for_all_questions, far_apart, {"linearizability"}),
     (notes_no_changes, with_transactions, {"linearizability"}),

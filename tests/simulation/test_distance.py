@@ -123,6 +123,19 @@ def test_believing_a_question_of_any_term_is_found(monkeypatch: pytest.MonkeyPat
         test_such_a_question_takes_a_round(of_an_earlier_term, monkeypatch)
 
 
+def test_a_member_that_has_lost_its_data_takes_a_round() -> None:
+    simulation = far_apart()
+    follower = simulation.members[FOLLOWER]
+    follower.replica.node.is_blank = True
+    assert p50_ms(simulation, [ask(simulation, follower, Kind.READ, GET)]) >= 2 * TRIP_MS
+
+
+def test_believing_such_a_member_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    mutants.believes_a_member_without_its_data(monkeypatch)
+    with pytest.raises((AssertionError, RuleBroken)):
+        test_a_member_that_has_lost_its_data_takes_a_round()
+
+
 def test_a_limit_that_somebody_has_set_holds() -> None:
     simulation = far_apart(proposals_inflight_max=2)
     arrive(simulation, LEADER, Kind.WRITE, SET)

@@ -7,7 +7,7 @@ import pytest
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.scenario import draw_scenario
 from raftkv.testing.simulator.simulation import Simulation
-from tests.simulation.mutants import MUTANTS, Kind, Mutant, by_lease
+from tests.simulation.mutants import MUTANTS, Kind, Mutant, by_lease, losing_data_far_apart
 
 pytestmark = pytest.mark.long
 
@@ -16,22 +16,25 @@ SEEDS = (*range(1, 61), *range(201, 441))
 numbers changes which seeds these are."""
 
 TRIED_FIRST = {
-    "votes_for_outdated_logs-draw_scenario": 7,
-    "takes_lost_leadership_for_lost_writes-draw_scenario": 18,
-    "restores_no_time-restarting_together": 6,
-    "takes_with_the_members_of_the_logs_end-with_changes": 5,
-    "overwrites_what_is_not_written_yet-with_many_sessions": 5,
-    "goes_by_a_membership_that_was_cut-with_changes": 13,
+    "reads_before_its_first_entry-changing_leaders": 10,
+    "takes_lost_leadership_for_lost_writes-draw_scenario": 4,
+    "goes_by_the_last_four_samples-with_long_delays": 6,
+    "keeps_samples_of_earlier_terms-with_long_delays": 38,
+    "takes_with_the_members_of_the_logs_end-with_changes": 15,
+    "overwrites_what_is_not_written_yet-with_many_sessions": 29,
+    "goes_by_a_membership_that_was_cut-with_changes": 4,
     "reads_before_it_is_applied-reading_locally": 7,
-    "joins_a_question_that_was_asked_before-reading_locally": 12,
-    "believes_old_requests-with_failovers": 24,
-    "believes_old_requests-with_waiting_clients": 13,
+    "joins_a_question_that_was_asked_before-reading_locally": 15,
+    "answers_questions_before_its_first_commit-far_apart": 13,
+    "believes_old_requests-with_failovers": 4,
     "has_one_incarnation-with_failovers": 4,
 }
 """For bugs that the first seeds miss: a seed that finds the bug. If it does not, the test only takes longer."""
 
 IDS = [f"{mutant.__name__}-{kind.__name__}" for mutant, kind, _ in MUTANTS]
-KINDS = list(dict.fromkeys([*(kind for _, kind, _ in MUTANTS if kind is not draw_scenario), by_lease]))
+KINDS = list(
+    dict.fromkeys([*(kind for _, kind, _ in MUTANTS if kind is not draw_scenario), by_lease, losing_data_far_apart])
+)
 """Without `draw_scenario`, whose first seeds are those of test_seeds.py. `by_lease` has its bugs in
 test_directed_leases.py."""
 
@@ -41,17 +44,16 @@ def test_the_simulator_finds_each_bug(
     mutant: Mutant, kind: Kind, rules: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mutant(monkeypatch)
-    found = None
-    first = TRIED_FIRST.get(f"{mutant.__name__}-{kind.__name__}")
+    first, others = TRIED_FIRST.get(f"{mutant.__name__}-{kind.__name__}"), set()
     for seed in sorted(SEEDS, key=lambda seed: seed != first):
         try:
             Simulation(kind(seed)).run()
         except SimulationFailed as failed:
-            found = failed
-            print(f"seed {seed} has found it")
-            break
-    assert found is not None, "no seed found it"
-    assert found.rule in rules, str(found)
+            if failed.rule in rules:
+                print(f"seed {seed} has found it")
+                return
+            others.add(failed.rule)  # a bug may break another rule first
+    pytest.fail(f"no seed found it by {rules}; broken instead: {others}")
 
 
 @pytest.mark.parametrize("kind", KINDS)
