@@ -21,7 +21,7 @@ pytestmark = pytest.mark.long
 
 STEPS = 400
 SEEDS = range(120)
-SEEDS_FOR_MUTANTS = range(1000)
+SEEDS_FOR_MUTANTS = range(2000)
 """The first dozen seeds find most bugs. The search ends when one finds the bug."""
 
 
