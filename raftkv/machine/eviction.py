@@ -72,6 +72,9 @@ class Evictor(ABC):
     def take_reads(self) -> list[int]:
         """Return what was read here since the last call, for `on_reads_elsewhere` of the other members."""
 
+    def on_time(self, now_ms: int) -> None:  # noqa: B027
+        """The running time, before `on_reads_elsewhere`. This member may have executed nothing for long."""
+
     @abstractmethod
     def on_reads_elsewhere(self, reads: Iterable[int]) -> None:
         """Another member tells what was read there in the last second."""

@@ -83,7 +83,7 @@ class KeyEvictor(Evictor):
         self._only_writes = False
         """Whether the policy asks only when keys were written."""
 
-        self._read_ms = 0
+        self._told_ms = 0
         self._reads: set[int] = set()
         """The CRC-32 of keys that were read here, for the other members."""
 
@@ -129,7 +129,6 @@ class KeyEvictor(Evictor):
 
     def on_reads(self, commands: Sequence[list[bytes]], now_ms: int) -> None:
         """These reads were answered here."""
-        self._read_ms = now_ms
         if self._only_writes:
             return
         if len(commands) > READS_NOTED_MAX:
@@ -167,9 +166,12 @@ class KeyEvictor(Evictor):
         reads, self._reads = self._reads, set()
         return list(reads)[:READS_TOLD_MAX]
 
+    def on_time(self, now_ms: int) -> None:
+        self._told_ms = now_ms
+
     def on_reads_elsewhere(self, reads: Iterable[int]) -> None:
         if self.notes_use and not self._only_writes:
-            now_ms = max(self._read_ms, self._keyspace.clock_ms)
+            now_ms = max(self._told_ms, self._keyspace.clock_ms)
             self._table(now_ms).on_used(reads, now_ms)
 
     # ---- the choice

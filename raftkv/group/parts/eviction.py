@@ -148,7 +148,7 @@ class Eviction(Part, OwnResponder):
             return
         if isinstance(message, KeysRead):
             with self._state.meter.contained("use of keys"):
-                self._evictor.on_reads((), self._state.time.now_ms)  # tells the time: this member may have no reads
+                self._evictor.on_time(self._state.time.now_ms)
                 self._evictor.on_reads_elsewhere(message.hashes)
         elif self._node.role is Role.LEADER:
             self._on_excess(sender, message.applied, message.excess_bytes)
