@@ -8,8 +8,9 @@ is in flight, and the next one waits until all expected clients are there: those
 sent, and those that got the replies. It waits at most until nothing has arrived for about a millisecond, or until the
 next tick. A lone client never waits.
 
-**Clients that arrive at random** gain nothing by waiting, neither for others nor for the batch in flight. So a batch
-goes in each millisecond in which requests wait. The measured time of a batch limits how many are in flight.
+**Clients that arrive at random** gain nothing by waiting for others. So a batch goes as soon as the last one is answered.
+Between distant members it does not wait for that either: several batches share each round trip. Between near ones, most
+of a batch's time is work, and further batches would only queue up behind it.
 
 Trying tells the two apart. In a closed loop, all expected clients come, and nobody comes while their batch is in
 flight. If that fails often, batches stop waiting, and try again much later. A batch with forwarded requests is no
@@ -21,10 +22,12 @@ from __future__ import annotations
 
 from typing import Final
 
-IN_FLIGHT_MAX: Final = 64
+BATCHES_PER_TRIP: Final = 8
+INTERVAL_MS_MIN: Final = 3
+"""So many batches begin during a round trip, but with at least this time between them. Each takes about half a
+millisecond of every member."""
 
-IN_FLIGHT_PER_MS: Final = 8
-"""With each 8 batches in flight, the next one waits a millisecond. So IN_FLIGHT_MAX fill a round trip of 230 ms."""
+IN_FLIGHT_MAX: Final = 2 * BATCHES_PER_TRIP
 
 WEIGHT_PER_MS: Final = 40_000
 """About a millisecond of work (`Request.weight`). A batch does not follow another one sooner than that one is worked
@@ -73,13 +76,13 @@ class Pace:
         self._next_ms = 0
 
     def allows(self, in_flight: int, now_ms: int) -> bool:
-        """Whether another batch may join those in flight. There is room for one and a half times what a round trip
-        holds. More would only queue up. And without a quorum, requests that stay here are certainly not executed."""
-        in_flight_max = min(int(1.5 * self._trip_ms) + 1, IN_FLIGHT_MAX)
-        return not self.waits and now_ms >= self._next_ms and in_flight < in_flight_max
+        """Whether another batch may join those in flight. Without a quorum, their number stays limited, and requests
+        that stay here are certainly not executed."""
+        return self._is_distant and not self.waits and now_ms >= self._next_ms and in_flight < IN_FLIGHT_MAX
 
-    def on_begun(self, in_flight: int, weight: int, now_ms: int) -> None:
-        self._next_ms = now_ms + max(1, in_flight // IN_FLIGHT_PER_MS, weight // WEIGHT_PER_MS)
+    def on_begun(self, weight: int, now_ms: int) -> None:
+        interval_ms = int(self._trip_ms) // BATCHES_PER_TRIP
+        self._next_ms = now_ms + max(INTERVAL_MS_MIN, interval_ms, weight // WEIGHT_PER_MS)
 
     def on_confirmed(self, began_ms: int, now_ms: int, sync_ms: int = 0) -> None:
         """A batch is confirmed. `sync_ms`: the share of the disk. Only a batch that was alone can raise the measured

@@ -137,7 +137,7 @@ class Proposer(Part):
             if system and not self.proposals.waiting:  # an entry on its way could use the sessions that give way
                 self._make_room_for_sessions(commands)
             self._append(commands, databases, requests, system=system)
-            writes.on_begun(requests, len(self.proposals.waiting), self._node.now_ms)
+            writes.on_begun(requests, self._node.now_ms)
 
     def _make_room_for_sessions(self, commands: list[list[bytes]]) -> None:
         """If these commands open more sessions than there may be, close others before, in an entry of its own."""

@@ -112,7 +112,7 @@ class LeaderReads:
         has_lease = node.lease_from_ms is not None and node.holds_lease
         number = None if has_lease else node.begin_read_round()
         self.rounds.append(_Round(requests, read_index, node.term, number, node.now_ms, began_ns))
-        reads.on_begun(requests, len(self.rounds), node.now_ms)
+        reads.on_begun(requests, node.now_ms)
 
     def without_round(self) -> tuple[int, int]:
         """The answer to a question that needs no round: the read index, and `ForwardReply.time_ms`."""
@@ -263,7 +263,7 @@ class FollowerReads:
             self.asked.append(Question(self, requests, now_ms, needs_time=self._needs_time))
             self._needs_time = self._needs_time and self.waiting.clients > 0
             questions.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked[-1], now_ms))
-            self.waiting.on_begun(requests, len(self.asked), now_ms)
+            self.waiting.on_begun(requests, now_ms)
 
     def on_answered(self, question: Question, read_index: int) -> None:
         self.asked.remove(question)

@@ -449,10 +449,10 @@ class RequestBatch:
             self.add_all(rest)
         return late
 
-    def on_begun(self, requests: Iterable[Request], in_flight: int, now_ms: int) -> None:
-        """These requests have been taken as a batch, and so many batches are in flight with it."""
+    def on_begun(self, requests: Iterable[Request], now_ms: int) -> None:
+        """These requests have been taken as a batch."""
         if not self.pace.waits:
-            self.pace.on_begun(in_flight, sum([request.weight for request in requests]), now_ms)
+            self.pace.on_begun(sum([request.weight for request in requests]), now_ms)
 
     def on_answered(self, requests: Iterable[Request]) -> None:
         """These requests have just been answered. Their clients may come back."""

@@ -29,7 +29,7 @@ def test_a_closed_loop_keeps_one_batch_in_flight_despite_some_late_clients() -> 
 def test_random_arrivals_stop_the_waiting_and_a_closed_loop_brings_it_back() -> None:
     pace = Pace()
     assert run(pace, 100, late=3, trip_ms=2)[20:] == [1] * 80
-    assert pace.allows(1, 5000)
+    assert not pace.allows(1, 5000), "near members have one batch in flight"
     assert run(pace, BATCHES_BETWEEN_TRIES, late=0)[-1] == 10
 
 
@@ -56,12 +56,14 @@ def test_a_round_trip_is_distance_but_neither_a_slow_disk_nor_a_busy_moment() ->
     assert run(pace, 1, late=0) == [10]
 
 
-def test_the_measured_time_limits_the_batches_in_flight() -> None:
-    for trip_ms, in_flight_max in ((0, 1), (3, 5), (500, IN_FLIGHT_MAX)):
+def test_the_measured_time_spaces_the_batches_in_flight() -> None:
+    for trip_ms, interval_ms in ((12, 3), (41, 5), (401, 50)):
         pace = Pace()
         run(pace, 100, late=3, trip_ms=trip_ms)
-        assert not pace.allows(in_flight_max, 5000)
-        assert pace.allows(in_flight_max - 1, 5000)
+        pace.on_begun(0, 5000)
+        assert not pace.allows(1, 5000 + interval_ms - 1)
+        assert not pace.allows(IN_FLIGHT_MAX, 5000 + interval_ms)
+        assert pace.allows(IN_FLIGHT_MAX - 1, 5000 + interval_ms)
 
 
 def test_a_queue_allows_no_more_batches() -> None:
@@ -70,12 +72,12 @@ def test_a_queue_allows_no_more_batches() -> None:
     began_ms = next(CLOCK) - 1000
     for later_ms in range(100):
         pace.on_confirmed(began_ms + later_ms, began_ms + later_ms + 50)
-    assert not pace.allows(5, 5000)
+    assert not pace.allows(1, 5000)
 
 
 def test_no_batch_follows_a_long_one_before_that_is_worked_off() -> None:
     pace = Pace()
     run(pace, 10, late=0, trip_ms=20)
-    pace.on_begun(1, 50 * WEIGHT_PER_MS, 5000)
+    pace.on_begun(50 * WEIGHT_PER_MS, 5000)
     assert not pace.allows(1, 5049)
     assert pace.allows(1, 5050)
