@@ -8,7 +8,7 @@ is in flight, and the next one waits until all expected clients are there: those
 sent, and those that got the replies. It waits at most until nothing has arrived for about a millisecond, or until the
 next tick. A lone client never waits.
 
-**Clients that arrive at random** gain nothing by waiting for others. So a batch goes as soon as the last one is answered.
+**Clients that arrive at random** gain nothing by waiting for others. So a batch goes when the last one is answered.
 Between distant members it does not wait for that either: several batches share each round trip. Between near ones, most
 of a batch's time is work, and further batches would only queue up behind it.
 

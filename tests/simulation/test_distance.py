@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from raftkv.commands.command import Kind
+from raftkv.group.pace import INTERVAL_MS_MIN
 from raftkv.group.settings import GroupSettings
 from raftkv.redis.engine import database
 from raftkv.testing.failure import RuleBroken
@@ -88,7 +89,8 @@ def test_a_read_at_a_follower_takes_one_round_trip_beside_writes() -> None:
         simulation.schedule.after(after_ms * 1000, ask, simulation, simulation.members[LEADER], Kind.WRITE, SET)
     operations = arrive(simulation, FOLLOWER, Kind.READ, GET)
     wait(simulation, *operations)
-    assert max(each.returned_us - each.invoked_us for each in operations[200:350]) <= 1200 * TRIP_MS
+    longest_us = max(each.returned_us - each.invoked_us for each in operations[200:350])
+    assert longest_us <= 1000 * (INTERVAL_MS_MIN + TRIP_MS + SYNC_MS)
 
 
 def test_rounds_that_are_confirmed_too_early_are_found(monkeypatch: pytest.MonkeyPatch) -> None:

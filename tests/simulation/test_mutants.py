@@ -23,9 +23,9 @@ TRIED_FIRST = {
     "takes_with_the_members_of_the_logs_end-with_changes": 15,
     "overwrites_what_is_not_written_yet-with_many_sessions": 29,
     "goes_by_a_membership_that_was_cut-with_changes": 4,
-    "reads_before_it_is_applied-reading_locally": 7,
-    "joins_a_question_that_was_asked_before-reading_locally": 15,
-    "answers_questions_before_its_first_commit-far_apart": 13,
+    "expires_by_the_wall_clock-draw_scenario": 4,
+    "joins_a_question_that_was_asked_before-reading_locally": 7,
+    "answers_questions_before_its_first_commit-far_apart": 55,
     "believes_old_requests-with_failovers": 4,
     "has_one_incarnation-with_failovers": 4,
 }
