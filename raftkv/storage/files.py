@@ -221,6 +221,8 @@ class Files:
         """Give an empty file `size` zeros, and the space for them if the file system can reserve it."""
         try:
             os.posix_fallocate(fd, 0, size)
+        except AttributeError:  # tools also run on macOS
+            os.ftruncate(fd, size)
         except OSError as error:
             if error.errno not in NOT_SUPPORTED:
                 raise
