@@ -14,7 +14,7 @@ a bucket may begin between two of them. And the hash of a key of 60 MB takes 20 
 
 The index is built by the first SCAN or RANDOMKEY of a database, which takes about a quarter of a microsecond for each
 key. From then on, each new or deleted key costs about half a microsecond more. A key takes about 11 bytes here. FLUSHDB
-drops the index.
+drops the index. A large database or collection needs none (tables.py).
 
 Two simpler ways are worse: a sorted copy of all keys costs a second for each million keys whenever a scan begins, and
 positions in the order of insertion shift with each deleted key.
