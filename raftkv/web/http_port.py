@@ -182,6 +182,7 @@ class HttpServer(abc.ABC):
                 try:
                     request = await _receive(connection, stream)
                 except h11.RemoteProtocolError as error:
+                    error.__traceback__ = None  # h11 makes a cycle of it, which must not outlive this turn
                     if connection.our_state in (h11.IDLE, h11.SEND_RESPONSE):
                         await _send(connection, stream, Answer(error.error_status_hint, f"{error}\n".encode()))
                     return

@@ -16,6 +16,7 @@ from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import trio
@@ -25,6 +26,7 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.server import collector
 from raftkv.server.collector import Collector
 from raftkv.web.console import TOKEN_HEADER
+from raftkv.web.http_port import _send
 from tests.integration.cluster import Client, ReplyError
 from tests.redis_machine.casework import MachineClient
 from tests.support.certificates import CertificateAuthority
@@ -249,7 +251,15 @@ def http(members: Members) -> None:
         ask("GET", path, token)
     ask("POST", "/api/login", user="nobody", password="wrong")
     ask("POST", "/api/logout", token)
-    with socket.create_connection(("127.0.0.1", members.http_port)) as sock:
+
+    async def frozen_send(*args: Any) -> None:
+        freeze()
+        await _send(*args)
+
+    with (
+        mock.patch("raftkv.web.http_port._send", frozen_send),
+        socket.create_connection(("127.0.0.1", members.http_port)) as sock,
+    ):
         sock.sendall(b"\0\r\n\r\n")
         assert sock.recv(100).startswith(b"HTTP/1.1 400")
         members.freeze()
