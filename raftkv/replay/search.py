@@ -12,6 +12,7 @@ from raftkv.commands.replies import printable
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.system.commands import inner_of
 from raftkv.machine.interface import StateMachine
+from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.replay.replay import ArchivedEntry, Gap, Moment, entries_in
 from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
@@ -33,6 +34,8 @@ def writes_in(archived: ArchivedEntry, machine: StateMachine) -> Iterator[Sent]:
         return
     for position, whole in enumerate(archived.batch.commands):
         inner = inner_of(whole) if whole and whole[0].lower() == b"raft.once" else whole
+        if inner and inner[0] == ADD_LIBRARIES:
+            inner = [b"FUNCTION", b"RESTORE", *reversed(inner[1:])]
         for argv in machine.commands_in(inner) if inner else ():
             spec = machine.commands.get(argv[0].lower()) if argv else None
             if spec is not None and spec.kind is Kind.WRITE:

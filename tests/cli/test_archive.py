@@ -17,6 +17,7 @@ from raftkv.group.snapshots.slices import all_slices
 from raftkv.group.state import ReplicatedState
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import Batch
+from raftkv.machine.internal_commands import add_libraries_command
 from raftkv.machine.meter import Meter
 from raftkv.migration.carrier import Carrier
 from raftkv.raft.membership import Membership
@@ -47,7 +48,7 @@ class Past:
 
     def send(self, *lines, after_s=1, database=0):
         self.date_ms += int(1000 * after_s)
-        commands = [line.encode().split(b" ") for line in lines]
+        commands = [line.encode().split(b" ") if isinstance(line, str) else line for line in lines]
         batch = Batch(self.date_ms, 0, commands, {0: database} if database else {}, date_ms=self.date_ms)
         entry = Entry(self.state.applied + 1, 1, EntryKind.COMMANDS, msgspec.msgpack.encode(batch))
         self.state.apply(entry, batch, ())
@@ -169,6 +170,13 @@ def test_history_does_not_choose_one_of_two_clusters_that_have_written_since(tmp
     with pytest.raises(YourFault, match="Name one of them"):
         history(since=f"@{BEGIN_S + 50}")
     assert history(since=f"@{BEGIN_S + 150}") == ["2  removed 1 of 1 keys: FLUSHALL"]
+
+
+def test_before_finds_a_function_restore_whose_libraries_were_translated_in_advance(tmp_path):
+    past = Past(tmp_path)
+    past.send(add_libraries_command(b"flush", []))
+    past.send("SET a 1")
+    assert keys_at(tmp_path, before="FUNCTION RESTORE") == [b"first"]
 
 
 def test_before_takes_times_and_subcommands_and_shows_no_terminal_codes(tmp_path, capsys):
