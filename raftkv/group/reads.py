@@ -51,6 +51,7 @@ from raftkv.group.proposer import Proposer
 from raftkv.group.request import Request, RequestBatch, answer, by_age, join, prepare
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.machine.meter import READ_ROUND
+from raftkv.raft.reads import ROUND_PATIENCE_MS
 from raftkv.raft.state import Role
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.read_deadlines import ReadDeadlines
@@ -58,6 +59,9 @@ from raftkv.redis.read_deadlines import ReadDeadlines
 ROUND_WEIGHT_MAX: Final = 4 * 1024 * 1024
 """The weight of the reads of one round, if it has several (`Request.weight`). All reads of a round are answered
 together, and nobody else is served meanwhile."""
+
+UNANSWERED_MAX: Final = 3
+"""A member that is near its leader has one question in flight, and up to so many if the answers are late."""
 
 
 class _Round(msgspec.Struct, eq=False):
@@ -245,8 +249,11 @@ class FollowerReads:
         waiting = self.waiting
         if waiting.clients < waiting.expected:
             return False
-        in_flight = len(self.asked) + len(self.confirmed)
-        return not in_flight or waiting.pace.allows(in_flight, self._node.now_ms)
+        in_flight, now_ms = len(self.asked) + len(self.confirmed), self._node.now_ms
+        if not in_flight or waiting.pace.allows(in_flight, now_ms):
+            return True
+        # The question or its answer may be lost. TCP notices that at once if a packet follows, otherwise after 200 ms.
+        return 0 < len(self.asked) < UNANSWERED_MAX and now_ms - self.asked[-1].asked_ms >= ROUND_PATIENCE_MS
 
     def take(self, request: Request) -> None:
         self.waiting.add(request)

@@ -10,6 +10,7 @@ import pytest
 from raftkv.commands.replies import OK, Error
 from raftkv.group.request import NO_QUORUM
 from raftkv.raft.messages import RaftMessage
+from raftkv.raft.reads import ROUND_PATIENCE_MS
 from raftkv.wire.peer import Forward, ForwardReply
 from tests.support.cluster import Client, Cluster
 
@@ -117,6 +118,16 @@ def test_a_late_answer_of_the_former_leader_is_ignored(three: Cluster, client: C
     three.replicas[2].on_message(1, ForwardReply(question.request_id, [b"%d" % (behind + 1000)]))
     three.advance(100)
     assert client.receive() == b"1"
+
+
+def test_a_late_answer_holds_up_no_later_read(three: Cluster, client: Client) -> None:
+    client.ask("SET a 1")
+    late_questions(three, client)
+    other = three.connect()
+    other.send([b"GET", b"a"])
+    assert other.is_silent
+    three.advance(ROUND_PATIENCE_MS)
+    assert other.receive() == b"1"
 
 
 def late_questions(three: Cluster, client: Client) -> list[Forward]:
