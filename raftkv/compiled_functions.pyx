@@ -183,6 +183,7 @@ cdef enum:
     REPLIES_BYTES_MAX = 48 * 1024  # Nothing up to this size is a HugeReply: an item has at least 3 bytes, and weighs 1.
     INTEGER_MAX = 1_000_000_000
     DEPTH_MAX = 8
+    SHORT_VALUE_BYTES_MAX = 4096  # Python may leave a longer one uncopied
     DOUBLE_BYTES_MAX = 31  # "$24", "-1.2345678901234567e-308", and two line ends
 
 
@@ -354,6 +355,19 @@ cdef bytes _encode(list replies, Py_ssize_t start, Py_ssize_t stop, bint resp3):
 def encode_together(replies, bint resp3):
     encoded = _encode(replies, 0, len(replies), resp3) if type(replies) is list else None
     return python["encode_together"](replies, resp3) if encoded is None else encoded
+
+
+def encode_separately(list replies not None, bint resp3):
+    cdef Py_ssize_t at
+    shares = []
+    for at in range(len(replies)):
+        reply = replies[at]
+        is_long = type(reply) is bytes and PyBytes_Size(reply) > SHORT_VALUE_BYTES_MAX
+        share = None if is_long else _encode(replies, at, at + 1, resp3)
+        if share is None:
+            return shares + python["encode_separately"](replies[at:], resp3)
+        shares.append(share)
+    return shares
 
 
 def encode_shares(list replies not None, list counts not None, bint resp3):

@@ -154,6 +154,7 @@ def test_replies(replies: list[Any], resp3: bool) -> None:
 @example([b"a", 1j], [1, 1], True)
 def test_replies_of_several_clients(replies: list[Any], counts: list[int], resp3: bool) -> None:
     check("encode_shares", replies, counts, resp3)
+    check("encode_separately", replies, resp3)
 
 
 # Sockets

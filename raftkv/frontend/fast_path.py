@@ -230,7 +230,7 @@ class ClientBatch(msgspec.Struct, eq=False):
             if len(replies) == len(self.clients):
                 self.encoded = encode_separately(replies, self.resp3)
             else:
-                self.encoded = [*encode_shares(replies, self.counts, self.resp3)]
+                self.encoded = encode_shares(replies, self.counts, self.resp3)
         except Exception:  # one of them cannot be encoded: each client encodes its own, and only one has to pay
             self.encoded = [None] * len(self.clients)
 

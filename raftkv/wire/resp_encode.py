@@ -57,6 +57,9 @@ UNCOPIED_BYTES_MIN: Final = 8 * 1024
 """`encode_separately` does not copy a value of this length. The copies for many clients would be made before the first
 is sent. They would not fit into the processor's caches, and the system would hand out their memory anew each time."""
 
+_Share = bytes | tuple[bytes, ...] | None
+"""What one client gets: bytes, whole or in pieces. None: it is too long to be encoded at once."""
+
 _UNLIMITED: Final = 1 << 62
 
 _JOINED_MIN: Final = 8
@@ -114,12 +117,13 @@ def _encode_into(out: ReplyBuffer, reply: Reply, resp3: bool) -> None:
     (_WRITERS.get(type(reply)) or _inherited_writer(reply))(out, reply, resp3)
 
 
-def encode_separately(replies: Iterable[Reply], resp3: bool) -> list[bytes | tuple[bytes, ...] | None]:
+@has_compiled
+def encode_separately(replies: list[Reply], resp3: bool) -> list[_Share]:
     """Encode each reply for itself. A long value is a tuple of pieces. None takes the place of a huge reply.
 
     Hot: clients without a pipeline get these replies. So the most frequent types have code of their own.
     """
-    encoded: list[bytes | tuple[bytes, ...] | None] = []
+    encoded: list[_Share] = []
     append = encoded.append
     for reply in replies:
         if type(reply) is bytes and len(reply) <= _SMALL_MAX:
@@ -141,10 +145,10 @@ def encode_separately(replies: Iterable[Reply], resp3: bool) -> list[bytes | tup
 
 
 @has_compiled
-def encode_shares(replies: list[Reply], counts: list[int], resp3: bool) -> list[bytes | None]:
+def encode_shares(replies: list[Reply], counts: list[int], resp3: bool) -> list[_Share]:
     """Divide the replies among clients, and encode the share of each. `counts`: how many replies each client gets. None
     takes the place of a huge share. Hot: clients with a pipeline get these replies."""
-    encoded: list[bytes | None] = []
+    encoded: list[_Share] = []
     start = 0
     for count in counts:
         try:
