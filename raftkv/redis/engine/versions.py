@@ -57,5 +57,14 @@ CANDIDATE_HASHES_SINCE: Final = 12
 PREPARED_LIBRARIES_SINCE: Final = 12
 """Members have the internal command ADDLIBRARIES."""
 
+LONG_SCRIPTS_SINCE: Final = 12
+"""A script may run for about five seconds, and its memory has a limit of its own."""
+
+NEWER_SCRIPTS_SINCE: Final = 12
+"""Scripts have the names, libraries, commands and number formats of Redis 7.4 and Valkey."""
+
+NEWER_REPLIES_SINCE: Final = 12
+"""Old commands answer as in Redis 8, where that differs from Redis 7.0."""
+
 NEWEST: Final = 12
 """Version 11 is that of raftkv 0.3.0. No release has version 12 yet."""
