@@ -18,6 +18,7 @@ from raftkv.cli.status import Status, fetch, print_json
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
+from raftkv.wire.wording import counted
 
 VERDICT_STYLES = {"equal": "green", "differs": "bold red"}
 OUTCOMES = {
@@ -67,7 +68,8 @@ def verify(at: str, password: str) -> bool:
     compared = [each for each in members if each["digest"]]
     _show_verdicts(members)
     if verdict["equal"]:
-        print_line(f"{len(compared)} of {len(members)} members were compared at entry {index}: their data is equal")
+        how_many = f"{len(compared)} of {counted(len(members), 'member')} {'was' if len(compared) == 1 else 'were'}"
+        print_line(f"{how_many} compared at entry {index}: their data is equal")
     else:
         print_line(f"the members do not have the same data at entry {index}", "bold red")
     return bool(verdict["equal"])

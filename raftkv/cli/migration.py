@@ -30,8 +30,8 @@ from raftkv.migration.loading import Loader, Report, delete_half
 from raftkv.migration.own_keys import check_replacing
 from raftkv.migration.rdb_file import BESIDE, Key, RdbFile
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
-from raftkv.migration.wording import counted
 from raftkv.storage.files import Files
+from raftkv.wire.wording import counted
 
 SHOW_S = 0.25
 PROGRESS = Console(stderr=True, soft_wrap=True, highlight=False)

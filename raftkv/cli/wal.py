@@ -15,6 +15,7 @@ from raftkv.errors import StorageCorrupt
 from raftkv.raft.state import FORGOTTEN, SOMEBODY
 from raftkv.storage import inspect
 from raftkv.storage.log_scan import LogReplay
+from raftkv.wire.wording import counted
 
 
 def dump_log(directory: Path) -> bool:
@@ -56,15 +57,15 @@ def _facts(log: LogReplay) -> dict[str, str]:
     entries = f"{before + 1} to {index.last_index}" if index.last_index > before else "none"
     if before:
         entries += f", after the snapshot of entry {before} of term {term_before}"
-    segments = "1 segment" if len(scan.segments) == 1 else f"{len(scan.segments)} segments"
+    batches = counted(scan.sequence - scan.first_sequence, "batch", "batches")
     return {
         "member": f"{scan.owner.member_id} of cluster {scan.owner.cluster_id}",
         "machine": scan.owner.machine,
         "entries": entries,
         "newest": f"entry {index.last_index} of term {index.last_term}",
         "term": f"{hard.term}, {_vote(hard.vote)}, commit at least {hard.commit}",
-        "on disk": f"{segments} from {scan.oldest} on, {scan.sequence - scan.first_sequence} batches, "
+        "on disk": f"{counted(len(scan.segments), 'segment')} from {scan.oldest} on, {batches}, "
         f"{sum(each.end for each in scan.segments):,} bytes used of {sum(each.size for each in scan.segments):,}",
-        "tail": "clean" if torn is None else f"torn: {torn.bytes} bytes at {torn.file} offset {torn.offset} "
-        f"({torn.why}). The next start cuts them off",
+        "tail": "clean" if torn is None else f"torn: {counted(torn.bytes, 'byte')} at {torn.file} offset {torn.offset} "
+        f"({torn.why}). The next start cuts it off",
     }  # fmt: skip

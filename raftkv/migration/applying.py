@@ -30,9 +30,9 @@ from raftkv.migration.newer_commands import as_known
 from raftkv.migration.own_keys import find_stream, own_keys, spared, streams_in_doubt
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import key_counts
-from raftkv.migration.wording import counted
 from raftkv.redis.registry import COMMANDS
 from raftkv.wire.arguments import NOTHING_YET
+from raftkv.wire.wording import counted
 
 TRANSACTION_COMMANDS_MAX: Final = 50_000
 """A transaction of the source stays one transaction, unless it has more commands than this."""

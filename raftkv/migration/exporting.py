@@ -19,7 +19,6 @@ from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE
 from raftkv.migration.carrier import STATE_KEY
 from raftkv.migration.own_keys import left_by_import
-from raftkv.migration.wording import counted
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.crc64 import crc64
@@ -43,6 +42,7 @@ from raftkv.redis.types.stream import Stream
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
+from raftkv.wire.wording import counted
 
 Server = Literal["redis", "valkey", "older"]
 """Who loads the file: Redis 7.4 or newer, Valkey 9 or newer, or a server without times to live for fields."""
@@ -174,7 +174,8 @@ class _RdbWriter:
     def finish(self) -> int:
         """Write the end. Return the number of keys. Raises StorageCorrupt if the snapshot was incomplete."""
         if self._keys_told != self._keys + self._keys_left_out:
-            raise StorageCorrupt(f"the backup is incomplete: it has {self._keys} of {self._keys_told} keys")
+            told = "no end" if self._keys_told is None else f"{self._keys} of {counted(self._keys_told, 'key')}"
+            raise StorageCorrupt(f"the backup is incomplete: it has {told}")
         self._put(END)
         self._flush()
         self._output.write(self._checksum.to_bytes(8, "little"))
