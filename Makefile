@@ -16,11 +16,13 @@ CACHE = $(shell cache="$${XDG_CACHE_HOME:-$$HOME/.cache}/raftkv"; mkdir -p "$$ca
 ifeq ($(OWN),yes)
 VENV ?= .venv
 DATA ?= data
+DIST ?= dist
 PYTEST = "$(VENV)/bin/python" -m pytest
 export PYTHONDONTWRITEBYTECODE :=
 else
 VENV ?= $(CACHE)/venv-$(firstword $(shell pwd | cksum))
 DATA ?= $(CACHE)/data
+DIST ?= $(CACHE)/dist
 PYTEST = env PYTHONDONTWRITEBYTECODE= PYTHONPYCACHEPREFIX="$(CACHE)/bytecode" "$(VENV)/bin/python" -m pytest -p no:cacheprovider
 export MYPY_CACHE_DIR := $(CACHE)/mypy
 export RUFF_CACHE_DIR := $(CACHE)/ruff
@@ -126,9 +128,16 @@ fix: env ## correct what a tool can correct, and write the generated files
 	@"$(VENV)/bin/python" -m raftkv settings > conf/raftkv.toml
 	@"$(VENV)/bin/python" -m tests.support.compatibility > docs/redis-compatibility.md
 
-package: env ## make a wheel and a source package in dist/
-	@"$(VENV)/bin/pip" install --quiet build
-	@"$(VENV)/bin/python" -m build
+# Packages of other versions go, because `pip install dist/raftkv-*.whl` can take only one.
+package: override VENV := $(VENV)-package
+package: ## make a wheel and a source package in dist/
+	@.ci/make-env "$(PYTHON)" "$(VENV)" package
+	@echo "Building the packages in $(DIST). This compiles for a minute or two."
+	@rm -f "$(DIST)"/raftkv-*.whl "$(DIST)"/raftkv-*.tar.gz
+	@"$(VENV)/bin/python" -m build --quiet --quiet --outdir "$(DIST)"
+	@ls "$(DIST)"/raftkv-*
+	@! compgen -G "$(DIST)/raftkv-*-none-any.whl" >/dev/null || \
+		echo "warning: this wheel is slower, because nothing could be compiled. Install gcc and python3-dev" >&2
 
 bench: env ## measure raftkv beside redis-server, etcd and PySyncObj, if they are installed
 	@.ci/make-env "$(PYTHON)" "$(VENV)" bench
@@ -141,5 +150,5 @@ sim-long: env ## simulate many clusters: make sim-long SEED=1 SEEDS=2000
 	@"$(VENV)/bin/python" -m raftkv.testing --seed "$(SEED)" --seeds "$(SEEDS)" $(ARGS)
 
 clean: ## remove the environment and all caches; keeps the data
-	@rm -rf "$(VENV)" "$(VENV)-applications" .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage* build dist
+	@rm -rf "$(VENV)" "$(VENV)-applications" "$(VENV)-package" .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage* build dist
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -1,0 +1,59 @@
+"""What `make run` and `make package` install, and what they say meanwhile. A script stands in for Python's pip."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[1]
+
+PYTHON = f"""#!/bin/sh
+case "$1 $2" in
+"-m venv") mkdir -p "$3/bin" && cp "$0" "$3/bin/python" && cp "$0" "$3/bin/pip" ;;
+"-m build") for last; do :; done; touch "$last/raftkv-2.whl" ;;
+"-m "*) echo "ran $*" >>"$CALLS"; echo "a warning of pip"; [ ! -e "$CALLS.fail" ] ;;
+*) exec "{sys.executable}" "$@" ;;
+esac
+"""
+
+
+def make(target: str, directory: Path) -> tuple[list[str], list[str]]:
+    """Returns the lines of the output, and the calls of pip."""
+    python, calls = directory / "python", directory / "calls"
+    python.write_text(PYTHON, "utf-8")
+    python.chmod(0o755)
+    calls.write_text("", "utf-8")
+    places = [f"PYTHON={python}", f"VENV={directory}/venv", f"DIST={directory}", f"DATA={directory}/data"]
+    env = {"PATH": os.environ["PATH"], "HOME": str(directory), "CALLS": str(calls)}
+    done = subprocess.run(["make", target, *places], cwd=ROOT, env=env, capture_output=True, text=True, check=False)
+    return done.stderr.splitlines(), [line for line in calls.read_text("utf-8").splitlines() if "pip install" in line]
+
+
+@pytest.mark.slow
+def test_run_names_each_step_and_installs_once(tmp_path: Path) -> None:
+    (_, *steps, last), [libraries, _] = make("run", tmp_path)
+    assert steps == ["  making a virtual environment", "  installing the libraries"]
+    assert "raftkv" in last
+    assert ("trio" in libraries, "pytest" in libraries) == (True, False)
+    assert make("run", tmp_path) == ([], [])
+
+
+@pytest.mark.slow
+def test_a_step_that_fails_shows_its_output_and_is_repeated(tmp_path: Path) -> None:
+    (tmp_path / "calls.fail").touch()
+    lines, _ = make("run", tmp_path)
+    assert lines[-3:-1] == ["a warning of pip", "error: this step failed: installing the libraries"]
+    (tmp_path / "calls.fail").unlink()
+    assert len(make("run", tmp_path)[1]) == 2
+
+
+@pytest.mark.slow
+def test_package_installs_only_its_tool_and_leaves_one_wheel(tmp_path: Path) -> None:
+    (tmp_path / "raftkv-1.whl").touch()
+    _, [install] = make("package", tmp_path)
+    assert install.endswith("--disable-pip-version-check build>=1.4")
+    assert [path.name for path in tmp_path.glob("*.whl")] == ["raftkv-2.whl"]
