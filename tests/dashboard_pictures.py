@@ -79,6 +79,7 @@ def _take_pictures(directory: Path) -> None:
         victim = next(number for number in (3, 2) if number != leader)
         os.kill(int(redis.Redis(port=BASE_PORT + victim - 1).info("server")["process_id"]), signal.SIGKILL)
         browser.wait("document.getElementById('health').className === 'warn'")
+        browser.wait(f"document.getElementById('events').innerText.includes('member {victim} is lost')")
         time.sleep(3)
         browser.save_picture(PICTURES / "dashboard-dead-member.png")
         assert not browser.errors, browser.errors

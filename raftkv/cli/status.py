@@ -173,7 +173,9 @@ def _cell(row: Mapping[str, Any], key: str) -> str:
 
 
 def _ago(ms: object) -> str:
-    return "never" if not isinstance(ms, int) or ms < 0 else f"{ms} ms ago"
+    if not isinstance(ms, int) or ms < 0:
+        return "never"
+    return f"{ms} ms ago" if ms < 1000 else f"{_duration(ms)} ago"
 
 
 def _duration(ms: object) -> str:

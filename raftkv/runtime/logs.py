@@ -20,7 +20,9 @@ from collections.abc import MutableMapping
 from typing import Any, Final
 
 from raftkv.runtime.clock import iso_date
+from raftkv.runtime.recent_events import RecentEvents
 from raftkv.settings import LogSettings
+from raftkv.wire.wording import counted
 
 LIBRARY_LOGGER: Final = "raftkv"
 COLOURS: Final = {"debug": "\033[32m", "info": "\033[32m", "warning": "\033[33m", "error": "\033[31m"}
@@ -48,10 +50,16 @@ class MemberLogger(logging.LoggerAdapter[logging.Logger]):
     def __init__(self, logger: logging.Logger, member_id: int) -> None:
         super().__init__(logger)
         self._member_id = member_id
+        self.recent = RecentEvents()
+        """For the dashboard, whatever the level of the log is."""
+
+    def log(self, level: int, msg: object, *args: object, **fields: Any) -> None:
+        self.recent.add(str(msg), {"member": self._member_id, **fields})
+        super().log(level, msg, *args, **fields)
 
     def process(self, event: str, fields: MutableMapping[str, Any]) -> tuple[Event, dict[str, Any]]:
         exc_info = fields.pop("exc_info", None)
-        return Event(event, {"member": self._member_id, **fields}), {"exc_info": exc_info}
+        return Event(event, {"member": self._member_id, **fields}), {"exc_info": exc_info, "stacklevel": 2}
 
 
 def library_log(member_id: int) -> MemberLogger:
@@ -131,7 +139,8 @@ class _ErrorOutput(logging.Handler):
                     return
                 line = self._waiting[0]
                 if self._lost and len(self._waiting) == 1:
-                    line += f"{self._lost} log lines were lost, because nobody took them from the error output\n"
+                    were = counted(self._lost, "log line was", "log lines were")
+                    line += f"{were} lost, because nobody took them from the error output\n"
                     self._lost = 0
             _write(line)
             with self.lock or contextlib.nullcontext():

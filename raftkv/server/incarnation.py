@@ -50,6 +50,7 @@ from raftkv.runtime.backups import BackupWriter
 from raftkv.runtime.bootstrap_log import BootstrapLog
 from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.cluster_setup import SetupRequest, UnassignedMember
+from raftkv.runtime.counter_log import CounterLog
 from raftkv.runtime.disk_thread import DiskThread
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, TICK_INTERVAL_MS, Driver
 from raftkv.runtime.effect_runner import EffectRunner
@@ -252,6 +253,8 @@ class Incarnation:
         """Since when this member knows no leader. None: it knows one."""
 
         self._bootstrap_log = BootstrapLog(self.replica.node, plan.settings, plan.identity.began_empty, plan.log)
+        self._counter_log = CounterLog(self.replica, plan.log)
+        self._voters = self.replica.node.membership.voters
         self._difference: StateDifference | None = None
         self._must_end = trio.Event()
         self.role_changed = trio.Event()
@@ -434,6 +437,12 @@ class Incarnation:
             machine = type(self._machine).__name__
             self._plan.log.error("machine_raised", asked=what, machine=machine, left_out=count - 1, exc_info=error)
 
+    def _log_voters(self) -> None:
+        voters = self.replica.node.membership.voters
+        if voters != self._voters:
+            self._voters = voters
+            self._plan.log.info("voters_changed", voters=list(voters))
+
     def _log_verdict(self, verdict: ConsistencyVerdict) -> None:
         log = self._plan.log
         digests = {member: (digest or b"").hex()[:16] for member, digest in verdict.digests.items()}
@@ -490,6 +499,7 @@ class Incarnation:
         if self._peers is not None:
             self._peers.on_tick()
         self._bootstrap_log.on_tick()
+        self._counter_log.on_tick(self.frontend.now_ms())
         node = self.replica.node
         if node.is_removed or node.unelected_leader is not None or self._difference is not None:
             self._must_end.set()
@@ -510,6 +520,7 @@ class Incarnation:
             self.role_changed = trio.Event()
         elif isinstance(event, MembersChanged) and self._peers is not None:
             self._peers.on_members_changed()
+            self._log_voters()
         elif isinstance(event, StateDifference):
             self._difference = event  # the next tick ends this incarnation. Until then, its hash reaches the others
         elif isinstance(event, ConsistencyVerdict):

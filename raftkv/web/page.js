@@ -9,6 +9,13 @@ const GAP_S = 10; // a member without figures for so long was not there
 const WRONG_CLOCK_MS = 1000;
 const FAR_BEHIND = 1000;
 const OLD_ARCHIVE_S = 300; // as in cli/status.py
+const EVENTS_SHOWN = 10;
+const SAME_EVENT_MS = 5000;
+const EVENT_KINDS = {
+  role: "leader", peer_connected: "good", started: "good", archive_works_again: "good", disk_has_room: "good",
+  flushed: "warn", disk_filling_up: "warn", peer_disconnected: "bad", member_restarts: "bad", archive_failed: "bad",
+  disk_full: "bad", scrub_found_damage: "bad",
+}; // name in the log -> colour
 const OWN_COMMANDS = /^(raft\.|info$|slowlog|latency|hello$|ping$|client|command|config|cluster)/i; // of tools, not of applications
 const byId = (id) => document.getElementById(id);
 const known = new Map(); // id -> member, as it has answered last: a dead member had a past, too
@@ -113,8 +120,10 @@ function short(value) {
   }
 }
 
+const counted = (count, noun, plural = `${noun}s`) => `${short(count)} ${count === 1 ? noun : plural}`;
+
 function bytes(value) {
-  for (const [unit, size] of [["GiB", 2 ** 30], ["MiB", 2 ** 20], ["KiB", 2 ** 10]]) {
+  for (const [unit, size] of [["TiB", 2 ** 40], ["GiB", 2 ** 30], ["MiB", 2 ** 20], ["KiB", 2 ** 10]]) {
     if (value >= size) return `${(value / size).toFixed(value >= 100 * size ? 0 : 1)} ${unit}`;
   }
   return `${value} B`;
@@ -140,7 +149,7 @@ const sum = (numbers) => numbers.reduce((all, each) => all + each, 0);
 function show(state) {
   const alive = state.members.filter((member) => member.status);
   const leader = alive.filter((member) => member.status.role === "leader").sort((a, b) => b.status.term - a.status.term)[0];
-  for (const member of alive) known.set(member.id, member);
+  for (const member of alive) known.set(member.id, { ...member, seenMs: state.now_ms });
   byId("board").hidden = false;
   byId("backup").hidden = !state.may.backup;
   byId("logout").hidden = !sessionStorage.user;
@@ -149,6 +158,7 @@ function show(state) {
   showTiles(alive, leader);
   showCharts(alive, state.now_ms / 1000);
   showMembers(state, leader);
+  showEvents(state.now_ms);
   if (state.may.slow) showSlow(alive, state.now_ms / 1000);
   else byId("slow").replaceChildren(empty("They have keys and values, so they need the right +slowlog|get."));
   showCommands([...known.values()]);
@@ -165,13 +175,13 @@ function judge(members, alive, leader) {
   const dead = members.filter((member) => !member.status);
   const full = alive.filter((member) => member.info.disk_is_full === "1");
   const wrong = alive.filter((member) => Math.abs(member.status.clock_offset_ms) > WRONG_CLOCK_MS);
-  const ids = (some) => some.map((member) => member.id).join(", ");
+  const ids = (some) => `${some.length === 1 ? "member" : "members"} ${some.map((member) => member.id).join(", ")}`;
   const { info } = leader ?? alive[0];
   const problems = [
     !leader && "no leader: writes wait",
-    full.length && `disk full: member ${ids(full)}`,
-    dead.length && `member ${ids(dead)} does not answer`,
-    wrong.length && `wrong clock: member ${ids(wrong)}`,
+    full.length && `disk full: ${ids(full)}`,
+    dead.length && `${ids(dead)} ${dead.length === 1 ? "does" : "do"} not answer`,
+    wrong.length && `wrong clock: ${ids(wrong)}`,
     info.backup_problem ? `${backupTrouble(info)}: ${info.backup_problem}` : backupTrouble(info),
   ].filter(Boolean);
   if (problems.length) setHealth(!leader || full.length ? "bad" : "warn", problems.join(" · "));
@@ -194,11 +204,11 @@ function showTiles(alive, leader) {
   const lookups = hits + sum(alive.map((member) => Number(member.info.keyspace_misses)));
   const tiles = [
     ["Commands per second", short(sum(alive.map((member) => Number(member.info.instantaneous_ops_per_sec)))),
-      `${short(sum(alive.map((member) => Number(member.info.connected_clients))))} clients, with this page`],
+      `${counted(sum(alive.map((member) => Number(member.info.connected_clients))), "client")}, with this page`],
     ["Writes, 99 %", time(last[2]), "until a majority has them"],
-    ["Keys", short(keys), expiring ? `${short(expiring)} expire` : "none expires"],
+    ["Keys", short(keys), expiring ? counted(expiring, "expires", "expire") : "none expires"],
     ["Memory", bytes(Number(source.info.used_memory)), limit ? `of ${bytes(limit)}` : "no limit"],
-    ["Keys found", lookups ? `${((100 * hits) / lookups).toFixed(hits === lookups ? 0 : 1)} %` : "–", `of ${short(lookups)} reads`],
+    ["Keys found", lookups ? `${((100 * hits) / lookups).toFixed(hits === lookups ? 0 : 1)} %` : "–", `of ${counted(lookups, "read")}`],
   ];
   if (source.info.backup_enabled === "1") {
     const safeS = Number(source.info.backup_safe_time);
@@ -306,15 +316,18 @@ function point(chart, event, lines, x, spell, width) {
 
 function showMembers(state, leader) {
   const seen = new Map((leader?.status.peers ?? []).map((peer) => [peer.id, peer]));
+  const versions = state.members.map((member) => member.info?.raftkv_version).filter(Boolean);
+  const newest = versions.sort((a, b) => a.localeCompare(b, "en", { numeric: true })).at(-1);
   const rows = state.members.map((member) => {
     const name = element("span", {}, element("b", {}, `${member.id} `), element("code", { className: "soft" }, member.address));
     const peer = seen.get(member.id);
     const isUnknown = !member.status && !peer?.match; // a new leader has never heard of this member
     const lag = member === leader ? 0 : isUnknown ? undefined : peer?.lag;
-    const behind = lag === undefined || lag === null ? "–" : lag ? `${short(lag)} ${lag === 1 ? "entry" : "entries"}` : "none";
+    const behind = lag === undefined || lag === null ? "–" : lag ? counted(lag, "entry", "entries") : "none";
     const lagging = element("span", { className: lag > FAR_BEHIND ? "badge warn" : "" }, behind);
     if (!member.status) {
-      return [name, element("span", { className: "badge bad", title: member.error }, "does not answer"), lagging, "–", "–", "–", "–", ""];
+      const silent = element("span", { className: "badge bad", title: member.error }, "does not answer");
+      return [name, silent, "–", lagging, "–", "–", "–", "–", "–", ""];
     }
     const { status, info } = member;
     const isVoter = status.voters.includes(member.id);
@@ -323,16 +336,18 @@ function showMembers(state, leader) {
     return [
       name,
       element("span", { className: `badge ${role}` }, role),
+      element("span", info.raftkv_version === newest ? {} : { className: "badge warn", title: `others have ${newest}` }, info.raftkv_version),
       lagging,
       `${short(Number(info.instantaneous_ops_per_sec))}/s`,
       bytes(Number(info.used_memory)),
+      element("span", { className: info.disk_is_full === "1" ? "badge bad" : "" }, info.disk_free_bytes ? bytes(Number(info.disk_free_bytes)) : "–"),
       element("span", { className: clock ? "badge warn" : "" }, `${status.clock_offset_ms} ms`),
       age(status.uptime_ms / 1000),
       state.may.transfer && leader && member !== leader && isVoter ? leadButton(member.id) : "",
     ];
   });
-  const heads = [column("Member"), column(""), column("Behind", true), column("Commands", true), column("Memory", true),
-    column("Clock", true), column("Up for", true), column("", true)];
+  const heads = [column("Member"), column(""), column("Version"), column("Behind", true), column("Commands", true),
+    column("Memory", true), column("Free disk", true), column("Clock", true), column("Up for", true), column("", true)];
   byId("members").replaceChildren(table(heads, rows));
 }
 
@@ -342,6 +357,30 @@ function leadButton(id) {
     "The present leader hands over. Writes wait for a few milliseconds, and no acknowledged write is lost.",
     "Make leader", () => ask("transfer", { to: id })));
   return button;
+}
+
+// ---- events
+
+function eventsOf({ id, status, info, seenMs }) {
+  const start = { age_ms: status.uptime_ms, name: "started", text: `Member ${id} started, with version ${info.raftkv_version}` };
+  const told = status.events ?? []; // members before 0.4.0 tell none
+  return [start, ...told].map((event) => ({ ...event, id, atMs: seenMs - event.age_ms }));
+}
+
+function showEvents(nowMs) {
+  const all = [...known.values()].flatMap(eventsOf).sort((a, b) => a.atMs - b.atMs);
+  const events = all.filter((event, place) => !all.slice(0, place).some((earlier) => isSame(earlier, event)));
+  byId("events").replaceChildren(...events.slice(-EVENTS_SHOWN).reverse().map((event) =>
+    element("li", { className: EVENT_KINDS[event.name] ?? "" },
+      element("span", {}, event.text),
+      element("time", { className: "soft", title: new Date(event.atMs).toLocaleString("en-GB") }, `${age((nowMs - event.atMs) / 1000)} ago`)),
+  ));
+}
+
+// Several members tell the same event. A term has one leader, however late a member hears of it.
+function isSame(earlier, later) {
+  const isNear = earlier.id !== later.id && later.atMs - earlier.atMs < SAME_EVENT_MS;
+  return earlier.text === later.text && (isNear || later.name === "role");
 }
 
 // ---- commands and keys

@@ -91,6 +91,7 @@ def status(
         "last": 42,
         "synced": 42,
         "first": 1,
+        "quorum": 2,
         "cluster_id": "raftkv",
         "uptime_ms": 3_723_000,
         "peers": list(peers),

@@ -40,6 +40,12 @@ def test_a_whole_cluster() -> None:
     assert row(output, "3 ")[-2:] == ["no", "never"]
 
 
+def test_a_long_silence_is_shown_in_seconds() -> None:
+    leader = status(1, leader=1, peers=[peer(2, connected=False, heard_ms=40_300)])
+    with member({"HELLO": HELLO, "RAFT.STATUS": leader}) as address:
+        assert row(run(address)[1], "2 ")[-3:] == ["no", "40s", "ago"]
+
+
 def test_members_that_were_not_named_are_found() -> None:
     with member({"HELLO": HELLO, "RAFT.STATUS": status(2, leader=1)}) as second:
         known = peer(2, connected=True, heard_ms=7, client_address=second)

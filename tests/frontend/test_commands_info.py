@@ -347,12 +347,21 @@ def test_status_of_the_leader(three: Cluster) -> None:
         b"effects_run": 0,
         b"effects_failed": 0,
         b"effects_dropped": 0,
+        b"events": [],
     }
     late = {b"match": 3, b"lag": 1, b"connected": 0, b"last_heard_ms": None}
     assert {name: peers[1][name] for name in late} == late
     assert (peers[0][b"match"], peers[0][b"next"], peers[0][b"lag"], peers[0][b"last_heard_ms"]) == (4, 5, 0, 0)
     assert [peer[b"machine_version"] for peer in peers] == [1, 1]
     assert (peers[0][b"address"], peers[0][b"client_address"]) == (b"127.0.0.1:8002", b"127.0.0.1:7002")
+
+
+def test_status_tells_when_a_lost_member_was_heard_last(three: Cluster) -> None:
+    client = three.connect(resp3=True)
+    three.cut_off = {3}
+    three.frontend.links.lost_heard_ms[3] = three.frontend.now_ms() - 40_000
+    lost = client.ask("raft.status")[b"peers"][1]
+    assert (lost[b"connected"], lost[b"last_heard_ms"]) == (0, 40_000)
 
 
 def test_status_of_a_follower_does_not_show_other_members_logs(follower: Client) -> None:

@@ -72,6 +72,12 @@ def test_only_a_link_that_this_member_does_not_end_itself_is_worth_a_warning(pai
     other.event_loop.close()
 
 
+def test_the_time_of_the_last_message_outlives_its_link(pair: Pair) -> None:
+    [link] = pair.links
+    link.close("gone")
+    assert pair.links.lost_heard_ms == {link.peer_id: link.heard_ms}
+
+
 @pytest.mark.slow
 def test_a_member_that_sends_without_a_pause_does_not_keep_the_event_loop(pair: Pair) -> None:
     """Once, a link was read until there was nothing left, and nobody else was served."""

@@ -32,6 +32,7 @@ from raftkv.net.event_loop import EventLoop, Traffic
 from raftkv.raft.membership import Membership
 from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.peers.links import LinkUser
+from raftkv.runtime.recent_events import RecentEvents
 from raftkv.server.machine_loading import make_machine
 from raftkv.settings import Settings
 from raftkv.storage.interface import Write
@@ -54,6 +55,8 @@ def has_work(replica: Replica) -> bool:
 class Log:
     """Replaces a `MemberLogger`, and writes nothing."""
 
+    recent = RecentEvents()
+
     def __getattr__(self, name: str) -> Any:
         return lambda *args, **fields: None
 
@@ -64,6 +67,7 @@ class FakeLinks:
         self._own_id = own_id
         self.users: list[LinkUser] = []
         self.traffic = Traffic()
+        self.lost_heard_ms: dict[int, int] = {}
         self.client_addresses = {peer: f"127.0.0.1:{7000 + peer}" for peer in cluster.replicas if peer != own_id}
 
     def get(self, peer: int) -> Any:

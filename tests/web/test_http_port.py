@@ -9,6 +9,7 @@ import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
 from functools import partial
+from importlib.metadata import version
 from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -106,6 +107,20 @@ async def test_the_page_needs_the_password(tmp_path: Path) -> None:
         state = (await ask("/api/state", **token)).json
         assert [each["status"]["role"] for each in state["members"]] == ["leader"]
         assert (await ask("/api/state", X_Raftkv_Token="0" * 64)).status == 401
+
+
+async def test_the_page_gets_version_free_disk_and_events(tmp_path: Path) -> None:
+    async with member(tmp_path) as (server, ask):
+        token = await log_in(ask)
+        for line in ("SET a 1", "RAFT.SNAPSHOT NOW", "FLUSHALL"):
+            await command(server, line)
+        wanted = {"Member 1 leads in term 1", "Member 1 took a snapshot", "A client of member 1 sent FLUSHALL"}
+        with trio.fail_after(60):
+            while True:
+                [own] = (await ask("/api/state", **token)).json["members"]
+                if {event["text"] for event in own["status"]["events"]} >= wanted and "disk_free_bytes" in own["info"]:
+                    break
+        assert own["info"]["raftkv_version"] == version("raftkv")
 
 
 async def test_users_may_do_there_what_they_may_do_elsewhere(tmp_path: Path) -> None:

@@ -61,16 +61,26 @@ def status_of(frontend: Frontend) -> Reply:
         b"effects_run": frontend.effects.run,
         b"effects_failed": frontend.effects.failed,
         b"effects_dropped": frontend.effects.dropped,
+        b"events": [
+            {b"age_ms": frontend.now_ms() - event.at_ms, b"name": event.name.encode(), b"text": event.text.encode()}
+            for event in frontend.log.recent.all()
+        ],
         b"peers": [
-            _peer_status(peer, status.last, status.peers[peer.id].machine_version, offsets_ms.get(peer.id))
+            _peer_status(frontend, peer, status.last, status.peers[peer.id].machine_version, offsets_ms.get(peer.id))
             for peer in peers(frontend)
         ],
     }
 
 
-def _peer_status(peer: PeerView, last_index: int, machine_version: int | None, clock_offset_ms: int | None) -> Reply:
+def _peer_status(
+    frontend: Frontend, peer: PeerView, last_index: int, machine_version: int | None, clock_offset_ms: int | None
+) -> Reply:
     """lag: how many entries the peer lacks, as far as is known. machine_version: as of the last connection between this
-    member and the peer. clock_offset_ms: how far the peer's clock is ahead of the median of all clocks."""
+    member and the peer. clock_offset_ms: how far the peer's clock is ahead of the median of all clocks.
+    last_heard_ms: None if this member has not heard the peer since its own start."""
+    silence_ms = peer.silence_ms
+    if silence_ms is None and peer.id in frontend.links.lost_heard_ms:
+        silence_ms = frontend.now_ms() - frontend.links.lost_heard_ms[peer.id]
     return {
         b"id": peer.id,
         b"address": peer.peer_address,
@@ -79,7 +89,7 @@ def _peer_status(peer: PeerView, last_index: int, machine_version: int | None, c
         b"next": peer.next,
         b"lag": None if peer.match is None else last_index - peer.match,
         b"connected": int(peer.is_connected),
-        b"last_heard_ms": peer.silence_ms,
+        b"last_heard_ms": silence_ms,
         b"machine_version": machine_version,
         b"clock_offset_ms": clock_offset_ms,
     }

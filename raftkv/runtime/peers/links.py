@@ -173,6 +173,9 @@ class Links:
         self.client_addresses: dict[int, str] = {}
         """Member id -> where its clients connect, as of its newest handshake."""
 
+        self.lost_heard_ms: dict[int, int] = {}
+        """Member id -> `heard_ms` of its last link that has closed."""
+
         self.traffic = Traffic()
         self._on_up = on_up
         self._on_down = on_down
@@ -218,6 +221,7 @@ class Links:
     def on_gone(self, link: Link, reason: str) -> None:
         if self._links.get(link.peer_id) is link:
             del self._links[link.peer_id]
+            self.lost_heard_ms[link.peer_id] = link.heard_ms
             say = self._log.info if reason == STOPPING else self._log.warning
             say("peer_disconnected", peer=link.peer_id, reason=reason)
             self._on_down(link.peer_id)
