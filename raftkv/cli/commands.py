@@ -147,11 +147,13 @@ def dev(
     machine: Annotated[
         str, typer.Option(metavar="MODULE:CLASS", help="State machine to serve: redis, register, or your own class.")
     ] = "redis",
+    verbose: Annotated[bool, typer.Option("--verbose", help="Show the whole log of each member.")] = False,
 ) -> None:
     """Run a whole cluster on this machine, until Ctrl-C.
 
-    Each member is a process of its own. The log lines of all members appear here. A member that was killed is not
-    started again, but its last line shows the command that starts it.
+    Each member is a process of its own. When writes work, you see how to connect. After that, you see warnings,
+    new leaders, and members that end or are back. A member that was killed is not started again, but its last line
+    shows the command that starts it.
 
     \b
     Examples:
@@ -161,7 +163,7 @@ def dev(
     from raftkv.cli.dev import BasePorts, run_cluster
 
     ports = BasePorts.from_client(base_port, peer_base_port, http_base_port)
-    raise typer.Exit(run_cluster(nodes, data, ports, machine, serve_flags or []))
+    raise typer.Exit(run_cluster(nodes, data, ports, machine, serve_flags or [], is_verbose=verbose))
 
 
 # ---- ask and change a running cluster

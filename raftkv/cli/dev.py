@@ -15,17 +15,16 @@ from typing import NamedTuple
 
 import trio
 from rich.console import Console
-from rich.markup import escape
 
-from raftkv.cli.local_cluster import LocalCluster, LocalMember, count_of
+from raftkv.cli.local_cluster import HOST, LocalCluster, LocalMember, raftkv_command
+from raftkv.cli.tables import escape
 from raftkv.config import with_home
 from raftkv.datadir import origin
 from raftkv.errors import YourFault
 from raftkv.net.linux import require_linux
 from raftkv.storage.directory import load_identity
 from raftkv.storage.files import Files
-
-HOST = "127.0.0.1"
+from raftkv.wire.wording import counted
 
 
 class BasePorts(NamedTuple):
@@ -42,7 +41,9 @@ class BasePorts(NamedTuple):
         return cls(client, client + 1000 if peer is None else peer, client + 2000 if http is None else http)
 
 
-def run_cluster(nodes: int, data: Path, base_ports: BasePorts, machine: str, serve_flags: list[str]) -> int:
+def run_cluster(
+    nodes: int, data: Path, base_ports: BasePorts, machine: str, serve_flags: list[str], *, is_verbose: bool
+) -> int:
     """Run a cluster until a signal, or until all members have ended. Returns the exit code."""
     require_linux()
     data = Path(with_home(str(data)))
@@ -51,9 +52,12 @@ def run_cluster(nodes: int, data: Path, base_ports: BasePorts, machine: str, ser
     check_owner(data, members, machine)
     check_ports(members)
     console = Console(highlight=False, soft_wrap=True)
-    _introduce(console, members, data)
+    console.print(f"Starting {counted(nodes, 'member')}, with data in {escape(str(data.resolve()))}")
+    # Whoever chooses a level or a format wants to see the log.
+    is_verbose |= any(flag.startswith(("--log-level", "--log-format")) for flag in serve_flags)
+    is_verbose |= "RAFTKV_LOG_LEVEL" in os.environ
     password = os.environ.get("RAFTKV_CLIENT_REQUIREPASS", "")
-    return trio.run(LocalCluster(members, console, password).run)
+    return trio.run(LocalCluster(members, console, password, greeting=_greeting(members), is_verbose=is_verbose).run)
 
 
 def plan(nodes: int, data: Path, base_ports: BasePorts, serve_flags: list[str]) -> list[LocalMember]:
@@ -142,11 +146,13 @@ def _is_free(port: int) -> bool:
     return True
 
 
-def _introduce(console: Console, members: list[LocalMember], data: Path) -> None:
-    connect = "   ".join(f"redis-cli -p {member.port}" for member in members[:3])
-    addresses = " ".join(f":{member.port}" for member in members)
-    console.print(f"[bold]raftkv[/] {count_of(members)}, data in {escape(str(data.resolve()))} (stays there)")
-    console.print(f"  connect  {connect}")
-    console.print(f"  status   raftkv status {addresses}")
-    console.print(f"  look     http://{HOST}:{members[0].http_port}/")
-    console.print("  stop     Ctrl-C")
+def _greeting(members: list[LocalMember]) -> str:
+    """How to connect, as markup for rich."""
+    first, last = members[0], members[-1]
+    others = f"   [dim](or any port up to {last.port})[/]" if last is not first else ""
+    return (
+        f"  connect    [bold]redis-cli -p {first.port}[/]{others}\n"
+        f"  dashboard  http://{HOST}:{first.http_port}/\n"
+        f"  status     {escape(raftkv_command())} status :{first.port}\n"
+        "  stop       Ctrl-C   [dim](the data stays)[/]\n"
+    )

@@ -1,4 +1,4 @@
-"""The processes of ``raftkv dev``: start and stop them together, and print their log lines.
+"""The processes of ``raftkv dev``: start and stop them together, and print what happens.
 
 No member outlives this process. Each member has a process group of its own, so Ctrl-C in the terminal reaches only this
 process. It sends SIGTERM to all members, and after `STOP_SECONDS` SIGKILL. If this process itself is killed (kill -9),
@@ -13,28 +13,32 @@ from __future__ import annotations
 import ctypes
 import os
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
-from functools import partial
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
 
 import trio
 from rich.console import Console
 from rich.live import Live
 from rich.text import Text
 
-from raftkv.cli.status import Status, fetch_all, leader_of
-from raftkv.client.blocking import TIMED_OUT
-from raftkv.client.protocol import Unreachable
-from raftkv.errors import RaftkvError
+from raftkv.cli.dev_news import Answers, ClusterNews, is_busy, plain_line, summary_of
+from raftkv.cli.status import fetch_all, leader_of
 
-SERVE = (sys.executable, "-m", "raftkv", "serve", "--log-format", "plain")
+HOST = "127.0.0.1"
+SERVE = (sys.executable, "-m", "raftkv", "serve")
 STOP_SECONDS = 10.0
 STOPPED_EARLY = -signal.SIGTERM
 """The return code of a member that was asked to stop before it could handle signals."""
+
+START_SECONDS = 30.0
+"""After so long, the greeting comes although members are not ready. Flags may have moved their HTTP ports."""
 
 POLL_SECONDS = 1.0
 STYLES = ("cyan", "magenta", "yellow", "blue", "green", "bright_cyan", "bright_magenta", "bright_yellow", "bright_blue")
@@ -61,10 +65,20 @@ class LocalMember:
 
 
 class LocalCluster:
-    """Runs `members`. `command` starts a member when its flags are added. Tests use another program."""
+    """Runs `members`. `command` starts a member when its flags are added. Tests use another program.
+
+    greeting: printed when writes work. is_verbose: print the whole log of each member, not only its warnings.
+    """
 
     def __init__(
-        self, members: list[LocalMember], console: Console, password: str = "", command: Sequence[str] = SERVE
+        self,
+        members: list[LocalMember],
+        console: Console,
+        password: str = "",
+        command: Sequence[str] = SERVE,
+        *,
+        greeting: str = "",
+        is_verbose: bool = False,
     ) -> None:
         self._command = command
         self._members = members
@@ -73,7 +87,8 @@ class LocalCluster:
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._stopping = False
         self._live: Live | None = None
-        self._shown = ""
+        self._greeting = greeting
+        self._is_verbose = is_verbose
 
     async def run(self) -> int:
         """Run until a signal, or until all members have ended. Returns 0 if this process stopped the members, and all
@@ -90,7 +105,7 @@ class LocalCluster:
 
     async def _run(self, signals: AsyncIterator[int]) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._watch_leader)
+            nursery.start_soon(self._watch)
             nursery.start_soon(self._stop_on_signal, signals, nursery)
             async with trio.open_nursery() as members:
                 for member in self._members:
@@ -109,7 +124,8 @@ class LocalCluster:
                 bufsize=0,
                 process_group=0,
                 preexec_fn=_die_with_parent(),
-                env=os.environ | {"PYTHONUNBUFFERED": "1"},
+                env=os.environ
+                | {"PYTHONUNBUFFERED": "1", "RAFTKV_LOG_FORMAT": "plain" if self._is_verbose else "json"},
             )
 
     async def _stop_on_signal(self, signals: AsyncIterator[int], nursery: trio.Nursery) -> None:
@@ -146,12 +162,13 @@ class LocalCluster:
             async for chunk in stream:
                 *lines, rest = (rest + chunk).split(b"\n")
                 for line in lines:
-                    self._print(member, line.decode("utf-8", "replace"))
+                    self._print_log(member, line)
         if rest:
-            self._print(member, rest.decode("utf-8", "replace"))
+            self._print_log(member, rest)
         process.stdout.close()
         await trio.to_thread.run_sync(process.wait)
-        self._print(member, self._how_it_ended(member, process.returncode))
+        if self._is_verbose or not (self._stopping and process.returncode == 0):
+            self._print(member, Text(self._how_it_ended(member, process.returncode)))
         if process.returncode == -signal.SIGKILL and not self._stopping:
             del self._processes[member.number]  # killed by hand, to see the others go on: this is no failure
 
@@ -163,12 +180,17 @@ class LocalCluster:
             return how
         if code in (2, 3):  # a wrong setting, or a member that must not go on
             return f"{how}. The lines above say why, and what to do"
-        return f"{how}. To start it again: raftkv serve {shlex.join(member.flags)}"
+        return f"{how}. To start it again:\n{raftkv_command()} serve {shlex.join(member.flags)}"
 
-    def _print(self, member: LocalMember, line: str) -> None:
+    def _print_log(self, member: LocalMember, data: bytes) -> None:
+        line = data.decode("utf-8", "replace")
         # Text.from_ansi keeps the colours of the member, and shows square brackets as they are.
-        prefix = (f"{member.name} ", member.style)
-        self._write(Text.assemble(prefix, ("| ", "dim"), Text.from_ansi(line)))
+        text = Text.from_ansi(line) if self._is_verbose else plain_line(line)
+        if text is not None:
+            self._print(member, text)
+
+    def _print(self, member: LocalMember, line: Text) -> None:
+        self._write(Text.assemble((f"{member.name} ", member.style), ("| ", "dim"), line))
 
     def _say(self, line: str) -> None:
         self._write(Text.assemble(("dev   ", "bold"), ("| ", "dim"), (line, "bold")))
@@ -182,30 +204,52 @@ class LocalCluster:
             if not self._stopping:  # a second signal would kill the members
                 signal.raise_signal(signal.SIGHUP)
 
-    # ---- who leads ----
+    # ---- the state of the cluster
 
-    async def _watch_leader(self) -> None:
-        addresses = [f"127.0.0.1:{member.port}" for member in self._members]
+    async def _watch(self) -> None:
+        self._show_live("starting", is_well=True)
+        with trio.move_on_after(START_SECONDS) as patience:
+            while not await trio.to_thread.run_sync(self._takes_writes, abandon_on_cancel=True):  # noqa: ASYNC110
+                await trio.sleep(POLL_SECONDS / 10)
+        if not self._stopping:
+            heading = "[yellow]raftkv is not ready yet" if patience.cancelled_caught else "[green]raftkv is ready"
+            self._write(Text.from_markup(f"\n[bold]{heading}[/][/]\n{self._greeting}"))
+        news = ClusterNews()
         while True:
-            fetch = partial(fetch_all, addresses, self._password, POLL_SECONDS)
-            answers = await trio.to_thread.run_sync(fetch, abandon_on_cancel=True)
-            self._show(answers)
+            answers = await trio.to_thread.run_sync(self._ask, abandon_on_cancel=True)
+            if self._stopping:
+                return
+            for line in news.lines(answers):
+                self._say(line)
+            line, is_well = summary_of(answers)
+            self._show_live(line, is_well=is_well)
             await trio.sleep(POLL_SECONDS if leader_of(answers.values()) else POLL_SECONDS / 4)
 
-    def _show(self, answers: Mapping[str, Status | RaftkvError]) -> None:
-        """Show the leader in the last line of the terminal. Without a terminal, print a line whenever another member
-        leads or answers."""
-        who, more, is_well = summary_of(self._members, list(answers.values()))
-        if who == "no leader" and not self._shown:
-            who, more, is_well = "starting", "", True
-        line = ", ".join(filter(None, (who, more)))
-        news = line.partition(" answer")[0]  # the rest changes all the time
+    def _ask(self) -> Answers:
+        answers = fetch_all([f"{HOST}:{member.port}" for member in self._members], self._password, POLL_SECONDS)
+        return {member.name: answers[f"{HOST}:{member.port}"] for member in self._members}
+
+    def _takes_writes(self) -> bool:
+        """Whether every running member takes every command. A ready member has the first entry of its leader, so a
+        write has worked. Newer commands also need the entry that puts their version in force."""
+        processes = self._processes.copy()
+        running = [
+            each for each in self._members if each.number in processes and processes[each.number].returncode is None
+        ]
+        if not running or not all(map(_is_ready, running)):
+            return False
+        if len(running) < len(self._members):
+            return True  # a new cluster would wait for the version of the missing member
+        return all(
+            each["machine_version_effective"] == each["machine_version"]
+            if isinstance(each, Mapping)
+            else not is_busy(each)
+            for each in self._ask().values()
+        )
+
+    def _show_live(self, line: str, *, is_well: bool) -> None:
         if self._live is not None:
             self._live.update(Text(f" {line} ", "reverse" if is_well else "reverse red"), refresh=True)
-        elif more and news != self._shown and not self._stopping:
-            self._say(line)
-        if more:
-            self._shown = news
 
     def _live_line(self) -> AbstractContextManager[object]:
         if not self._console.is_terminal:
@@ -214,32 +258,23 @@ class LocalCluster:
         return self._live
 
 
-def summary_of(members: Sequence[LocalMember], answers: Sequence[Status | RaftkvError]) -> tuple[str, str, bool]:
-    """Say who leads, say more about the members, and tell whether all is well.
-
-    A member answers nothing while it executes a long command. It still leads then, and the others know it.
-    """
-    heard = [answer for answer in answers if isinstance(answer, Mapping)]
-    absent = [member.name for member, answer in zip(members, answers, strict=False) if answer not in heard]
-    is_busy = any(isinstance(answer, Unreachable) and answer.reason == TIMED_OUT for answer in answers)
-    more = (
-        f"{' and '.join(absent)} {'does' if len(absent) == 1 else 'do'} not answer" if absent else "all members answer"
-    )
-    if is_busy:
-        more += " (perhaps busy with a long command)"
-    leader = leader_of(answers) or max(
-        (answer for answer in heard if answer["leader"]), key=lambda answer: int(answer["term"]), default=None
-    )
-    if leader is not None:
-        more += f", {leader['commit']} entries committed"
-        return f"node{leader['leader']} leads in term {leader['term']}", more, True
-    if is_busy and not heard:
-        return "waiting", more, False
-    return "no leader", more, False
+def raftkv_command() -> str:
+    """What starts raftkv in another terminal. After `make run`, it is not on the PATH."""
+    program = Path(sys.executable).with_name("raftkv")
+    if not program.exists() or shutil.which("raftkv") == str(program):
+        return "raftkv"
+    is_below = program.parents[1].is_relative_to(Path.cwd())
+    return shlex.quote(str(program.relative_to(Path.cwd()) if is_below else program))
 
 
-def count_of(members: Sequence[LocalMember]) -> str:
-    return "1 member" if len(members) == 1 else f"{len(members)} members"
+def _is_ready(member: LocalMember) -> bool:
+    """Ask the health check, which needs no password and no TLS."""
+    try:
+        with closing(HTTPConnection(HOST, member.http_port, timeout=POLL_SECONDS)) as connection:
+            connection.request("GET", "/readyz")
+            return connection.getresponse().status == 200
+    except (OSError, HTTPException):
+        return False
 
 
 def _die_with_parent() -> Callable[[], None] | None:

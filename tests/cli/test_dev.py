@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import io
+import json
 import os
 import signal
 import socket
@@ -20,13 +21,14 @@ import trio
 from rich.console import Console
 
 from raftkv.cli.dev import BasePorts, check_directories, check_owner, check_ports, plan
-from raftkv.cli.local_cluster import LocalCluster, LocalMember, summary_of
+from raftkv.cli.dev_news import ClusterNews, plain_line, summary_of
+from raftkv.cli.local_cluster import LocalCluster, LocalMember
 from raftkv.cli.status import Status
 from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Lost, NotSent
 from raftkv.config import load
 from raftkv.datadir.origin import origin_from_settings, store
-from raftkv.errors import RaftkvError, YourFault
+from raftkv.errors import CommandError, RaftkvError, YourFault
 from raftkv.storage.directory import Owner, store_identity
 from raftkv.storage.files import Files
 from tests.cli.fake_member import status
@@ -44,23 +46,69 @@ STUBBORN = (
 )
 
 
-# ---- the line about the cluster ----
+# ---- the lines about the cluster ----
+
+
+def named(*answers: Status | RaftkvError) -> dict[str, Status | RaftkvError]:
+    return {f"node{number}": answer for number, answer in enumerate(answers, 1)}
 
 
 def test_the_line_tells_a_busy_leader_from_a_lost_one() -> None:
-    members = plan(3, Path("data"), BasePorts.from_client(7001), [])
     follows, candidate = status(2, leader=1, term=3), status(2, leader=None, term=3)
     busy, dead = Lost("127.0.0.1:7001", TIMED_OUT, []), NotSent("127.0.0.1:7001", "Connection refused")
 
     def line(*answers: Status | RaftkvError) -> str:
-        who, more, _ = summary_of(members[: len(answers)], answers)
-        return f"{who}, {more}"
+        return summary_of(named(*answers))[0]
 
     up = status(1, leader=1, term=3)
     assert line(up, follows, follows) == "node1 leads in term 3, all members answer, 41 entries committed"
     assert line(busy, follows, follows).startswith("node1 leads in term 3, node1 does not answer (perhaps busy")
     assert line(busy) == "waiting, node1 does not answer (perhaps busy with a long command)"
     assert line(dead, candidate, dead) == "no leader, node1 and node3 do not answer"
+    assert line(status(1, leader=1, commit=1)).endswith(", 1 entry committed")
+    assert line(CommandError("NOAUTH log in")) == "the members do not tell their state (NOAUTH)"
+
+
+def test_each_event_has_one_line() -> None:
+    news = ClusterNews()
+    busy, dead = Lost("127.0.0.1:7001", TIMED_OUT, []), NotSent("127.0.0.1:7001", "Connection refused")
+
+    def lines(*answers: Status | RaftkvError) -> list[str]:
+        return list(news.lines(named(*answers)))
+
+    one, two, three = (status(number, leader=1) for number in (1, 2, 3))
+    assert lines(one, two, three) == ["node1 leads in term 3"]
+    assert lines(one, two, three) == lines(busy, two, three) == lines(one, two, three) == []
+    assert lines(dead, status(2, leader=None), status(3, leader=None)) == []  # its process has told of the end
+    two, three = (status(number, leader=2, term=4) for number in (2, 3))
+    assert lines(dead, two, three) == ["node2 leads in term 4"]
+    assert lines(dead, status(2, leader=None), dead) == ["no majority: writes need 2 of the 3 members"]
+    assert lines(dead, status(2, leader=None), dead) == []
+    one, two = (status(number, leader=2, term=5) for number in (1, 2))
+    assert lines(one, two, dead) == ["node1 is back", "node2 leads in term 5"]
+    assert lines(one | {"uptime_ms": 5}, two, dead) == ["node1 is back"]  # between two looks
+    assert lines(dead, two, dead) == ["node1 has ended"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "shown"),
+    [
+        ({"level": "info", "event": "role", "role": "pre-candidate"}, None),
+        ({"level": "warning", "event": "peer_disconnected", "peer": 2}, None),
+        ({"level": "warning", "event": "fsync_off", "reason": "it is off"}, "warning: fsync off: it is off"),
+        ({"level": "error", "event": "a", "n": 1, "to_do": "act", "reason": "so"}, "error: a (n 1): so. act"),
+        ({"level": "error", "event": "a", "exception": "Traceback\n  here"}, "error: a\nTraceback\n  here"),
+        ({"level": "warning", "event": "a", "reason": "\x1b[2J[red]"}, "warning: a: \\x1b[2J[red]"),
+    ],
+)
+def test_only_warnings_are_shown_of_the_log(fields: dict[str, object], shown: str | None) -> None:
+    line = plain_line(json.dumps({"member": 1, "timestamp": "now", **fields}))
+    assert (line and line.plain) == shown
+
+
+@pytest.mark.parametrize("line", ["hello", "7", "[1]", '"text"', '{"level": "info"}', "null"])
+def test_what_a_state_machine_prints_is_shown(line: str) -> None:
+    assert str(plain_line(line)) == line
 
 
 # ---- before the start ----
@@ -162,7 +210,8 @@ class Watched:
     def __init__(self, *scripts: str, out: io.StringIO | None = None) -> None:
         members = [LocalMember(number, 1, 1, 1, ("-c", script)) for number, script in enumerate(scripts, 1)]
         self._out = out or io.StringIO()
-        self.cluster = LocalCluster(members, Console(file=self._out, soft_wrap=True), command=(sys.executable,))
+        console = Console(file=self._out, soft_wrap=True)
+        self.cluster = LocalCluster(members, console, command=(sys.executable,), is_verbose=True)
         self.code: int | None = None
 
     @property
@@ -182,18 +231,6 @@ class Watched:
 
     async def wait_for(self, text: str) -> None:
         await let_run_until(f"{text!r} is in the log", lambda: text in self.log)
-
-
-def test_the_log_tells_when_an_absent_member_answers() -> None:
-    """Once, it told only who leads. After a slow start, its last word was that a member does not answer."""
-    watched = Watched("", "")
-    up, dead = status(1, leader=1, term=3), NotSent("127.0.0.1:7002", "Connection refused")
-    for second in (dead, dead, status(2, leader=1, term=3)):
-        watched.cluster._show({"first": up, "second": second})
-    assert watched.log.splitlines() == [
-        "dev   | node1 leads in term 3, node2 does not answer, 41 entries committed",
-        "dev   | node1 leads in term 3, all members answer, 41 entries committed",
-    ]
 
 
 @pytest.mark.slow
@@ -235,7 +272,8 @@ async def test_the_end_of_the_last_member_is_the_end() -> None:
         await watched.run()
     assert watched.code == 1
     assert "node1 | no newline" in watched.log
-    assert "node2 | was killed by SIGKILL. To start it again: raftkv serve" in watched.log
+    assert "node2 | was killed by SIGKILL. To start it again:" in watched.log
+    assert "raftkv serve -c" in watched.log
 
 
 async def test_when_nobody_reads_the_output_all_members_stop() -> None:

@@ -370,7 +370,7 @@ def _adjacent_ports(count: int) -> int:
 
 
 def test_dev(tmp_path: Path) -> None:
-    """Three members answer. Ctrl-C ends all of them with exit code 0, and no process is left."""
+    """When the way to connect is shown, three members take every command. Ctrl-C ends them, and no process is left."""
     first = _adjacent_ports(9)
     command = [sys.executable, "-m", "raftkv", "dev", "--data", str(tmp_path / "data"), "--base-port", str(first)]
     command += ["--peer-base-port", str(first + 3), "--http-base-port", str(first + 6)]
@@ -379,9 +379,10 @@ def test_dev(tmp_path: Path) -> None:
     with log.open("wb") as output:
         process = subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True)
     try:
-        wait_until("one leads", lambda: any((m.status() or {}).get("role") == "leader" for m in members))
-        wait_until("all answer", lambda: all(m.status() for m in members))
+        wait_until("it tells how to connect", lambda: f"redis-cli -p {first}" in log.read_text(), 60)
         with members[1].client() as client:
+            assert client("DBSIZE") == 0
+            assert client("HPERSIST", "h", "FIELDS", "1", "f") == [-2]
             assert client("SET", "a", "1") == b"OK"
         pids = []
         for member in members:
@@ -392,11 +393,9 @@ def test_dev(tmp_path: Path) -> None:
         process.send_signal(signal.SIGINT)
         assert process.wait(timeout=15) == 0, log.read_text()
         assert not [pid for pid in pids if Path(f"/proc/{pid}").exists()]
-        text = log.read_text()
-        assert f"redis-cli -p {first}" in text
-        for number in (1, 2, 3):
-            assert f"node{number} | ended with exit code 0" in text
-        code, _ = _dev_again(command)
+        assert "[info" not in log.read_text()
+        assert '"info"' not in log.read_text()
+        code, _ = _dev_again([*command, "--verbose"])
         assert code == 0
     finally:
         process.kill()
