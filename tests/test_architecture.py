@@ -27,6 +27,7 @@ LAYERS = {
     "settings": 0,
     "config": 0,
     "compiled": 0,
+    "wording": 0,
     "commands": 1,
     "lua": 1,
     "raft": 1,

@@ -24,7 +24,7 @@ from raftkv.errors import YourFault
 from raftkv.net.linux import require_linux
 from raftkv.storage.directory import load_identity
 from raftkv.storage.files import Files
-from raftkv.wire.wording import counted
+from raftkv.wording import counted
 
 
 class BasePorts(NamedTuple):

@@ -13,7 +13,7 @@ from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Unreachable
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.wire.visible import visible
-from raftkv.wire.wording import counted
+from raftkv.wording import counted
 
 LEVEL_STYLES: Final = {"warning": "yellow", "error": "red", "critical": "red"}
 TOLD_OTHERWISE: Final = {"peer_disconnected", "peer_unreachable"}

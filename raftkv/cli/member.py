@@ -18,7 +18,7 @@ from raftkv.cli.status import Status, fetch, print_json
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
-from raftkv.wire.wording import counted
+from raftkv.wording import counted
 
 VERDICT_STYLES = {"equal": "green", "differs": "bold red"}
 OUTCOMES = {

@@ -31,7 +31,7 @@ from raftkv.migration.own_keys import check_replacing
 from raftkv.migration.rdb_file import BESIDE, Key, RdbFile
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
 from raftkv.storage.files import Files
-from raftkv.wire.wording import counted
+from raftkv.wording import counted
 
 SHOW_S = 0.25
 PROGRESS = Console(stderr=True, soft_wrap=True, highlight=False)

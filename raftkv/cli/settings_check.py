@@ -16,7 +16,7 @@ from raftkv.runtime.certificates import make_contexts
 from raftkv.server.file_modes import exposed_files, exposed_settings_file
 from raftkv.server.machine_loading import make_machine
 from raftkv.settings import SETTINGS
-from raftkv.wire.wording import counted
+from raftkv.wording import counted
 
 
 def check(path: Path) -> Iterator[str]:

@@ -15,7 +15,7 @@ from raftkv.errors import StorageCorrupt
 from raftkv.raft.state import FORGOTTEN, SOMEBODY
 from raftkv.storage import inspect
 from raftkv.storage.log_scan import LogReplay
-from raftkv.wire.wording import counted
+from raftkv.wording import counted
 
 
 def dump_log(directory: Path) -> bool:

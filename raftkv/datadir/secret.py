@@ -18,6 +18,7 @@ from raftkv.errors import ConfigError
 from raftkv.settings import Settings, is_on_this_machine, split_address
 from raftkv.storage import text_files
 from raftkv.storage.files import Files
+from raftkv.wording import counted
 
 LENGTH_MIN: Final = 32
 """Whoever listens at a member's address receives proofs, and can test guesses of the secret against them. A long secret
@@ -125,7 +126,8 @@ def _load(files: Files, path: str) -> Secret:
         raise wrong(f"other users can read or change it (mode {permissions:o}): chmod 600, and make a new secret")
     if not LENGTH_MIN <= len(text) <= LENGTH_MAX:
         raise wrong(
-            f"holds {len(text)} characters, not {LENGTH_MIN} to {LENGTH_MAX}; raftkv secret FILE makes a secret"
+            f"holds {counted(len(text), 'character')}, not {LENGTH_MIN} to {LENGTH_MAX};"
+            " raftkv secret FILE makes a secret"
         )
     return Secret(text)
 

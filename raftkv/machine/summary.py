@@ -10,6 +10,7 @@ from typing import Final
 from raftkv.commands.command import Command
 from raftkv.commands.replies import printable
 from raftkv.machine.interface import StateMachine
+from raftkv.wording import counted
 
 KEY_CHARACTERS_MAX: Final = 40
 COMMANDS_MAX: Final = 20
@@ -25,13 +26,13 @@ def summary(commands: Sequence[list[bytes]], machine: StateMachine | None) -> li
     texts = [_text(argv, specs) for argv in commands[:COMMANDS_MAX]]
     rest = Counter(_name(argv) for argv in commands[COMMANDS_MAX:])
     if rest:
-        names = ", ".join(f"{name} {count} times" for name, count in rest.most_common(COMMANDS_MAX))
+        names = ", ".join(f"{name} {counted(count, 'time')}" for name, count in rest.most_common(COMMANDS_MAX))
         texts.append(f"and {rest.total()} more: {names}")
     return texts
 
 
 def _text(argv: list[bytes], specs: Mapping[bytes, Command]) -> str:
-    size = f"({len(argv)} words, {sum(map(len, argv))} bytes)"
+    size = f"({counted(len(argv), 'word')}, {counted(sum(map(len, argv)), 'byte')})"
     spec = specs.get(argv[0].lower()) if argv else None
     if spec is None or not 0 < spec.keys[0] < len(argv):
         return f"{_name(argv)} {size}"

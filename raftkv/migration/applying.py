@@ -32,7 +32,7 @@ from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import key_counts
 from raftkv.redis.registry import COMMANDS
 from raftkv.wire.arguments import NOTHING_YET
-from raftkv.wire.wording import counted
+from raftkv.wording import counted
 
 TRANSACTION_COMMANDS_MAX: Final = 50_000
 """A transaction of the source stays one transaction, unless it has more commands than this."""

@@ -42,7 +42,7 @@ from raftkv.redis.types.stream import Stream
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
-from raftkv.wire.wording import counted
+from raftkv.wording import counted
 
 Server = Literal["redis", "valkey", "older"]
 """Who loads the file: Redis 7.4 or newer, Valkey 9 or newer, or a server without times to live for fields."""

@@ -23,6 +23,7 @@ import msgspec
 
 from raftkv.errors import InvalidMembership, LastServer, ProtocolError
 from raftkv.raft.messages import EntryKind
+from raftkv.wording import counted
 
 MEMBERSHIP: Final = int(EntryKind.MEMBERSHIP)
 """The kind of an entry with a membership. A plain number, because the kind of every entry is compared with it."""
@@ -112,7 +113,7 @@ def check_target(now: Membership, target: Membership, min_majority: int) -> None
         raise LastServer("the last voter of a cluster cannot be removed from it")
     if len(target.voters) < min_majority:
         raise InvalidMembership(
-            f"{len(target.voters)} voters would be fewer than cluster.min_majority = {min_majority}"
+            f"{counted(len(target.voters), 'voter')} would be fewer than cluster.min_majority = {min_majority}"
         )
     back = target.members & set(now.removed)
     if back:

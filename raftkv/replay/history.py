@@ -17,6 +17,7 @@ from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
 from raftkv.replay.replay import ArchivedEntry, Replay
 from raftkv.replay.search import Sent, writes_in
+from raftkv.wording import counted
 
 MANY_KEYS: Final = 100
 """Removals are listed from this many keys on, or from a fifth of all keys."""
@@ -134,7 +135,8 @@ class _Removal:
     def ended(self) -> Iterator[PastChange]:
         if self.is_large:
             seconds = (self._last_ms - self._first.date_ms) // 1000
-            what = f"removed {self._most:,} of {self._keys:,} keys" + (f" in {seconds} s" if seconds else "")
+            keys = counted(self._keys, "key", grouped=True)
+            what = f"removed {self._most:,} of {keys}" + (f" in {seconds} s" if seconds else "")
             yield msgspec.structs.replace(self._first, what=what if self._most else "all keys")
 
 

@@ -22,7 +22,7 @@ from typing import Any, Final
 from raftkv.runtime.clock import iso_date
 from raftkv.runtime.recent_events import RecentEvents
 from raftkv.settings import LogSettings
-from raftkv.wire.wording import counted
+from raftkv.wording import counted
 
 LIBRARY_LOGGER: Final = "raftkv"
 COLOURS: Final = {"debug": "\033[32m", "info": "\033[32m", "warning": "\033[33m", "error": "\033[31m"}

@@ -18,6 +18,7 @@ from raftkv.raft.state import FORGOTTEN
 from raftkv.storage.files import Files
 from raftkv.storage.log_format import ENTRY, SNAPSHOT_POSITION, Frame
 from raftkv.storage.log_scan import LogReplay, LogScan
+from raftkv.wording import counted
 
 _decode_commands = msgspec.msgpack.Decoder(Batch).decode
 
@@ -44,7 +45,7 @@ def dump(directory: str) -> Iterator[str]:
     _check_found(scan, directory)
     yield from _segment_lines(scan, segments_shown)
     if torn := scan.torn:
-        yield f"  {torn.offset:>10} torn tail of {torn.bytes} bytes: {torn.why}; the next start cuts it off"
+        yield f"  {torn.offset:>10} torn tail of {counted(torn.bytes, 'byte')}: {torn.why}; the next start cuts it off"
 
 
 def _segment_lines(scan: LogScan, shown: int) -> Iterator[str]:

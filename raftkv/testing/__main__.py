@@ -19,6 +19,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.seeds import run_seeds
 from raftkv.testing.simulator.simulation import SimulationReport
+from raftkv.wording import counted
 
 TRACE_LINES = 60
 
@@ -50,7 +51,7 @@ def main(
     elif failures and seeds == 1:
         sys.stdout.write("\n".join(failures[0].events[-TRACE_LINES:]) + "\n")
     parts = ", ".join(f"{count} {name}" for name, count in totals.items())
-    sys.stdout.write(f"{seeds} seeds, {len(failures)} failed; {parts}\n")
+    sys.stdout.write(f"{counted(seeds, 'seed')}, {len(failures)} failed; {parts}\n")
     raise SystemExit(1 if failures else 0)
 
 

@@ -34,6 +34,7 @@ import msgspec
 from raftkv.errors import ProtocolError
 from raftkv.raft.messages import Number, RaftMessage
 from raftkv.wire.limits import FRAME_BYTES_MAX
+from raftkv.wording import counted
 
 PROTOCOL_VERSION: Final = 8
 PROTOCOL_VERSION_OLDEST: Final = 7
@@ -525,4 +526,4 @@ def _why_not_decodable(payload: memoryview, error: Exception) -> str:
     is_short_array = len(payload) > 1 and 0x90 < payload[0] < 0xA0
     if is_short_array and payload[1] < 0x80 and payload[1] not in _TAGS:
         return f"unknown message tag {payload[1]}: the peer speaks a newer version"
-    return f"frame of {len(payload)} bytes is not decodable: {error}"
+    return f"frame of {counted(len(payload), 'byte')} is not decodable: {error}"

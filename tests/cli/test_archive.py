@@ -169,7 +169,7 @@ def test_history_does_not_choose_one_of_two_clusters_that_have_written_since(tmp
     Past(tmp_path, "new", at_s=200).send("FLUSHALL")
     with pytest.raises(YourFault, match="Name one of them"):
         history(since=f"@{BEGIN_S + 50}")
-    assert history(since=f"@{BEGIN_S + 150}") == ["2  removed 1 of 1 keys: FLUSHALL"]
+    assert history(since=f"@{BEGIN_S + 150}") == ["2  removed 1 of 1 key: FLUSHALL"]
 
 
 def test_before_finds_a_function_restore_whose_libraries_were_translated_in_advance(tmp_path):

@@ -211,7 +211,7 @@ def test_latency_tells_what_took_long(slow_disk: Client) -> None:
     assert (event, latest_ms, longest_ms) == (b"disk-sync", 250, 250)  # the longest of each second
     assert slow_disk.ask("latency history disk-sync") == [[unix_s, 250]]
     assert b"disk-sync - high 250 ms, low 250 ms (all time high 250 ms)" in slow_disk.ask("latency graph disk-sync")
-    assert b"1. disk-sync: 1 times, 250 ms" in slow_disk.ask("latency doctor")
+    assert b"1. disk-sync: 1 time, 250 ms" in slow_disk.ask("latency doctor")
     assert slow_disk.ask("latency reset other") == 0
     assert slow_disk.ask("latency reset") == 1
     assert slow_disk.ask("latency latest") == []

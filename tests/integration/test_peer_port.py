@@ -77,7 +77,7 @@ def undisturbed(cluster: Cluster) -> Iterator[None]:
         (frame_header(0, 0), "frame of 0 bytes is not decodable"),
         (frame_header(3, 1) + b"abc", "checksum is"),
         (frame(b"\x92\x63\x01"), "unknown message tag 99"),
-        (frame(b"\xc1"), "frame of 1 bytes is not decodable"),
+        (frame(b"\xc1"), "frame of 1 byte is not decodable"),
         (frame(b"\x93\x10\xa1x\x01"), "frame of 5 bytes is not decodable"),
     ],
     ids=lambda value: repr(value)[:30],

@@ -27,7 +27,7 @@ def call(*arguments: str) -> subprocess.CompletedProcess[str]:
 def test_a_seed_that_breaks_no_rule() -> None:
     done = call("-m", "raftkv.testing", "3")
     assert done.returncode == 0, done.stderr
-    assert done.stdout.startswith("1 seeds, 0 failed")
+    assert done.stdout.startswith("1 seed, 0 failed")
 
 
 def test_several_seeds() -> None:

@@ -115,7 +115,7 @@ def test_the_bytes_on_the_wire_do_not_change_by_accident() -> None:
         (frame_header(4, 0) + b"\x93\x06\x01\x02", "frame of 4 bytes: checksum is 7d29bd89, header says 0"),
         (frame(b"\x92\x63\x01"), "unknown message tag 99: the peer speaks a newer version"),
         (frame(b""), "frame of 0 bytes is not decodable: Input data was truncated"),
-        (frame(b"\xc0"), "frame of 1 bytes is not decodable: Expected `array`, got `None`"),
+        (frame(b"\xc0"), "frame of 1 byte is not decodable: Expected `array`, got `None`"),
         (frame(b"\x93\x06\x01\xa1x"), "frame of 5 bytes is not decodable: Expected `int`, got `str` - at `$[2]`"),
         (frame(b"\x92\x06\x01"), "frame of 3 bytes is not decodable: Expected `array` of at least length 3, got 2"),
         (frame(b"\x93\x15\x01\xa1\xff"), "frame of 5 bytes is not decodable: "),

@@ -12,6 +12,7 @@ from raftkv.frontend.parts.latency import COMMAND, CommandLog, Samples
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.machine.meter import COMMIT, DISK_SYNC, ELECTION, READ_ROUND, SNAPSHOT_SLICE
 from raftkv.redis.handlers.arguments import at_least
+from raftkv.wording import counted
 
 command: Final = LocalSpecs("server")
 
@@ -186,7 +187,10 @@ def doctor(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     for number, (event, samples) in enumerate(events.items(), 1):
         mean_ms = sum(duration_ms for _, duration_ms in samples.all) // len(samples.all)
         lines += [
-            f"{number}. {event}: {len(samples.all)} times, {mean_ms} ms on average, {samples.longest_ms} ms at most.",
+            (
+                f"{number}. {event}: {counted(len(samples.all), 'time')}, {mean_ms} ms on average,"
+                f" {samples.longest_ms} ms at most."
+            ),
             f"   {_ADVICE.get(event, '')}",
         ]
     return Verbatim("\n".join([*lines, ""]).encode())

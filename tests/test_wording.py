@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftkv.wire.wording import counted
+from raftkv.wording import counted
 
 
 def test_only_one_is_singular() -> None:
