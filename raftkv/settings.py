@@ -521,9 +521,10 @@ class RaftSection:
         ge=100,
     )
     stall_ms_max: int = _setting(
-        10_000,
+        30_000,
         "How long a member may be busy with one command. Until then, a busy leader stays the leader. After that the"
-        " others treat the member as dead. Raise it if you run commands that take longer.",
+        " others treat the member as dead. Raise it if you run commands that take longer, and together with"
+        " script-steps-max.",
         "milliseconds",
         ge=100,
     )

@@ -114,6 +114,10 @@ def test_settings_that_fit_in_no_version_are_refused(flags: dict[str, str]) -> N
 # ---- signatures
 
 
+RAISED_DEFAULTS = {("silence_ms_max", "30000")}
+"""Defaults that follow a limit of the members. With the old one, a long script of another client would end calls."""
+
+
 def changed_arguments(old: str, new: str) -> Iterator[str]:
     """Yield what has changed for callers who know the signature `old`."""
     before, after = arguments_of(old), arguments_of(new)
@@ -122,7 +126,7 @@ def changed_arguments(old: str, new: str) -> Iterator[str]:
             yield f"without {name}"
         elif place is not None and place != after[name][0]:
             yield f"{name} has another place"
-        elif default != after[name][1]:
+        elif default != after[name][1] and (name, after[name][1]) not in RAISED_DEFAULTS:
             yield f"{name} had the default {default}"
     places = {place for place, _ in before.values()} - {None}
     for name, (place, default) in after.items():

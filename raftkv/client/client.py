@@ -330,7 +330,7 @@ async def connect(
     pool_size: int = 1,
     requests_max: int = 1000,
     retry_for_ms: int = 10_000,
-    silence_ms_max: int = 10_000,
+    silence_ms_max: int = 30_000,
     exactly_once: bool = False,
 ) -> AsyncIterator[Client]:
     """Make a client for a cluster, for as long as the ``async with`` body runs::
@@ -347,8 +347,8 @@ async def connect(
     exactly_once: repeat writes that got no answer, without doing them twice. Each write costs a little more. At most 64
         writes are in flight at a time, further ones wait.
     retry_for_ms: how long a call goes on trying after its first attempt has failed. 0: one attempt.
-    silence_ms_max: a member that owes a reply and sends nothing for this long counts as gone. Must be longer than your
-        slowest command.
+    silence_ms_max: a member that owes a reply and sends nothing for this long counts as gone. Must be longer than the
+        slowest command or script of any client. The default is that of the members' `raft.stall_ms_max`.
     pool_size: the number of connections to the leader. One is enough for most programs: it carries many calls at once.
     requests_max: calls in flight on one connection. Further calls wait.
 

@@ -36,6 +36,7 @@ class GroupSettings(msgspec.Struct, frozen=True):
     proposals_inflight_max: int = DEFAULTS.raft.proposals_inflight_max
     joining_patience_ms: int = DEFAULTS.raft.joining_patience_ms
     clock_offset_ms_max: int = DEFAULTS.raft.clock_offset_ms_max
+    stall_ms_max: int = DEFAULTS.raft.stall_ms_max
     no_leader_wait_ms: int = DEFAULTS.raft.no_leader_wait_ms
     request_timeout_ms: int = DEFAULTS.raft.request_timeout_ms
     frame_bytes_max: int = DEFAULTS.peer.frame_bytes_max

@@ -1,7 +1,8 @@
 """How long requests wait: when they are given up, and when long ones have to let short ones go first.
 
-Time does not count while this member was too busy to hear answers, or the leader too busy to give them. Otherwise
-clients would get -UNKNOWN while the answers lie in the sockets.
+Time does not count while this member was too busy to hear answers, or others too busy to give them. Otherwise clients
+would get -UNKNOWN while the answers lie in the sockets. These times add up: a long script keeps the leader busy first,
+and then its followers.
 """
 
 from __future__ import annotations
@@ -19,6 +20,9 @@ STALL_MS_MIN: Final = 300
 EXCUSED_MS: Final = 1000
 """How long such a pause is an excuse. Further pauses within this time do not excuse the silence of others: a member
 that is always busy must notice that its leader is dead, too."""
+
+CALM_MS: Final = 2000
+"""When nobody has been busy for this long, all time counts again. Requests that were held have had their turn."""
 
 BUSY_NS_MIN: Final = 50_000_000
 """Commands that take this long together have kept the member busy."""
@@ -42,31 +46,39 @@ class Timeouts(Part):
         self._reads = reads
         self._follower_reads = follower_reads
         self._ticked_ms = self._excused_until_ms = now_ms
-        self._stalled_ms = self._leader_busy_ms = self._leader_busy_until_ms = 0
+        self._uncounted_ms = self._busy_until_ms = 0
 
     @property
     def patience_ms(self) -> int:
         """How long a request may be tried again and again."""
-        return self._stalled_ms + self.group.settings.no_leader_wait_ms + self.group.settings.request_timeout_ms
+        return self._uncounted_ms + self.group.settings.no_leader_wait_ms + self.group.settings.request_timeout_ms
 
     def waited_until(self, now_ms: int) -> int:
         """Return the time now, minus the time that does not count. Call this once for each tick."""
         node = self.group.node
         pause_ms, self._ticked_ms = now_ms - self._ticked_ms, now_ms
-        is_excused = now_ms <= self._excused_until_ms
-        if pause_ms >= STALL_MS_MIN:
-            self._stalled_ms = pause_ms
-            if not is_excused:
-                self._excused_until_ms = now_ms + EXCUSED_MS
-                node.on_stalled(now_ms)
-        elif not is_excused:
-            self._stalled_ms = 0
-        busy_ms = node.leader_busy_ms
-        if busy_ms >= STALL_MS_MIN:
-            self._leader_busy_ms, self._leader_busy_until_ms = busy_ms, now_ms + EXCUSED_MS
-        elif now_ms > self._leader_busy_until_ms:
-            self._leader_busy_ms = 0
-        return now_ms - max(self._stalled_ms, self._leader_busy_ms)
+        if pause_ms >= STALL_MS_MIN and now_ms > self._excused_until_ms:
+            self._excused_until_ms = now_ms + EXCUSED_MS
+            node.on_stalled(now_ms)
+        busy_ms = max(pause_ms, node.leader_busy_ms)
+        if busy_ms >= STALL_MS_MIN or self._is_voter_busy(now_ms):
+            # The sum has a limit. Otherwise a member that is always busy would never give up a request.
+            added_ms = min(self._uncounted_ms + pause_ms, 2 * self.group.settings.stall_ms_max)
+            self._uncounted_ms, self._busy_until_ms = max(self._uncounted_ms, added_ms, busy_ms), now_ms + CALM_MS
+        elif now_ms > self._busy_until_ms:
+            self._uncounted_ms = 0
+        return now_ms - self._uncounted_ms
+
+    def _is_voter_busy(self, now_ms: int) -> bool:
+        """Whether this member leads, and gets only liveness heartbeats from a voter."""
+        node = self.group.node
+        if node.role is not Role.LEADER:
+            return False
+        since_ms = now_ms - self.group.settings.raft.election_timeout_ms_min
+        return any(
+            each.heard_ms < since_ms <= each.liveness_ms and member in node.membership.all_voters
+            for member, each in node.progress.items()
+        )
 
     def on_tick(self, tick: Tick) -> None:
         """Refuse late requests that are neither in the log nor on their way to another member."""

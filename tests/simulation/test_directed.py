@@ -264,6 +264,25 @@ def test_a_busy_follower_counts_for_check_quorum() -> None:
     assert len(simulation.observed.leaders) == 1
 
 
+@pytest.mark.slow
+def test_clients_wait_while_the_leader_is_busy_and_then_its_followers() -> None:
+    """A long script does this. Each pause is longer than `request_timeout_ms`."""
+    simulation, leader = busy_leader(everybody=False)
+    simulation.run_for(100)
+    asked = [
+        ask(simulation, member, kind, command)
+        for member in simulation.members.values()
+        for kind, command in ((Kind.WRITE, APPEND), (Kind.READ, GET))
+    ]
+    simulation.run_for(7800)
+    for member in simulation.members.values():
+        if member is not leader:
+            member.compute(8_000_000)
+    wait(simulation, *asked)
+    assert {operation.outcome for operation in asked} == {Outcome.OK}
+    assert len(simulation.observed.leaders) == 1
+
+
 def test_closed_links_show_that_a_leader_is_dead() -> None:
     simulation = directed(5, RaftSettings())
     old = leader_of(simulation)
