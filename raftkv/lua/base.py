@@ -184,7 +184,7 @@ def _field_functions(runtime: Runtime) -> dict[bytes, Function]:
     def rawget(table: Value = NOTHING, key: Value = NOTHING, *_: Value) -> Value:
         fields = table_argument(table, 1, "rawget")
         if key.__class__ is bytes:
-            runtime.spend_bytes(len(key))
+            runtime.spend_reading(len(key))
         return fields.get(any_argument(key, 2, "rawget"))
 
     def rawset(table: Value = NOTHING, key: Value = NOTHING, value: Value = NOTHING, *_: Value) -> Table:
@@ -192,7 +192,7 @@ def _field_functions(runtime: Runtime) -> dict[bytes, Function]:
         any_argument(key, 2, "rawset")
         any_argument(value, 3, "rawset")
         if key.__class__ is bytes:
-            runtime.spend_bytes(len(key))
+            runtime.spend_reading(len(key))
         try:
             fields.set(key, value)
         except LuaError as error:
@@ -202,7 +202,7 @@ def _field_functions(runtime: Runtime) -> dict[bytes, Function]:
 
     def next_field(table: Value = NOTHING, key: Value = None, *_: Value) -> Any:
         if key.__class__ is bytes:
-            runtime.spend_bytes(len(key))
+            runtime.spend_reading(len(key))
         try:
             field = table_argument(table, 1, "next").next(key, spend)
         except KeyError:
@@ -277,7 +277,7 @@ def _with_large_values(runtime: Runtime) -> dict[bytes, Function]:
         if left.__class__ is not right.__class__:  # In Python, True equals 1.0.
             return False
         if left.__class__ is bytes:
-            runtime.spend_bytes(min(len(left), len(right)))
+            runtime.spend_reading(min(len(left), len(right)))
         return bool(left == right)
 
     return {b"rawequal": rawequal, b"select": select, b"unpack": unpack}

@@ -12,6 +12,7 @@ from raftkv.lua.values import Function, Runtime, Value
 
 _SIGN: Final = 1 << 31
 _MASK: Final = (1 << 32) - 1
+_TEXT_STEPS: Final = 2
 _SHIFTER: Final = 2.0**52 + 2.0**51
 """If this is added to a double, the last bits of the sum are the nearest integer."""
 
@@ -61,6 +62,8 @@ def _combination(runtime: Runtime, name: str, calculate: Callable[[int, int], in
         bits = _bits(number, 1, name)
         runtime.spend(len(others) // 4)
         runtime.spend_newly(1)
+        if len(others) > 1 or number.__class__ is bytes or (others and others[0].__class__ is bytes):
+            runtime.spend_slow(len(others) // 4 + _TEXT_STEPS * sum(type(each) is bytes for each in (number, *others)))
         for place in range(len(others) - 1, -1, -1):  # in this order, redis-server finds a wrong argument
             bits = calculate(bits, _bits(others[place], place + 2, name))
         return float(_signed(bits))

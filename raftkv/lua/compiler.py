@@ -56,11 +56,15 @@ from raftkv.lua import tree
 from raftkv.lua.operations import BLOCK_NAME
 from raftkv.lua.scopes import ANY, COMPARISONS, Scopes, Variable, place_of
 from raftkv.lua.tail_calls import ORDINARY_DEPTH_MAX
-from raftkv.lua.values import CALL_DEPTH_MAX, Value
+from raftkv.lua.values import CALL_DEPTH_MAX, TABLE_BYTES, Value
 
 _OPERATIONS_PER_STEP: Final = 20
 _CONSTRUCTOR_OPERATIONS: Final = 20
 """A table or a function costs as much as this many other operations."""
+
+_EXPRESSION_BYTES: Final = 16
+_CLOSURE_SIZE_MAX: Final = 120
+"""A function keeps the variables that it shares. Their memory is estimated from its first expressions."""
 
 _CALL_OPERATIONS: Final = 3
 _LOOP_OPERATIONS: Final = 10
@@ -276,7 +280,9 @@ class _Writer:
             uses_varargs = id(node) in self._scopes.with_varargs
             self._assign(
                 variable.code_name,
-                self._constant(None) if uses_varargs else self._call("argument_table", self._name("varargs")),
+                self._constant(None)
+                if uses_varargs
+                else self._call("argument_table", self._name("runtime"), self._name("varargs")),
             )
         self._block(node.block)
         if self._operations >= _OPERATIONS_PER_STEP:
@@ -676,6 +682,8 @@ class _Writer:
                 name = f"function{self._names}"
                 self._statements.append(self.function(node, name, []))
                 self._line = node.line
+                size = TABLE_BYTES + _EXPRESSION_BYTES * min(self.shapes[name].size, _CLOSURE_SIZE_MAX)
+                self._do(self._call("allocate", self._constant(size)))
                 return self._name(name)
 
     def _variable(self, node: tree.Name, name: str) -> ast.expr:
@@ -879,16 +887,14 @@ class _Writer:
 
     def _constructor(self, node: tree.TableConstructor) -> ast.expr:
         self._operations += _CONSTRUCTOR_OPERATIONS
-        if not node.fields:
-            return self._call("table")
         line = node.line
         runtime = self._name("runtime")
-        if all(key is None for key, _ in node.fields):
+        if node.fields and all(key is None for key, _ in node.fields):
             return self._call("construct", runtime, self._list([value for _, value in node.fields]))
         if all(isinstance(key, tree.Constant) and key.value.__class__ is bytes for key, _ in node.fields):
             keys = [self._expression(key) for key, _ in node.fields if key is not None]
             values = [self._expression(value) for _, value in node.fields]
-            return self._call("construct_record", ast.Dict([*keys], values, lineno=2 * line, col_offset=0))
+            return self._call("construct_record", runtime, ast.Dict([*keys], values, lineno=2 * line, col_offset=0))
         parts: list[ast.expr] = []
         last: list[tree.Expression] = []
         for place, (key, value) in enumerate(node.fields, 1):

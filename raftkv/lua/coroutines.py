@@ -24,6 +24,7 @@ _BLOCK_LEVELS: Final = 2
 """What a running coroutine adds to `Runtime.depth`, and each block in its innermost function."""
 
 _CREATE_STEPS: Final = 2
+_COROUTINE_BYTES: Final = 1000
 _RESUME_STEPS: Final = 2
 _CALL_STEPS: Final = 3
 _VALUES_PER_STEP: Final = 16
@@ -165,5 +166,7 @@ def _begin(runtime: Runtime, coroutine: Coroutine, function: Any, arguments: lis
     namespace = function.__globals__
     code, shape = namespace[CHUNK].resumables(runtime)[function.__code__.co_name]
     runtime.spend(_CALL_STEPS + shape.size // _SIZE_PER_STEP)
+    if not coroutine.calls:
+        runtime.allocate(_COROUTINE_BYTES)
     resumable = FunctionType(code, namespace, None, function.__defaults__, function.__closure__)
     coroutine.calls.append((resumable(*arguments), _RESUME_LEVELS + _BLOCK_LEVELS * shape.height))

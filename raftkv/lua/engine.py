@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from operator import length_hint
 from types import FunctionType, MappingProxyType
 from typing import Any, Final
 
@@ -43,6 +44,7 @@ class Engine:
     libraries: more globals than those of Lua. Tables among them, such as `redis`, become read-only.
     runtime: what their functions were made with. Several engines may share it, if only one runs at a time.
     with_standard: scripts have the functions and libraries that redis-server gives them, such as `string` and `cjson`.
+    is_newer: they have those of Redis 7.4, and not those of 7.0.
     with_list: library function, such as `redis.call` -> a faster function for direct calls. It does the same, but gets
         a list of the arguments, `Runtime.steps`, and whether the script sees the result. If not, the script drops the
         result or ends with it, and it need not be a value of Lua. Otherwise it is one value.
@@ -54,9 +56,10 @@ class Engine:
         runtime: Runtime,
         with_standard: bool = True,
         with_list: Mapping[str, Callable[[list[Value], Iterator[None], bool], Value]] = MappingProxyType({}),
+        is_newer: bool = True,
     ) -> None:
         self.runtime = runtime
-        standard = _standard_libraries(runtime, self._load_in_script) if with_standard else {}
+        standard = _standard_libraries(runtime, self._load_in_script, is_newer) if with_standard else {}
         self._globals = ReadonlyTable({**standard, **libraries})
         self._globals.hash[b"_G"] = self._globals
         self._globals.meta = ReadonlyTable({b"__index": unknown_field})
@@ -70,8 +73,6 @@ class Engine:
                 for field, inner in value.hash.items():
                     if field.__class__ is bytes and inner is not None:
                         self._known[f"{name}.{field.decode('latin-1')}"] = inner
-        if "string" in self._known:  # Otherwise the methods of strings are those of another engine.
-            runtime.text_meta = ReadonlyTable({b"__index": self._known["string"]})
         self._with_list = with_list
         self._namespace = _namespace(runtime, self._known) | {f"list.{path}": each for path, each in with_list.items()}
 
@@ -128,19 +129,26 @@ class Engine:
         return run
 
 
-def _standard_libraries(runtime: Runtime, translate: Callable[[bytes, bytes], FunctionType]) -> dict[bytes, Value]:
+def _standard_libraries(
+    runtime: Runtime, translate: Callable[[bytes, bytes], FunctionType], is_newer: bool
+) -> dict[bytes, Value]:
     """Return the globals that redis-server gives to each script, without `redis`."""
-    modules = {
-        b"bit": bits,
-        b"cjson": json,
-        b"cmsgpack": msgpack,
-        b"math": maths,
-        b"string": strings,
-        b"struct": packing,
-        b"table": tables,
+    if runtime.text_meta is None:  # All engines of a runtime have the same methods of strings.
+        runtime.text_meta = ReadonlyTable({b"__index": ReadonlyTable(strings.library(runtime))})
+    libraries: dict[bytes, dict[bytes, Value]] = {
+        b"bit": bits.library(runtime),
+        b"cjson": json.library(runtime, is_newer=is_newer),
+        b"cmsgpack": msgpack.library(runtime),
+        b"math": maths.library(runtime),
+        b"string": {},  # keeps its place in `pairs(_G)`
+        b"struct": packing.library(runtime),
+        b"table": tables.library(runtime),
     }
+    if is_newer:  # The clock counts a step as a microsecond, so it is the same on all members.
+        libraries[b"os"] = {b"clock": lambda *_: (runtime.steps_max - length_hint(runtime.steps)) / 1e6}
     basic = base.library(runtime, ReadonlyTable(coroutines.library(runtime)), loading.library(runtime, translate))
-    return {**basic, **{name: ReadonlyTable(module.library(runtime)) for name, module in modules.items()}}
+    read_only = {name: ReadonlyTable(fields) for name, fields in libraries.items()}
+    return {**basic, **read_only, b"string": runtime.text_meta.get(b"__index")}
 
 
 def unknown_field(_table: Value = None, name: Value = None, *_: Value) -> Value:
@@ -156,6 +164,7 @@ def _namespace(runtime: Runtime, known: dict[str, Value]) -> dict[str, Any]:
         "Exception": Exception,
         "OutOfSteps": OutOfSteps,
         "NO_FIELDS": {},
+        "allocate": runtime.allocate,
         "first": first,
         "float": float,
         "function": FunctionType,

@@ -18,19 +18,19 @@ _INTEGER_MAX: Final = 2**31 - 1
 _SWITCH: Final = ("off", "on")
 
 
-def library(runtime: Runtime) -> dict[bytes, Value]:
-    """Return the functions and values of `cjson`."""
+def library(runtime: Runtime, *, is_newer: bool) -> dict[bytes, Value]:
+    """Return the functions and values of `cjson`. is_newer: a metatable can mark a table as an array."""
 
     def settings() -> JsonSettings:
         found: JsonSettings | None = runtime.kept.get("cjson")
         if found is None:
-            found = runtime.kept["cjson"] = JsonSettings()
+            found = runtime.kept["cjson"] = JsonSettings(knows_array_mark=is_newer)
         return found
 
-    return _library(runtime, settings)
+    return _library(runtime, settings, is_newer)
 
 
-def _library(runtime: Runtime, settings: Callable[[], JsonSettings]) -> dict[bytes, Value]:
+def _library(runtime: Runtime, settings: Callable[[], JsonSettings], is_newer: bool) -> dict[bytes, Value]:
     def encode_value(*values: Value) -> bytes:
         if len(values) != 1:
             raise bad_argument(1, "encode", "expected 1 argument")
@@ -41,13 +41,19 @@ def _library(runtime: Runtime, settings: Callable[[], JsonSettings]) -> dict[byt
             raise bad_argument(1, "decode", "expected 1 argument")
         limits = settings()
         text = text_argument(values[0], 1, "decode")
-        return decode(runtime, text, limits.decode_max_depth, allow_invalid_numbers=bool(limits.decode_invalid_numbers))
+        return decode(
+            runtime,
+            text,
+            limits.decode_max_depth,
+            allow_invalid_numbers=bool(limits.decode_invalid_numbers),
+            marks_arrays=bool(limits.decode_array_with_array_mt),
+        )
 
     def new(*_: Value) -> Table:
         """Return another library with its own settings."""
         runtime.spend(32)
-        own = JsonSettings()
-        return Table(dict(_library(runtime, lambda: own)))
+        own = JsonSettings(knows_array_mark=is_newer)
+        return Table(dict(_library(runtime, lambda: own, is_newer)))
 
     def encode_sparse_array(*values: Value) -> list[Value]:
         convert, ratio, safe = _padded(values, 3, "encode_sparse_array")
@@ -58,6 +64,7 @@ def _library(runtime: Runtime, settings: Callable[[], JsonSettings]) -> dict[byt
             _set_integer(own, "sparse_safe", safe, 3, name, 0, _INTEGER_MAX),
         ]
 
+    mark = "decode_array_with_array_mt"
     return {
         b"_NAME": b"cjson",
         b"_VERSION": b"2.1.0",
@@ -72,7 +79,7 @@ def _library(runtime: Runtime, settings: Callable[[], JsonSettings]) -> dict[byt
         b"encode_sparse_array": encode_sparse_array,
         b"new": new,
         b"null": NULL,
-    }
+    } | ({mark.encode(): _choice(settings, mark)} if is_newer else {})
 
 
 # Functions that change a setting and return it

@@ -13,7 +13,8 @@ from typing import Any, Final
 
 import msgspec
 
-from raftkv.lua.values import NULL, LuaError, Runtime, Table, Value, array
+from raftkv.lua.json_writer import ARRAY_MARK
+from raftkv.lua.values import NULL, LuaError, ReadonlyTable, Runtime, Table, Value, array
 
 _QUICK_DEPTH_MAX: Final = 32
 """Deeper data is left to `_Reader`, which needs no nested calls."""
@@ -24,20 +25,23 @@ _NEGATIVE_ZERO: Final = re.compile(rb"-0(?![0-9.])")
 """For `msgspec` this is the integer 0, which has no sign. In dates, a digit follows."""
 
 
-def decode(runtime: Runtime, text: bytes, depth_max: int, *, allow_invalid_numbers: bool) -> Value:
-    """Return the value of a JSON text. Raises LuaError with the texts of `cjson`."""
+def decode(
+    runtime: Runtime, text: bytes, depth_max: int, *, allow_invalid_numbers: bool, marks_arrays: bool = False
+) -> Value:
+    """Return the value of a JSON text. Raises LuaError with the texts of `cjson`. marks_arrays: each array gets a
+    metatable, by which `encode` knows it also if it is empty."""
     # A comma, a colon or a bracket makes work, and so does an escaped letter. `_Reader` is slow even for short texts.
     marks = sum(map(text.count, (b",", b":", b"[", b"{", b"\\")))
     runtime.spend(_CALL_STEPS + marks + len(text) // 32)
     runtime.spend_newly(marks)
-    if depth_max >= _QUICK_DEPTH_MAX and not _NEGATIVE_ZERO.search(text):
+    if not marks_arrays and depth_max >= _QUICK_DEPTH_MAX and not _NEGATIVE_ZERO.search(text):
         try:
             return _converted(msgspec.json.decode(text), _QUICK_DEPTH_MAX)
         except (ValueError, OverflowError, RecursionError):
             pass
     if len(text) >= 2 and 0 in text[:2]:
         raise LuaError(b"JSON parser does not support UTF-16 or UTF-32")
-    return _Reader(text.partition(b"\0")[0], depth_max, allow_invalid_numbers).read()
+    return _Reader(text.partition(b"\0")[0], depth_max, allow_invalid_numbers, marks_arrays).read()
 
 
 def _converted(value: Any, depth_left: int) -> Value:
@@ -101,11 +105,12 @@ class _Reader:
     start: where the token begins, or where its error is.
     """
 
-    def __init__(self, text: bytes, depth_max: int, allow_invalid_numbers: bool) -> None:
+    def __init__(self, text: bytes, depth_max: int, allow_invalid_numbers: bool, marks_arrays: bool = False) -> None:
         self._text = text
         self._at = 0
         self._depth_max = depth_max
         self._allow_invalid_numbers = allow_invalid_numbers
+        self._marks_arrays = marks_arrays
         self._kind = ""
         self._value: Value = None
         self._start = 0
@@ -129,7 +134,7 @@ class _Reader:
                 if self._kind != ("T_ARR_END" if is_array else "T_OBJ_END"):
                     outer.append(([], b"") if is_array else ({}, self._key()))
                     continue
-                value = Table()
+                value = self._array([]) if is_array else Table()
             else:
                 raise self._expected("value")
             # Here a value is complete. It may complete the arrays and objects around it.
@@ -150,12 +155,18 @@ class _Reader:
                     self._advance()
                     outer.append((around, b"" if isinstance(around, list) else self._key()))
                     break
-                value = array(around) if isinstance(around, list) else Table(around)
+                value = self._array(around) if isinstance(around, list) else Table(around)
             else:
                 self._advance()
                 if self._kind != "T_END":
                     raise self._expected("the end")
                 return value
+
+    def _array(self, values: list[Value]) -> Table:
+        table = array(values)
+        if self._marks_arrays:
+            table.meta = ReadonlyTable({ARRAY_MARK: True})
+        return table
 
     def _key(self) -> bytes:
         """Return the key that the current token is, and go on to its value."""

@@ -11,9 +11,11 @@ from math import isfinite
 from typing import Any, Final
 
 from raftkv.lua.numbers import to_text
+from raftkv.lua.operations import is_true
 from raftkv.lua.values import BYTES_PER_STEP, NULL, LuaError, Runtime, Table, Value, shown_key, type_name
 
 PRECISION_MAX: Final = 14
+ARRAY_MARK: Final = b"__is_cjson_array"
 
 
 @dataclass(slots=True)
@@ -23,6 +25,7 @@ class JsonSettings:
     encode_sparse_array: an array is sparse if its last place is greater than `sparse_safe`, and also greater than the
         number of elements times `sparse_ratio`. sparse_convert: write it as an object instead of raising an error.
     encode_invalid_numbers: 0 raises an error for NaN and infinity, 1 writes them, 2 writes null.
+    knows_array_mark: whether a table is an array if its metatable has ARRAY_MARK. No script can change this.
     """
 
     sparse_convert: int = 0
@@ -34,6 +37,8 @@ class JsonSettings:
     encode_keep_buffer: int = 1
     encode_invalid_numbers: int = 0
     decode_invalid_numbers: int = 1
+    decode_array_with_array_mt: int = 0
+    knows_array_mark: bool = True
 
 
 _SPECIAL: Final = re.compile(rb'[\x00-\x1f"/\\\x7f]')
@@ -138,7 +143,10 @@ def _open(runtime: Runtime, settings: JsonSettings, table: Table) -> tuple[Items
     runtime.spend(1 + len(table.hash) // 2)
     runtime.spend_newly(_TABLE_STEPS + len(table.hash) // 4)
     length = table.length
-    if length != len(table.hash) or None in map(table.hash.get, range(1, length + 1)):
+    if table.meta is not None and settings.knows_array_mark and is_true(table.meta.get(ARRAY_MARK)):
+        if not length:
+            return iter(()), b"[]"
+    elif length != len(table.hash) or None in map(table.hash.get, range(1, length + 1)):
         length = _array_length(settings, table.hash)
     if length > 0:
         runtime.spend((length - len(table.hash)) // 2)

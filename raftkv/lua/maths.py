@@ -24,6 +24,7 @@ _RANDOM_MASK: Final = 2**48 - 1
 
 def library(runtime: Runtime) -> dict[bytes, Value]:
     """Return the functions and numbers of `math`."""
+    fmod = _fmod(runtime)
     return {
         b"abs": _of_one("abs", abs),
         b"acos": _slow(runtime, "acos", elementary.arc_cosine),
@@ -36,7 +37,7 @@ def library(runtime: Runtime) -> dict[bytes, Value]:
         b"deg": _of_one("deg", lambda number: number / _RADIANS_PER_DEGREE),
         b"exp": _slow(runtime, "exp", elementary.exponential),
         b"floor": _floor,
-        b"fmod": _fmod,
+        b"fmod": fmod,
         b"frexp": _frexp,
         b"huge": inf,
         b"ldexp": _ldexp,
@@ -44,7 +45,7 @@ def library(runtime: Runtime) -> dict[bytes, Value]:
         b"log10": _slow(runtime, "log10", elementary.logarithm_10),
         b"max": _extreme(runtime, "max", gt),
         b"min": _extreme(runtime, "min", lt),
-        b"mod": _fmod,
+        b"mod": fmod,
         b"modf": _modf,
         b"pi": pi,
         b"pow": _slow_of_two(runtime, "pow", elementary.power),
@@ -92,9 +93,15 @@ def _ceil(number: Value = NOTHING, *_: Value) -> float:
     return -(-value // 1.0) if isfinite(value) else value
 
 
-def _fmod(left: Value = NOTHING, right: Value = NOTHING, *_: Value) -> float:
-    below, above = number_argument(right, 2, "fmod"), number_argument(left, 1, "fmod")
-    return math.fmod(above, below) if isfinite(above) and below else nan
+def _fmod(runtime: Runtime) -> Function:
+    def fmod(left: Value = NOTHING, right: Value = NOTHING, *_: Value) -> float:
+        below, above = number_argument(right, 2, "fmod"), number_argument(left, 1, "fmod")
+        if not isfinite(above) or not below:
+            return nan
+        runtime.spend_slow(1 + (math.frexp(above)[1] - math.frexp(below)[1]) // 512)  # C divides bit by bit
+        return math.fmod(above, below)
+
+    return fmod
 
 
 def _modf(number: Value = NOTHING, *_: Value) -> list[Value]:

@@ -313,5 +313,8 @@ class _Reader:
         self.at = end = start + size
         if end > len(self._text):
             raise LuaError(b"Missing bytes in input.")
-        self._runtime.spend(size // BYTES_PER_STEP)
+        if size > _QUICK_SIZE_MAX and self._runtime.rules.is_for_long_scripts:
+            self._runtime.spend_bytes(size)
+        else:
+            self._runtime.spend(size // BYTES_PER_STEP)
         return self._text[start:end]

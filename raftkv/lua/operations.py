@@ -21,6 +21,9 @@ from raftkv.lua import elementary
 from raftkv.lua.numbers import to_number, to_text
 from raftkv.lua.values import (
     BYTES_PER_STEP,
+    FIELD_BYTES,
+    TABLE_BYTES,
+    TEXT_BYTES,
     Function,
     LuaError,
     OutOfSteps,
@@ -188,10 +191,13 @@ def assign(runtime: Runtime, table: Value, key: Value, value: Value, name: str =
                 fields[key] = value
                 return
             if key == table.length + 1 and table.meta is None and key + 1.0 not in fields:
+                runtime.allocate(FIELD_BYTES)
                 fields[key] = value  # the next element of an array
                 table.length += 1
                 return
         elif key.__class__ is bytes and len(key) < LONG and (table.meta is None or fields.get(key) is not None):
+            if key not in fields:
+                runtime.allocate(FIELD_BYTES)
             fields[key] = value
             return
     if key.__class__ is bytes and len(key) >= LONG:
@@ -205,6 +211,8 @@ def assign(runtime: Runtime, table: Value, key: Value, value: Value, name: str =
         if table.meta is not None and key is not None and key == key and table.get(key) is None:
             handler = table.meta.get(b"__newindex")
         if handler is None:
+            if value is not None:
+                runtime.allocate(FIELD_BYTES)
             try:
                 table.set(key, value)
             except LuaError as error:
@@ -298,7 +306,8 @@ def concatenate(runtime: Runtime, names: tuple[str, ...], *values: Value) -> Val
             return _concatenate_others(runtime, names, values)
         size += len(value)
     if size >= BYTES_PER_STEP:
-        runtime.spend_bytes(size)
+        runtime.spend_reading(size)
+    runtime.allocate(TEXT_BYTES + size)
     return b"".join(values)
 
 
@@ -507,8 +516,9 @@ ITEM: Final = object()
 """Stands for the missing key of a list item in a table constructor."""
 
 
-def argument_table(values: tuple[Value, ...]) -> Table:
+def argument_table(runtime: Runtime, values: tuple[Value, ...]) -> Table:
     """Return the table `arg` of a function with the parameter `...`, as in Lua 5.0."""
+    runtime.allocate(len(values) * FIELD_BYTES)
     if None in values:
         table = Table()
         for place, value in enumerate(values, 1):
@@ -524,6 +534,7 @@ def construct(runtime: Runtime, items: list[Value]) -> Table:
     size = len(items)
     if size > _FEW:
         runtime.spend(size // _FEW)
+    runtime.allocate(TABLE_BYTES + size * FIELD_BYTES)
     if None in items:
         while size and items[size - 1] is None:
             size -= 1
@@ -532,8 +543,9 @@ def construct(runtime: Runtime, items: list[Value]) -> Table:
     return Table(dict(zip(places, items)), size)  # noqa: B905  # there may be more places
 
 
-def construct_record(fields: dict[Value, Value]) -> Table:
-    """Return a table with named fields."""
+def construct_record(runtime: Runtime, fields: dict[Value, Value]) -> Table:
+    """Return a table with named fields, or an empty one."""
+    runtime.allocate(TABLE_BYTES + len(fields) * FIELD_BYTES)
     if None in fields.values():
         fields = {key: value for key, value in fields.items() if value is not None}
     return Table(fields)

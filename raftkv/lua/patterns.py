@@ -363,6 +363,7 @@ class Pattern:
         if match is None:
             runtime.spend(size * (1 + len(self.items) // 8) // BYTES_PER_STEP)
             runtime.spend_newly(size * (len(self.items) // 8) // BYTES_PER_STEP)
+            runtime.spend_slow(size * (len(self.items) // 8) // BYTES_PER_STEP)
             return None
         begin, end = match.span()
         captures: list[Value] = list(match.groups())

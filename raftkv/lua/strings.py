@@ -115,7 +115,7 @@ class _Strings:
     ) -> Any:
         text = text_argument(text, 1, "find")
         pattern = text_argument(pattern, 2, "find")
-        self.runtime.spend_bytes(len(pattern))
+        self.runtime.spend_reading(len(pattern))
         begin = _start(start, "find", len(text))
         if (plain is not None and plain is not False) or _SPECIAL.search(pattern.partition(b"\0")[0]) is None:
             place = self._find_plain(text, pattern, begin)
@@ -150,6 +150,7 @@ class _Strings:
     def gmatch(self, text: Value = NOTHING, pattern: Value = NOTHING, *_: Value) -> Function:
         text = text_argument(text, 1, "gmatch")
         compiled = pattern_of(self.runtime, text_argument(pattern, 2, "gmatch"), anchors=False)
+        self.runtime.spend_slow(2)
         begin = 0
 
         def next_match(*_: Value) -> Any:
@@ -182,7 +183,7 @@ class _Strings:
         if replacement.__class__ is float:
             replacement = to_text(replacement)
         if replacement.__class__ is bytes:
-            self.runtime.spend_bytes(len(replacement))
+            self.runtime.spend_reading(len(replacement))
             is_short = len(text) < count_max and len(text) * (len(replacement) + 1) <= _QUICK_MAX
             if is_short and compiled.quick is not None and b"%" not in replacement:
                 result, found = compiled.quick.subn(replacement.replace(b"\\", b"\\\\"), text)
@@ -258,6 +259,7 @@ class _Strings:
                 piece = _formatted(values[used - 1], used + 1, *piece)
                 if not is_copied and len(piece) >= BYTES_PER_STEP:
                     self.runtime.spend_newly(len(piece) // BYTES_PER_STEP)
+                    self.runtime.spend_slow(2 * len(piece) // BYTES_PER_STEP)
                 size += len(piece)
                 if size >= BYTES_PER_STEP:
                     self.runtime.spend_bytes(size)

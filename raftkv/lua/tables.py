@@ -15,9 +15,11 @@ from raftkv.lua.arguments import (
     text_argument,
     to_int,
 )
+from raftkv.lua.list_fields import ListFields
 from raftkv.lua.numbers import to_text
 from raftkv.lua.operations import less
 from raftkv.lua.values import (
+    FIELD_BYTES,
     Function,
     LuaError,
     Runtime,
@@ -33,6 +35,11 @@ _CALLS_OF_SORT: Final = 3
 
 _KEYS: Final = [*map(float, range(10_000))]
 """The keys of arrays. To make them anew takes nearly as long as to move the elements."""
+
+_LONG_MOVE: Final = 128
+"""A table in which so many elements are moved gets a `ListFields`."""
+_MOVED_IN_LIST: Final = 512
+"""How many elements such a table moves in one step."""
 
 Less = Callable[[Value, Value], bool]
 """Whether the first value comes before the second one."""
@@ -109,6 +116,7 @@ def _concat(runtime: Runtime) -> Function:
 def _insert(runtime: Runtime) -> Function:
     def insert(table: Value = NOTHING, *values: Value) -> list[Value]:
         fields = table_argument(table, 1, "insert")
+        runtime.allocate(FIELD_BYTES)
         if len(values) == 1:
             place = fields.length + 1
             if fields.__class__ is Table and values[0] is not None and place + 1 not in fields.hash:
@@ -146,6 +154,9 @@ def _shift(runtime: Runtime, table: Table, start: int, end: int, way: int) -> No
     """Move the elements from `start` to `end` by one place, up or down."""
     if start > end:
         return
+    wants_list = runtime.rules.is_for_long_scripts and (end - start >= _LONG_MOVE or table.hash.__class__ is not dict)
+    if wants_list and start >= 1 and table.__class__ is Table and _shift_in_list(runtime, table, start, end, way):
+        return
     runtime.spend((end - start) // runtime.rules.moved_elements)
     runtime.spend_newly(2)
     if table.__class__ is not Table:
@@ -155,13 +166,31 @@ def _shift(runtime: Runtime, table: Table, start: int, end: int, way: int) -> No
         if way > 0:
             table.set(float(end + 1), get(end))
             end -= 1
-        if move_elements(table.hash, start, end, way):
+        if table.hash.__class__ is dict and move_elements(table.hash, start, end, way):
             return
     runtime.spend_newly((end - start) // 2)
     values = [get(place) for place in range(start, end + 1)]
     # The last one first, so that the length is found only once.
     for place in range(end, start - 1, -1) if way > 0 else range(start, end + 1):
         table.set(float(place + way), values[place - start])
+
+
+def _shift_in_list(runtime: Runtime, table: Table, start: int, end: int, way: int) -> bool:
+    """Do what `_shift` does, in a `ListFields`. If the array has gaps, move nothing, and return False."""
+    fields: Any = table.hash
+    if fields.__class__ is dict or len(fields.elements) < end:
+        runtime.spend(len(fields) // 2)
+        fields = ListFields(fields)
+        if len(fields.elements) < end:
+            return False
+        table.hash = fields
+    runtime.spend(4 + (len(fields.elements) - start) // _MOVED_IN_LIST)
+    if way > 0:
+        table.set(float(end + 1), fields.get(end))
+        end -= 1
+    if start <= end:
+        fields.move(start, end, way)
+    return True
 
 
 @has_compiled
@@ -218,7 +247,7 @@ def _sort(runtime: Runtime) -> Function:
     def default_less(left: Value, right: Value) -> bool:
         runtime.spend(1)
         if left.__class__ is bytes:
-            runtime.spend_bytes(len(left))
+            runtime.spend_reading(len(left))
         try:
             return less(runtime, left, right)
         except LuaError as error:
@@ -262,7 +291,7 @@ def _is_simple(runtime: Runtime, values: list[Any]) -> bool:
     """Whether all values are numbers, or all are texts. Then Python can sort them, because no one can tell equal ones
     apart."""
     if values[0].__class__ is bytes and all(value.__class__ is bytes for value in values):
-        runtime.spend_bytes(sum(map(len, values)))
+        runtime.spend_reading(sum(map(len, values)))
         return True
     return all(value.__class__ is float and value == value for value in values)
 

@@ -17,13 +17,16 @@ is left, the script ends with `OutOfSteps`, which `pcall` does not catch. The co
 and its data, so every member stops at the same place. One step pays for a short loop iteration, and for at most about a
 microsecond of other work (`Rules`). `tests/lua/charges.py` measures what each operation takes. Whatever can take long
 or much memory must take its steps *before* it does the work.
+
+**Memory.** Strings, tables and functions are counted when they are made (`Runtime.allocate`). Nothing is given back,
+because members free memory at different moments. What takes less than `_BYTES_FOR_STEP` for a step need not be counted.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Generator, Iterable
-from itertools import islice
+from collections.abc import Callable, Generator
+from itertools import islice, repeat
 from operator import length_hint
 from typing import Any, Final, NamedTuple
 
@@ -35,6 +38,15 @@ Value = Any
 Function = Callable[..., Any]
 BYTES_PER_STEP: Final = 64
 """How many bytes of a text are examined in one step, for instance by a pattern."""
+
+ALLOCATED_BYTES_MAX: Final = 512 * 1024 * 1024
+_BYTES_FOR_STEP: Final = 100
+"""A script may allocate ALLOCATED_BYTES_MAX, or this much for each step of its limit if that is more."""
+
+TEXT_BYTES: Final = 40
+TABLE_BYTES: Final = 240
+FIELD_BYTES: Final = 80
+"""What is counted for a string beside its letters, for a table or function, and for each field of a table."""
 
 CALL_DEPTH_MAX: Final = 400
 """How many calls of Lua functions may be on the stack. The same on all members, and far below the depth
@@ -48,8 +60,7 @@ class Rules(NamedTuple):
     """What has changed since the first scripts. An old log entry runs with the rules of its time, and ends as it did.
 
     is_first: fewer calls may be inside each other, and `for` refuses the limit -inf.
-    copied_bytes: how many bytes of a text are copied in one step. This also limits the memory of a script that keeps
-        all copies.
+    copied_bytes: how many bytes of a text are copied in one step.
     moved_elements: how many elements `table.insert`, `table.remove` and `unpack` move in one step.
     passed_values: how many values of `...` are passed on in one step.
     searched_bytes: how far `string.find` looks for a plain text before it takes steps again.
@@ -58,6 +69,9 @@ class Rules(NamedTuple):
         (`redis/engine/limits.py`).
     is_complete: there are coroutines, `load` and `loadstring`, a chain of tail calls may have any length, and `gsub`
         accepts an unfinished capture that it does not read.
+    is_for_long_scripts: memory has a limit, long arrays are moved in a list (`list_fields.py`), `cmsgpack` copies long
+        strings as fast as others do, and `Runtime.spend_slow` takes steps.
+    has_short_numbers: numbers pass between scripts and commands as `numbers.to_short_text` writes them.
     """
 
     is_first: bool = False
@@ -68,10 +82,13 @@ class Rules(NamedTuple):
     counts_all: bool = True
     steps_in_microsecond: int = 1
     is_complete: bool = True
+    is_for_long_scripts: bool = True
+    has_short_numbers: bool = True
 
 
 RULES: Final = Rules()
-RULES_OF_VERSION_10: Final = Rules(
+RULES_OF_VERSION_11: Final = Rules(is_for_long_scripts=False, has_short_numbers=False)
+RULES_OF_VERSION_10: Final = RULES_OF_VERSION_11._replace(
     copied_bytes=64,
     moved_elements=4,
     passed_values=16,
@@ -107,6 +124,10 @@ class OutOfSteps(Exception):
     """The script has used up its steps. Nothing in the script can catch this."""
 
 
+class OutOfMemory(OutOfSteps):
+    """The script has allocated too much."""
+
+
 NULL: Final = object()
 """The value of `cjson.null`: `type` says userdata, and it is true in conditions."""
 
@@ -124,7 +145,7 @@ class Table(msgspec.Struct, eq=False):
 
     hash: key -> value. The keys `true` and `false` are TRUE_KEY and FALSE_KEY. Keys keep the order in which they were
         added, and `pairs` uses this order. A field that was set to nil stays as None until the table is walked again,
-        so that a script may remove fields while it walks the table.
+        so that a script may remove fields while it walks the table. A `ListFields` may take the place of the dict.
     length: a border, as the operator # gives it: `hash[length]` is not None, and `hash[length + 1]` is None or missing.
         0 for an empty array.
     meta: the metatable, or None.
@@ -276,7 +297,6 @@ def all_of(result: Any) -> list[Value]:
     return result if result.__class__ is list else [result]
 
 
-_STEPS_IN_BYTES_MAX: Final = 1_000_000
 _FEW_STEPS: Final = 8
 
 
@@ -291,6 +311,7 @@ class Runtime:
 
     steps: every loop iteration and call takes one. Compiled code uses the iterator directly:
         ``for _ in steps: ... else: raise OutOfSteps``.
+    steps_max, bytes_max: the limits of this run.
     depth: how many Lua functions are on the stack.
     random: the state of `math.random`. It begins with the same number on every member.
     text_meta: the metatable of all strings, `{__index = string}`. The engine sets it.
@@ -298,29 +319,30 @@ class Runtime:
     rules: those of this run.
     spend_newly: takes steps for work that only the newest rules count. Under older rules, it does nothing. Each library
         function that takes much longer than a loop iteration needs a step more.
+    spend_slow: the same for `Rules.is_for_long_scripts`.
     """
 
     def __init__(self) -> None:
         self.steps: Any = iter(())
-        self._steps_max = 0
-        self._all_steps: Iterable[int] = ()
+        self.steps_max = 0
+        self.bytes_max = self._bytes_left = ALLOCATED_BYTES_MAX
         self.depth = 0
         self.random = 0
         self.text_meta: Table | None = None
         self.kept: dict[str, Any] = {}
         self.rules = RULES
-        self.spend_newly = self.spend
+        self.spend_newly = self.spend_slow = self.spend
 
     def begin(self, steps_max: int, seed: int, rules: Rules = RULES) -> None:
         """Begin the run of a script."""
-        if steps_max != self._steps_max:
-            self._steps_max = steps_max
-            # Both are walked once for each run. Bytes are faster, and zeros that nobody writes take no memory.
-            self._all_steps = bytes(steps_max) if steps_max <= _STEPS_IN_BYTES_MAX else range(steps_max)
-        self.steps = iter(self._all_steps)
-        if rules is not self.rules:
-            self.rules = rules
+        if steps_max != self.steps_max or rules is not self.rules:
+            self.steps_max, self.rules = steps_max, rules
             self.spend_newly = self.spend if rules.counts_all else _spend_nothing
+            self.spend_slow = self.spend if rules.is_for_long_scripts else _spend_nothing
+            bytes_max = max(ALLOCATED_BYTES_MAX, steps_max * _BYTES_FOR_STEP)
+            self.bytes_max = bytes_max if rules.is_for_long_scripts else sys.maxsize
+        self.steps = repeat(None, steps_max)
+        self._bytes_left = self.bytes_max
         self.depth = CALL_DEPTH_MAX - _FIRST_CALL_DEPTH_MAX if rules.is_first else 0
         if self.kept:
             self.kept.clear()
@@ -376,6 +398,18 @@ class Runtime:
             raise LuaError(f"raftkv does not support {what} in scripts".encode())
 
     def spend_bytes(self, size: int) -> None:
-        """Take the steps for copying a text of this size."""
+        """Take the steps and the memory for copying a text of this size."""
         if size >= BYTES_PER_STEP:
             self.spend(size // self.rules.copied_bytes)
+            self.allocate(size)
+
+    def spend_reading(self, size: int) -> None:
+        """Take the steps for going through a text of this size, of which no copy stays."""
+        if size >= BYTES_PER_STEP:
+            self.spend(size // self.rules.copied_bytes)
+
+    def allocate(self, size: int) -> None:
+        """Count bytes of memory before they are used. Raises OutOfMemory."""
+        self._bytes_left -= size
+        if self._bytes_left < 0:
+            raise OutOfMemory

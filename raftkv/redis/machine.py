@@ -36,9 +36,10 @@ from raftkv.redis.engine.lazy_free import free_some
 from raftkv.redis.engine.limits import BATCH_COST_MAX, Budget
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay
+from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, STEPS_MAX
 from raftkv.redis.engine.thresholds import changed
 from raftkv.redis.engine.values import Stored, type_name
-from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE, NEWEST, SECOND_RELEASE
+from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE, LONG_SCRIPTS_SINCE, NEWEST, SECOND_RELEASE
 from raftkv.redis.eviction import KeyEvictor, evict
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.blocking import wait_of
@@ -132,6 +133,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self.keyspace.clock_ms = max(context.now_ms, self.keyspace.log_time_ms)
         self.keyspace.date_ahead_ms = context.date_ahead_ms
         self.keyspace.budget = Budget()
+        self.keyspace.script_steps = 0
         if self.evictor.notes_use:
             with self._meter.contained("use of keys"):
                 self.evictor.on_reads(commands, context.now_ms)
@@ -174,7 +176,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
 
     def settings(self) -> Mapping[str, int | bytes]:
         return msgspec.structs.asdict(self.keyspace.thresholds) | {
-            SCRIPT_STEPS.decode(): self.keyspace.scripts.steps_max,
+            SCRIPT_STEPS.decode(): self.keyspace.scripts.steps_max or STEPS_MAX,
             change_stream.TEXT.decode(): self.keyspace.stream_setting.text,
             change_stream.LENGTH_MAX.decode(): self.keyspace.stream_setting.length_max,
         }
@@ -469,10 +471,10 @@ _EXACT: Final = {name: found for name, found in _LONG.items() if found[0].cost_u
 def _configure(db: Database, argv: list[bytes]) -> Reply:
     """Execute the internal command CONFIGURE. Its arguments are names and values in turn."""
     keyspace, args = db.keyspace, argv[1:]
-    steps_max: int | None = keyspace.scripts.steps_max
+    steps_max = keyspace.scripts.steps_max
     if SCRIPT_STEPS in args[::2] and not keyspace.is_first_version:
         place = 2 * args[::2].index(SCRIPT_STEPS)
-        steps_max = parse_integer(b"".join(args[place + 1 : place + 2]))
+        steps_max = parse_integer(b"".join(args[place + 1 : place + 2])) or -1
         del args[place : place + 2]
     stream_setting: StreamSetting | None = keyspace.stream_setting
     if not keyspace.is_before(CHANGE_STREAM_SINCE):
@@ -480,10 +482,12 @@ def _configure(db: Database, argv: list[bytes]) -> Reply:
     if keyspace.is_first_version:
         args = [b"unknown" if arg.startswith(b"stream_") else arg for arg in args]
     thresholds = changed(keyspace.thresholds, args)
-    if thresholds is None or stream_setting is None or steps_max is None or steps_max < 1:
+    if thresholds is None or stream_setting is None or (steps_max or 0) < 0:
         return Error("ERR no such settings")
     keyspace.thresholds = thresholds
-    keyspace.scripts.steps_max = steps_max
+    # A member that begins with a snapshot of such a version takes this number for the default. So all members do.
+    is_default = steps_max == FIRST_STEPS_MAX and keyspace.is_before(LONG_SCRIPTS_SINCE)
+    keyspace.scripts.steps_max = None if is_default else steps_max
     change_stream.use_setting(keyspace, stream_setting)
     return OK
 

@@ -56,7 +56,7 @@ from raftkv.machine.digests import hash_number, new_hash, part_hash
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.notifier import StreamSetting
 from raftkv.redis.engine.packed import packed_from
-from raftkv.redis.engine.script_store import STEPS_MAX, StoredScript
+from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, StoredScript
 from raftkv.redis.engine.tables import grown
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
@@ -237,7 +237,7 @@ class _ScriptTexts:
     """The scripts at the start of a snapshot. The texts never change, so a list of them is enough."""
 
     def __init__(self, keyspace: Keyspace) -> None:
-        self._steps_max = keyspace.scripts.steps_max
+        self._steps_max = keyspace.scripts.stored_steps_max
         self._stored = list(keyspace.scripts.stored())
 
     def records(self) -> Iterator[list[Scripts]]:
@@ -250,7 +250,7 @@ class _ScriptTexts:
             if size >= SLICE_BYTES_MAX or len(scripts) >= SLICE_KEYS_MAX:
                 yield [Scripts(self._steps_max, scripts)]
                 scripts, size = [], 0
-        if scripts or (self._steps_max != STEPS_MAX and not self._stored):
+        if scripts or (self._steps_max != FIRST_STEPS_MAX and not self._stored):
             yield [Scripts(self._steps_max, scripts)]
 
 
@@ -486,7 +486,7 @@ class _Reader:
         elif isinstance(record, WatchedKeys):
             self._watched += record.entries
         elif isinstance(record, Scripts):
-            self._space.scripts.steps_max = record.steps_max
+            self._space.scripts.restore_steps_max(record.steps_max)
             for script in record.scripts:
                 self._space.scripts.restore(script)
         elif isinstance(record, ShortStrings):

@@ -53,8 +53,8 @@ def execute(keyspace: Keyspace, packed: bytes, run: Run, check_work: CheckWork, 
     try:
         return run(keyspace, transaction.commands, transaction.databases)
     finally:
-        whole.units += keyspace.budget.units
-        whole_reading.units += keyspace.reading_budget.units
+        whole.units += keyspace.budget.units + (keyspace.budget.script_steps or 0)
+        whole_reading.units += keyspace.reading_budget.units + (keyspace.reading_budget.script_steps or 0)
         keyspace.budget, keyspace.reading_budget = whole, whole_reading
 
 

@@ -12,12 +12,15 @@ from random import Random
 
 from rich.progress import track
 
+from raftkv.settings import DEFAULTS
 from tests.hostile.campaign import Campaign, Input, inputs
-from tests.hostile.rushes import DATABASES
+from tests.hostile.rushes import DATABASES, OF_SCRIPTS
 from tests.integration.cluster import Cluster
 
 WAIT_S_MAX = 1.0
 """What other clients may have to wait, where no value is above 10 MB."""
+SCRIPT_WAIT_S_MAX = DEFAULTS.raft.stall_ms_max / 2000
+"""What they may have to wait for a script that runs into its limit."""
 
 
 def main() -> int:
@@ -43,7 +46,8 @@ def main() -> int:
         print(f"  {wait_s:6.3f} s  {hostile}")
     for error, count in errors.most_common(10):
         print(f"other clients saw {count} x {error}")
-    return int(max(report.waits[0][0], rushes[0][0]) > WAIT_S_MAX or bool(errors))
+    is_late = any(wait_s > (SCRIPT_WAIT_S_MAX if OF_SCRIPTS in name else WAIT_S_MAX) for wait_s, name in rushes)
+    return int(is_late or report.waits[0][0] > WAIT_S_MAX or bool(errors))
 
 
 def _shown(sent: Iterator[Input], total: int) -> Iterator[Input]:

@@ -186,8 +186,16 @@ class Campaign:
                 for client in hostile:
                     assert client("SCARD", rushes.LARGE) == rushes.MEMBERS  # now the member has applied this write
                 assert list(pool.map(send, hostile)) == [None] * clients
+            self._wait_until_served()
             waits.append((max(bystander.longest_s for bystander in self._bystanders), f"{clients} clients: {name}"))
         return sorted(waits, reverse=True)
+
+    def _wait_until_served(self) -> None:
+        """Wait for the ordinary clients. Otherwise their longest wait might count for what is sent next."""
+        before = [(each, each.acknowledged + 1) for each in self._bystanders]
+        wait_until(
+            "all are served", lambda: all(each.acknowledged > n or each.errors for each, n in before), ANSWER_S_MAX
+        )
 
     def _send_one(self, member: Member, hostile: Input) -> None:
         """Close our half of the connection after the command. So the member closes the connection when it has

@@ -24,7 +24,8 @@ from typing import Final
 
 from raftkv.commands.command import Command
 from raftkv.commands.replies import Error
-from raftkv.machine.internal_commands import exec_command
+from raftkv.machine.internal_commands import configure_command, exec_command
+from raftkv.redis.engine.script_store import STEPS_MAX
 from raftkv.redis.registry import SPECS
 from tests.hostile.extremes import Argv, Extremes
 from tests.redis_machine.casework import MachineClient
@@ -98,6 +99,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=int, default=200, help="how long to search")
     options = parser.parse_args()
     client, chance = MachineClient(), Random(options.seed)
+    client.call(*configure_command({"script_steps_max": STEPS_MAX // 5}))  # about a second, as for transactions
     for argv in preparation():
         reply = client.call(*argv)
         assert not isinstance(reply, Error), (argv[:3], reply)

@@ -32,6 +32,8 @@ PIPELINES: Final[dict[str, list[tuple[object, ...]]]] = {
     "1,000 FUNCTION LOAD": [("FUNCTION", "LOAD", "REPLACE", LIBRARY % ("rush", "rush"))] * 1000,
     "10,000 RAFT.SESSION OPEN": [("RAFT.SESSION", "OPEN", "TTL", 86_400_000)] * 10_000,
 }
+OF_SCRIPTS: Final = "scripts without end"
+"""These words are in the name of each rush of scripts."""
 SCRIPTS: Final = {
     "errors": "while true do pcall(error, 'x') end",
     "recursion in cjson": "cjson.encode_max_depth(2^31 - 1) local t = {} t[1] = t return cjson.encode(t)",
@@ -70,7 +72,7 @@ def turn_long(client: Client) -> None:
     """Run a script that has always been short, and then let it run without end."""
     script = "for i = 1, tonumber(ARGV[1]) do pcall(error, 'x') end"
     sent([("EVAL", script, 0, 1)] * 50)(client)
-    sent([("EVAL", script, 0, 10**9)] * 10)(client)
+    sent([("EVAL", script, 0, 10**9)] * 3)(client)
 
 
 def fill_memory(client: Client) -> None:
@@ -91,8 +93,8 @@ def rushes() -> Iterator[tuple[str, Callable[[Client], None]]]:
     for name, commands in PIPELINES.items():
         yield name, sent(commands)
     for name, script in SCRIPTS.items():
-        yield f"5 scripts without end: {name}", sent([("EVAL", script, 0)] * 5)
-    yield "10 scripts without end that have always been short", turn_long
+        yield f"2 {OF_SCRIPTS}: {name}", sent([("EVAL", script, 0)] * 2)
+    yield f"3 {OF_SCRIPTS} that have always been short", turn_long
     yield "5 RESTORE of 1.2 MB that unpack to 106 MB", restore
     yield "2 FUNCTION RESTORE of 12 MB that unpack to 1 GB", restore_functions
     yield "60,000 keys, and then no memory for them", fill_memory

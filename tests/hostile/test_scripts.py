@@ -38,7 +38,8 @@ WITHOUT_END = {
 }
 
 WAYS_OUT = [
-    *(f"return {name}" for name in ("os", "io", "require", "debug", "package", "dofile", "loadfile", "python", "_ENV")),
+    *(f"return {name}" for name in ("io", "require", "debug", "package", "dofile", "loadfile", "python", "_ENV")),
+    *(f"return os.{name}" for name in ("execute", "getenv", "time")),
     *(f"return {name}" for name in ("__builtins__", "__import__", "runtime", "Exception", "getattr", "eval", "open")),
     *(
         f"local value = {value} return value.{name}.x"
@@ -59,7 +60,7 @@ WAYS_OUT = [
     "rawset(string, 'rep', nil)",
     "KEYS = 1",
     "x = 1",
-    "return loadstring('return os')()",
+    "return loadstring('return io')()",
     "return loadstring('\\27Lua')",
     "return coroutine.create(function() end)",
     "return string.dump(function() end)",
@@ -71,6 +72,7 @@ WAYS_OUT = [
 def test_scripts_without_end(cluster: Cluster, client: Client) -> None:
     """Each script ends at the same step on all members. There is no election, and all members have the same data."""
     term = client.status()["term"]
+    client("CONFIG", "SET", "script-steps-max", 200_000)
     for name, script in WITHOUT_END.items():
         with pytest.raises(ReplyError) as caught:
             client("EVAL", script, 0)

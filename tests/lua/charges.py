@@ -2,8 +2,8 @@
 
     python -m tests.lua.charges | sort -n
 
-Each case repeats one operation until the script is ended at its limit. Where this takes much longer than half a second,
-one script keeps all clients waiting. Where it takes milliseconds, ordinary scripts pay too much.
+Each case repeats one operation until the script is ended at its limit. Where this takes much longer than five seconds,
+one script keeps all clients waiting for too long. Where it takes milliseconds, ordinary scripts pay too much.
 """
 
 from __future__ import annotations
@@ -15,8 +15,6 @@ import time
 from math import inf
 from pathlib import Path
 from random import Random
-
-import msgspec
 
 from raftkv.machine.internal_commands import configure_command
 from raftkv.redis.engine.script_store import STEPS_MAX
@@ -76,7 +74,7 @@ def _measured(name, text, arguments, version, preparation):
     client.call(*configure_command({"script_steps_max": STEPS}))
     entry = context(client.index + 1)
     if version is not None:
-        entry = msgspec.structs.replace(entry, version=version)
+        entry.version = version
     client.machine.handle_write(entry, [[b"SCRIPT", b"LOAD", text]])
     seconds = inf
     for _ in range(REPETITIONS):

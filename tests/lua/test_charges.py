@@ -11,7 +11,7 @@ from operator import length_hint
 import pytest
 
 from raftkv.lua.engine import Engine
-from raftkv.lua.values import LOADING_RULES, RULES, RULES_OF_VERSION_10, Runtime
+from raftkv.lua.values import LOADING_RULES, RULES, RULES_OF_VERSION_10, RULES_OF_VERSION_11, Runtime
 from tests.lua.comparing import STEPS, run
 
 ORDINARY = {
@@ -26,7 +26,7 @@ ORDINARY = {
 """Loops over some kilobytes -> what they return."""
 
 OPERATIONS = [
-    # what a script does before, the operation, its steps, and those of older rules
+    # what a script does before, the operation, its steps in version 11, and in older ones
     ("", "pcall(error, 'x')", 12, 2),
     ("local function f(n) if n == 0 then error('x') end return 1 + f(n - 1) end", "pcall(f, 99)", 312, 202),
     ("local x = ('a'):rep(6400) local function f() error(x) end", "pcall(f)", 114, 3),
@@ -46,6 +46,8 @@ OPERATIONS = [
     ("local t = {} for i = 1, 801 do t[i] = i end", "table.insert(t, 1, 1) t[#t] = nil", 103, 201),
     ("local t = {} for i = 1, 3000 do t[i] = i end", "select(1000, unpack(t))", 378, 781),
 ]
+FOR_LONG_SCRIPTS = {"string.format('%99.99f', 1e300)": 22, "table.insert(t, 1, 1) t[#t] = nil": 406}
+"""Operations that take other steps under the newest rules. The first long move in a table includes making its list."""
 
 
 @pytest.mark.slow
@@ -58,11 +60,11 @@ def test_ordinary_loops_are_not_ended(text: str) -> None:
 def test_the_steps_of_operations(before: str, operation: str, steps: int, older: int) -> None:
     engine = Engine({}, Runtime())
     taken = []
-    for rules in (RULES, RULES_OF_VERSION_10, LOADING_RULES):
+    for rules in (RULES, RULES_OF_VERSION_11, RULES_OF_VERSION_10, LOADING_RULES):
         left = []
         for times in (0, 1):
             program = engine.load(f"{before} for _ = 1, {times} do {operation} end".encode(), b"user_script")
             engine.run(program, [], [], STEPS, 1, rules)
             left.append(length_hint(engine.runtime.steps))
         taken.append(left[0] - left[1])
-    assert taken == [steps, older, older]
+    assert taken == [FOR_LONG_SCRIPTS.get(operation, steps), steps, older, older]

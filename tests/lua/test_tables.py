@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from raftkv.lua.values import OutOfSteps
-from tests.lua.comparing import Case, check, run
+from raftkv.lua.engine import Engine
+from raftkv.lua.values import RULES_OF_VERSION_11, OutOfSteps, Runtime
+from tests.lua.comparing import STEPS, Case, check, run
 
 CASES: list[Case] = [
     ("pcall(table.concat)", "false, \"bad argument #1 to '?' (table expected, got no value)\""),
@@ -118,4 +119,30 @@ def test_a_lying_comparison_function_ends() -> None:
 @pytest.mark.slow
 def test_shifting_many_elements_takes_steps() -> None:
     with pytest.raises(OutOfSteps):
-        run(b"local t = {} for i = 1, 5000 do table.insert(t, 1, i) end", steps=100_000)
+        run(b"local t = {} for i = 1, 5000 do table.insert(t, 1, i) end", steps=30_000)
+
+
+@pytest.mark.parametrize("seed", range(1, 6))
+def test_a_list_moves_elements_as_a_dict_does(seed: int) -> None:
+    text = b"""
+        local t, seen = {name = 1, [0] = 2, [1.5] = 3, [true] = 4}, {}
+        for i = 1, 200 do t[i] = i end
+        t[203] = 203
+        for i = 1, 300 do
+            local choice, place = math.random(8), math.random(#t + 1)
+            if choice <= 3 then table.insert(t, place, -i)
+            elseif choice <= 5 then seen[#seen + 1] = table.remove(t, place)
+            elseif choice == 6 then t[#t + math.random(3)] = i
+            elseif choice == 7 then t[#t] = nil
+            elseif i > 250 then t[place] = nil end
+            seen[#seen + 1] = #t
+        end
+        local fields = {}
+        for key, value in pairs(t) do fields[#fields + 1] = tostring(key) .. '=' .. value end
+        for key, value in next, t, next(t) do fields[#fields + 1] = 'next' end
+        table.sort(fields)
+        return table.concat(seen, ' ') .. table.concat(fields, ' ')
+    """
+    engine = Engine({}, Runtime())
+    program = engine.load(text, b"user_script")
+    assert engine.run(program, [], [], STEPS, seed) == engine.run(program, [], [], STEPS, seed, RULES_OF_VERSION_11)

@@ -161,9 +161,9 @@ def test_entries_do_not_cut_a_transaction(client: MachineClient) -> None:
 
 
 def test_a_script_ends_when_its_entries_are_too_much_work(client: MachineClient) -> None:
-    client.call(*configure_command({"notify_stream": b"changes" + b" x*" * 32, "script_steps_max": 10**9}))
+    client.call(*configure_command({"notify_stream": b"changes" + b" x*" * 32, "script_steps_max": 10**6}))
     reply = client.call(b"EVAL", b"while true do redis.call('INCR', ARGV[1]) end", b"0", b"k" * 1_000_000)
-    assert "too much work" in reply.text
+    assert "was ended" in reply.text
 
 
 def test_a_change_whose_event_has_no_name_is_not_lost(client: MachineClient, monkeypatch: pytest.MonkeyPatch) -> None:

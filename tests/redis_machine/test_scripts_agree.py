@@ -215,9 +215,10 @@ def test_an_ended_script_of_an_old_entry_has_the_old_reply() -> None:
 )
 def test_scripts_take_the_same_steps_as_ever(client: Client, text: str, steps: int) -> None:
     """Members of two versions run side by side during an upgrade, and must end a script at the same place."""
-    client.call(b"EVAL", text.encode(), b"1", b"key", b"a", b"b")
+    about = Context(index=1, term=1, time_ms=START_MS, seed=1, version=11)
+    client.machine.handle_write(about, [[b"EVAL", text.encode(), b"1", b"key", b"a", b"b"]])
     left = length_hint(client.machine.keyspace.host.runner.runtime.steps)
-    assert script_store.STEPS_MAX - left == steps
+    assert script_store.FIRST_STEPS_MAX - left == steps
 
 
 def test_long_replies_and_arguments_count_as_steps(client: Client) -> None:
@@ -241,7 +242,7 @@ def test_long_replies_and_arguments_count_as_steps(client: Client) -> None:
 )
 def test_a_malformed_limit_changes_nothing(client: Client, words: list[bytes]) -> None:
     assert isinstance(client.call(b"CONFIGURE", *words), Error)
-    assert client.machine.keyspace.scripts.steps_max == script_store.STEPS_MAX
+    assert client.machine.keyspace.scripts.steps_max is None
 
 
 def test_the_limit_is_refused_until_all_members_know_scripts() -> None:
@@ -252,21 +253,13 @@ def test_the_limit_is_refused_until_all_members_know_scripts() -> None:
 
 
 @pytest.mark.slow
-def test_all_commands_of_a_script_share_one_work_limit(client: Client) -> None:
+def test_the_commands_of_an_older_script_have_a_limit_of_their_own(client: Client) -> None:
     client.call(b"SADD", b"s", *(b"%d" % number for number in range(20_000)))
-    reply = client.eval("for i = 1, 1000 do redis.call('sunionstore', 'd', 's', 's' .. i) end")
-    assert "too much work" in reply.text
-    assert client.machine.keyspace.budget.units > 900_000
-    assert client.eval("return 1") == 1
-
-
-@pytest.mark.slow
-def test_a_transaction_ends_when_its_scripts_are_too_much_work(client: Client) -> None:
-    client.call(b"SADD", b"s", *(b"%d" % number for number in range(20_000)))
-    text = b"for i = 1, 80 do redis.call('sunionstore', 'd', 's') end return 1"
-    replies = client.call(*exec_command([[b"EVAL", text, b"0"]] * 4, {}, []))
-    assert replies[0] == 1
-    assert isinstance(replies[-1], Error)
+    text = b"for i = 1, 1000 do redis.call('sunionstore', 'd', 's', 's' .. i) end"
+    about = Context(index=2, term=1, time_ms=START_MS, seed=1, version=11)
+    [replies] = client.machine.handle_write(about, [exec_command([[b"EVAL", text, b"0"]] * 4, {}, [])])
+    assert "its commands are too much work" in replies[0].text
+    assert "not carried out" in replies[-1].text
 
 
 def test_an_unexpected_exception_costs_one_script(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -82,6 +82,7 @@ class Keyspace:
     clock_ms: running time now, for replies with a remaining time. It is never below `log_time_ms`.
     date_ahead_ms: date minus running time. It converts dates into deadlines and back.
     is_scripting: whether a script is running that all members run.
+    script_steps: the steps of all scripts of this entry or read round. Not all members run those that only read.
     has_field_deadlines: whether a field has ever had a deadline. Until then, entries do not look for expired fields.
     is_merging: whether a database has an overlay that may be merged into its dict.
     is_packing: whether a database has too many unpacked collections.
@@ -127,6 +128,7 @@ class Keyspace:
         "ready",
         "script_keys",
         "script_seed",
+        "script_steps",
         "scripts",
         "stream_setting",
         "thresholds",
@@ -157,6 +159,7 @@ class Keyspace:
         self.meter = Meter()
         self.script_keys: set[tuple[int, bytes]] = set()
         self.script_seed = 0
+        self.script_steps = 0
         self.is_scripting = False
         self._reading_random = Random(0)
         self.entry: Context | None = None
@@ -192,6 +195,7 @@ class Keyspace:
                 self.budget.defer_after = ENTRY_COST_MAX
             self.reading_budget = Budget()
             self.script_seed = entry.seed
+            self.script_steps = 0
         self.entry = entry
         now_ms = self.log_time_ms = self.clock_ms = max(entry.time_ms, self.log_time_ms)
         self.date_ahead_ms = entry.date_ms - entry.time_ms

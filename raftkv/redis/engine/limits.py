@@ -32,9 +32,10 @@ from raftkv.redis.types.rope import EDIT_BYTES_MAX, GROWTH_PER_BYTE, ROPE_BYTES_
 REPEATED_COST_MAX: Final = 2_000_000
 """The most cost units that one command may do only because its arguments repeat work."""
 TRANSACTION_COST_MAX: Final = 2_000_000
-"""The most cost units of one transaction."""
+"""The most cost units of one transaction, without its scripts."""
 SCRIPT_COST_MAX: Final = 1_000_000
-"""The most cost units of all commands of one script. The script itself has another limit (`ScriptStore.steps_max`)."""
+"""The most cost units of all commands of one script, before LONG_SCRIPTS_SINCE. From then on, they are steps of the
+script (`scripting/runner.py`)."""
 BATCH_COST_MAX: Final = 16_000_000
 """The most cost units of one read round, and of one log entry that cannot defer commands."""
 ENTRY_COST_MAX: Final = 250_000
@@ -86,12 +87,15 @@ class Budget(msgspec.Struct, gc=False):
 
     refuses_repeated: whether to refuse arguments that repeat too much work.
     defer_after: after more cost units than this, no further command begins.
+    script_steps: the steps of the scripts of a transaction. They share the limit of one script. None: this is no
+        transaction, and scripts count as `units`.
     """
 
     units_max: float = BATCH_COST_MAX
     refuses_repeated: bool = True
     units: int = 0
     defer_after: float = inf
+    script_steps: int | None = None
 
     def spend(self, units: int, repeated: int = 0) -> None:
         """Count the cost units of a command. Call this before the work is done. `repeated`: how many of these cost
@@ -116,7 +120,7 @@ class Budget(msgspec.Struct, gc=False):
 
     def of_transaction(self) -> Budget:
         """Return a new budget for the commands of one transaction."""
-        return Budget(TRANSACTION_COST_MAX) if self.refuses_repeated else unlimited()
+        return Budget(TRANSACTION_COST_MAX, script_steps=0) if self.refuses_repeated else unlimited()
 
 
 def unlimited() -> Budget:

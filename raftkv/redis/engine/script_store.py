@@ -25,8 +25,10 @@ SCRIPT_BYTES_MAX: Final = 256 * 1024
 SCRIPTS_BYTES_MAX: Final = 64 * 1024 * 1024
 """How many bytes the scripts of SCRIPT LOAD may have together. The same limit holds for libraries, and for the scripts
 of EVAL."""
-STEPS_MAX: Final = 500_000
+STEPS_MAX: Final = 5_000_000
 """How many steps a script may take, unless CONFIG SET script-steps-max says otherwise."""
+FIRST_STEPS_MAX: Final = 500_000
+"""The same before LONG_SCRIPTS_SINCE. Snapshots of these versions do not tell whether this very number was set."""
 
 _STORE_FULL: Final = Error(
     f"ERR the scripts have more than {SCRIPTS_BYTES_MAX} bytes together; SCRIPT FLUSH or FUNCTION DELETE frees room"
@@ -46,7 +48,7 @@ class ScriptStore:
     loaded: the same, for scripts from SCRIPT LOAD.
     libraries: name -> text of each function library.
     functions: name of a function in lower case -> name of its library.
-    steps_max: how many steps a script may take (raftkv/lua/values.py).
+    steps_max: how many steps a script may take (raftkv/lua/values.py). None: the default of the version in force.
     """
 
     __slots__ = (
@@ -61,7 +63,7 @@ class ScriptStore:
     )
 
     def __init__(self) -> None:
-        self.steps_max = STEPS_MAX
+        self.steps_max: int | None = None
         self.libraries: dict[bytes, bytes] = {}
         self.functions: dict[bytes, bytes] = {}
         self._library_bytes = 0
@@ -120,6 +122,14 @@ class ScriptStore:
         self.libraries, self.functions, self._library_bytes = libraries, functions, size_bytes
 
     # Snapshots
+
+    @property
+    def stored_steps_max(self) -> int:
+        """`steps_max` in a snapshot. There, FIRST_STEPS_MAX stands for the default, and is negative if it was set."""
+        return -FIRST_STEPS_MAX if self.steps_max == FIRST_STEPS_MAX else self.steps_max or FIRST_STEPS_MAX
+
+    def restore_steps_max(self, stored: int) -> None:
+        self.steps_max = None if stored == FIRST_STEPS_MAX else abs(stored)
 
     def stored(self) -> Iterator[StoredScript]:
         """Yield everything for a snapshot or a digest, in an order that all members have."""

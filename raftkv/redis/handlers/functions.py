@@ -19,7 +19,12 @@ from raftkv.commands.specs import Specs
 from raftkv.machine.internal_commands import MALFORMED, NewLibrary, add_libraries_command, decode_libraries
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import Budget
-from raftkv.redis.engine.versions import MEASURED_STEPS_SINCE, PREPARED_LIBRARIES_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import (
+    MEASURED_STEPS_SINCE,
+    NEWER_SCRIPTS_SINCE,
+    PREPARED_LIBRARIES_SINCE,
+    SECOND_RELEASE,
+)
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.costs import Cost
 from raftkv.redis.handlers.scripting import (
@@ -46,8 +51,8 @@ _POLICIES: Final = frozenset({b"flush", b"append", b"replace"})
 _UNITS_PER_FUNCTION: Final = 3
 
 
-def _libraries(db: Database) -> Libraries:
-    return host_of(db).libraries
+def _libraries(db: Database, version: int) -> Libraries:
+    return host_of(db).older_libraries if version < NEWER_SCRIPTS_SINCE else host_of(db).libraries
 
 
 def _cost(db: Database, argv: list[bytes]) -> Cost:
@@ -69,7 +74,7 @@ def _call(db: Database, argv: list[bytes], *, is_read: bool) -> Reply:
     if argv[1].lower() not in db.keyspace.scripts.functions:
         return NOT_FOUND
     keys, arguments = split_keys(argv, _BAD_COUNT)
-    return _libraries(db).call(db, argv[1], keys, arguments, is_read=is_read)
+    return _libraries(db, db.keyspace.version).call(db, argv[1], keys, arguments, is_read=is_read)
 
 
 @command("function|load", -3, "write denyoom noscript")
@@ -88,7 +93,7 @@ def load(db: Database, argv: list[bytes]) -> Reply:
 
 def _translated(db: Database, text: bytes, budget: Budget, version: int) -> NewLibrary:
     budget.spend(translation_steps(text))
-    libraries = _libraries(db)
+    libraries = _libraries(db, version)
     try:
         library = libraries.translate(text, inf if version < MEASURED_STEPS_SINCE else REGISTRATIONS_MAX)
     finally:
@@ -140,7 +145,8 @@ def list_(db: Database, argv: list[bytes]) -> Reply:
             return Error(f"ERR Unknown argument {printable(arg)}")
     fits = glob_matcher(pattern) if pattern is not None else None
     texts = [text for name, text in db.keyspace.scripts.libraries.items() if fits is None or fits(name)]
-    return [_described(_libraries(db).translate(text), text if with_code else None) for text in texts]
+    libraries = _libraries(db, db.keyspace.version)
+    return [_described(libraries.stored(text)[1], text if with_code else None) for text in texts]
 
 
 def _described(library: Library, text: bytes | None) -> Reply:

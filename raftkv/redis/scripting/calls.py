@@ -4,13 +4,13 @@ A script runs on every member. So a read inside a script runs on every member, t
 everywhere. A few commands cannot promise this, and are replaced or refused here. Reads that draw random members use the
 entry's generator (`Keyspace.read_random`).
 
-All commands of a script share one budget of work (`engine/limits.py`), reads and writes alike.
+All commands of a script share one budget of work (`runner.py`), reads and writes alike.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from raftkv.acl.rights import Rights
@@ -22,8 +22,9 @@ from raftkv.commands.replies import Error, LazyItems, Reply, Simple
 from raftkv.commands.specs import Spec
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.values import Collection, Packed
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE
+from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, NEWER_SCRIPTS_SINCE
 from raftkv.redis.handlers import costs
+from raftkv.redis.scripting import server_commands
 
 UNKNOWN: Final = Error("ERR Unknown Redis command called from script")
 WRONG_ARITY: Final = Error("ERR Wrong number of args calling Redis command from script")
@@ -38,7 +39,7 @@ _NAMES_NOT_ALLOWED: Final = (
 """Commands that Redis does not allow in scripts, and that this machine does not have."""
 
 _DIFFERENT_ON_EACH_MEMBER: Final = "asking cluster command dirtyget info lastsave lolwut memory readonly readwrite"
-"""Commands that Redis allows, but whose replies differ between members."""
+"""Commands that Redis allows, and that are refused before NEWER_SCRIPTS_SINCE (`server_commands.py`)."""
 
 DRAWS: Final = frozenset({"srandmember", "hrandfield", "zrandmember", "spop"})
 _DRAW_COST: Final = 12
@@ -74,7 +75,7 @@ def _script_command(spec: Spec) -> ScriptCommand:
     if spec.name == "keys":
         handler = _sorted(handler)
     if spec.name in ("xread", "xreadgroup"):
-        handler = partial(spec.handler, in_script=True)
+        handler = _without_waiting(spec.handler)
     handler = costs.counting_small(spec, costs.spending(spec, handler))
     if spec.name in DRAWS:
         handler = _drawing(handler)
@@ -89,6 +90,9 @@ def known_in(version: int, commands: Mapping[bytes, ScriptCommand]) -> dict[byte
     """Return the commands as members of this version have them. During a rolling upgrade, these members execute the
     same scripts."""
     known = {name: each for name, each in commands.items() if each.version <= version}
+    if version >= NEWER_SCRIPTS_SINCE:
+        for name, (handler, arity) in server_commands.table(lambda name: commands[name].handler).items():
+            known[name] = known[name.upper()] = ScriptCommand(handler, arity)
     if version < NEW_OPTIONS_SINCE:
         known |= {name: each._replace(arity=3) for name, each in known.items() if name.lower() in _WITHSCORE}
         known |= {name: ScriptCommand(_refuse, -1) for name in known if name.lower() in _BLOCKING}
@@ -115,6 +119,11 @@ _BLOCKING: Final = (b"blmove", b"blpop", b"brpop", b"brpoplpush", b"bzpopmax", b
 def _is_for_scripts(spec: Command) -> bool:
     """Whether this is SCRIPT or FUNCTION. Only their subcommands have the flag "noscript"."""
     return spec.group == "scripting"
+
+
+def _without_waiting(handler: Callable[..., Reply]) -> Handler:
+    """XREAD and XREADGROUP with BLOCK reply at once. Older entries refuse the option."""
+    return lambda db, argv: handler(db, argv, in_script=db.keyspace.is_before(NEWER_SCRIPTS_SINCE))
 
 
 def _working(handler: Handler, steps: int) -> Handler:
@@ -174,7 +183,7 @@ NO_RIGHTS: Final = {
 
 def rights_reader(commands: Mapping[bytes, Command]) -> Callable[[bytes], Rights]:
     """Return the function that reads the rights in a `limited_command`. `commands`: those of the machine."""
-    specs = {**commands, **_specs_for_rights()}
+    specs = {**commands, **_specs_for_rights(), **server_commands.specs_for_rights()}
 
     @lru_cache(maxsize=256)
     def read(text: bytes) -> Rights:

@@ -27,7 +27,8 @@ from raftkv.commands.replies import (
     stream_id_text,
 )
 from raftkv.lua.arguments import to_integer
-from raftkv.lua.values import Runtime, Table, Value, shown_key
+from raftkv.lua.numbers import to_short_text
+from raftkv.lua.values import FIELD_BYTES, TABLE_BYTES, Runtime, Table, Value, shown_key
 from raftkv.redis.types.rope import ROPE_BYTES_MIN
 
 REPLY_DEPTH_MAX: Final = 100
@@ -36,7 +37,12 @@ LONG_BYTES: Final = ROPE_BYTES_MIN
 """A string of this length takes steps when a script reads it. Some members may hold it as bytes, and others as a rope,
 which has to be joined. All must count the same: otherwise a script that uses up its steps ends at different points."""
 
+FRACTION_STEPS: Final = 2
+"""The steps for finding the shortest text of a number that is not whole."""
+
 _READ_BYTES_PER_STEP: Final = 4096
+_SHARED: Final = 4
+"""Most long strings that a script reads are not copied. So their memory is divided by this."""
 _LINE_ENDS_TO_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
 
 
@@ -49,6 +55,7 @@ def lua_value(reply: Reply, resp3: bool, runtime: Runtime) -> Value:
     if kind is bytes:
         if len(reply) >= LONG_BYTES:  # type: ignore[arg-type]
             runtime.spend(len(reply) // _READ_BYTES_PER_STEP)  # type: ignore[arg-type]
+            runtime.allocate(len(reply) // _SHARED)  # type: ignore[arg-type]
         return reply
     if kind is int:
         return float(reply)  # type: ignore[arg-type]
@@ -69,6 +76,7 @@ def _encoded(text: str) -> bytes:
 
 def _list(items: Iterable[Reply], count: int, resp3: bool, runtime: Runtime) -> Table:
     runtime.spend(count)
+    runtime.allocate(TABLE_BYTES + count * FIELD_BYTES)
     table = Table()
     fields = {float(place): lua_value(item, resp3, runtime) for place, item in enumerate(items, 1)}
     if resp3 and None in fields.values():
@@ -111,12 +119,21 @@ def _keyed(reply: KeyedReplies, resp3: bool, runtime: Runtime) -> Table:
     return _list(map(list, reply.items), len(reply.items), resp3, runtime)
 
 
+def _double_text(number: float, runtime: Runtime) -> bytes:
+    if not runtime.rules.has_short_numbers or not number or number != number:
+        return b"%.17g" % number
+    if number % 1.0:
+        runtime.spend(FRACTION_STEPS)
+    return to_short_text(number)
+
+
 def _double(text: bytes, resp3: bool) -> Value:
     return Table({b"double": float(text)}) if resp3 else text
 
 
 def _excerpt(reply: Excerpt, runtime: Runtime) -> bytes:
     runtime.spend(len(reply) // _READ_BYTES_PER_STEP)
+    runtime.allocate(len(reply) // _SHARED)
     return reply[:]
 
 
@@ -139,7 +156,7 @@ _CONVERSIONS: Final[dict[type, Callable[[Any, bool, Runtime], Value]]] = {
     KeyedReplies: _keyed,
     tuple: lambda reply, resp3, runtime: _list([stream_id_text(reply[0]), reply[1]], 2, resp3, runtime),
     Push: lambda reply, resp3, runtime: _list(reply.items, len(reply.items), resp3, runtime),
-    float: lambda reply, resp3, _runtime: _double(b"%.17g" % reply, resp3),
+    float: lambda reply, resp3, runtime: _double(_double_text(reply, runtime), resp3),
     str: lambda reply, _resp3, _runtime: _encoded(reply),
     SpelledDouble: lambda reply, resp3, _runtime: _double(reply.text, resp3),
     Excerpt: lambda reply, _resp3, runtime: _excerpt(reply, runtime),

@@ -25,12 +25,14 @@ from raftkv.redis.scripting.shebang import ALLOW_OOM, NO_WRITES, script_shebang
 
 _GROWING: Final = frozenset(name for name, spec in COMMANDS.items() if "denyoom" in spec.flags and name.islower())
 
-_ALIAS: Final = re.compile(rb"\blocal\s+(\w+)\s*=\s*redis\.p?call\b(?=\s*(?:;|\w|$))")
+_ALIAS: Final = re.compile(rb"\blocal\s+(\w+)\s*=\s*(?:redis|server)\.p?call\b(?=\s*(?:;|\w|$))")
 """``local call = redis.call``. From there on, `call` is another name for `redis.call`."""
 _ALIASES_MAX: Final = 8
-_CALL: Final = re.compile(rb"\bredis\.p?call\s*\(\s*(['\"])([A-Za-z_]+)\1\s*[,)]")
+_CALL: Final = re.compile(rb"\b(?:redis|server)\.p?call\s*\(\s*(['\"])([A-Za-z_]+)\1\s*[,)]")
 """A call that shows the name of its command, such as ``redis.call('get', KEYS[1])``."""
-_HIDDEN: Final = re.compile(rb"\b(?:redis\b(?!\.(?!p?call\b)\w)|_G\b|getfenv\b|setfenv\b|loadstring\b|load\b)")
+_HIDDEN: Final = re.compile(
+    rb"\b(?:(?:redis|server)\b(?!\.(?!p?call\b)\w)|_G\b|getfenv\b|setfenv\b|loadstring\b|load\b)"
+)
 """Any other way to `redis.call`."""
 
 
@@ -69,5 +71,5 @@ def _function_may_grow(keyspace: Keyspace, name: bytes) -> bool:
     if name not in store.functions:
         return False
     host: ScriptHost = keyspace.host
-    function = host.libraries.translate(store.libraries[store.functions[name]]).functions[name]
+    function = host.libraries.stored(store.libraries[store.functions[name]], name)[1].functions[name]
     return not {NO_WRITES, ALLOW_OOM} & set(function.flags)

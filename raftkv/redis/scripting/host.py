@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
-from functools import cached_property
+from functools import cache, cached_property, partial
 from typing import Final
 
 from raftkv.lua.engine import Engine
-from raftkv.lua.values import ReadonlyTable
 from raftkv.redis.scripting.calls import ScriptCommand
 from raftkv.redis.scripting.libraries import Libraries
-from raftkv.redis.scripting.library import script_fields
+from raftkv.redis.scripting.library import engine_with, script_fields
 from raftkv.redis.scripting.runner import Runner, Script, translated
 from raftkv.redis.scripting.shebang import NO_WRITES, script_shebang
 
@@ -36,13 +35,24 @@ class ScriptHost:
 
     @cached_property
     def libraries(self) -> Libraries:
-        return Libraries(self.runner)
+        return Libraries(self.runner, self.older_libraries)
+
+    @cached_property
+    def older_libraries(self) -> Libraries:
+        """The libraries as entries before NEWER_SCRIPTS_SINCE have them."""
+        return Libraries(self.runner, None)
 
     @cached_property
     def _engine(self) -> Engine:
+        return self._new_engine(is_newer=True)
+
+    @cached_property
+    def _older_engine(self) -> Engine:
+        return self._new_engine(is_newer=False)
+
+    def _new_engine(self, *, is_newer: bool) -> Engine:
         caller = self.runner.caller
-        libraries = {b"redis": ReadonlyTable(script_fields(caller))}
-        return Engine(libraries, self.runner.runtime, with_list={"redis.call": caller.execute})
+        return engine_with(caller, script_fields(caller, is_newer=is_newer), is_newer=is_newer)
 
     def has(self, sha: bytes) -> bool:
         """Whether the script is translated already. This differs between members."""
@@ -55,7 +65,8 @@ class ScriptHost:
             flags, code = script_shebang(text)
             program = translated(self._engine, code, b"user_script", "ERR Error compiling script (new function): ")
             may_write = flags is None or NO_WRITES not in flags
-            script = Script(sha, "user_script", program, may_write, must_write=may_write and flags is not None)
+            older = cache(partial(self._older_engine.load, code, b"user_script"))
+            script = Script(sha, "user_script", program, may_write, may_write and flags is not None, older)
             self.scripts[sha] = script
             if len(self.scripts) > SCRIPTS_MAX:
                 del self.scripts[next(iter(self.scripts))]

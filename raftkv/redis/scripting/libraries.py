@@ -5,12 +5,13 @@ call, until it restarts. Here a member may restart, or begin with a snapshot, wh
 the text of the library anew, and then the function: every call finds the variables as they were after FUNCTION LOAD.
 This takes some microseconds for each function of the library.
 
-While a library is loaded, it has no globals but `redis`, as in Redis 7.0. `_loading` is an engine for this phase only.
+While a library is loaded, it has no globals but `redis` and `server`. `_loading` is an engine for this phase only.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
+from contextlib import suppress
 from math import inf
 from typing import Any, Final, NamedTuple
 
@@ -20,8 +21,8 @@ from raftkv.lua.engine import Engine, Program, unknown_field
 from raftkv.lua.values import LOADING_RULES, LuaError, OutOfSteps, ReadonlyTable, Table, Value, array, type_name
 from raftkv.machine.internal_commands import NewLibrary
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.script_store import STEPS_MAX, ScriptStore
-from raftkv.redis.scripting.library import failure, loading_fields, redis_fields
+from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, ScriptStore
+from raftkv.redis.scripting.library import engine_with, failure, loading_fields, names_for, redis_fields
 from raftkv.redis.scripting.runner import Runner, Script, error_text, translated
 from raftkv.redis.scripting.shebang import BAD_NAME, FLAGS, NO_WRITES, is_name, library_shebang
 
@@ -58,19 +59,20 @@ class Library(NamedTuple):
 
 
 class Libraries:
-    """Loads libraries and calls their functions, for one `Runner`."""
+    """Loads libraries and calls their functions, for one `Runner`.
 
-    def __init__(self, runner: Runner) -> None:
+    older: those for entries before NEWER_SCRIPTS_SINCE. None: these are the ones.
+    """
+
+    def __init__(self, runner: Runner, older: Libraries | None) -> None:
+        self._older, is_newer = older, older is not None
         register = {b"register_function": self._register}
-        only_redis = ReadonlyTable(loading_fields() | register)
+        only_redis = ReadonlyTable(loading_fields(is_newer=is_newer) | register)
         only_redis.meta = Table({b"__index": unknown_field})
         self._runner = runner
-        self._loading = Engine({b"redis": only_redis}, runner.runtime, with_standard=False)
-        self._calling = Engine(
-            {b"redis": ReadonlyTable(redis_fields(runner.caller) | register)},
-            runner.runtime,
-            with_list={"redis.call": runner.caller.execute},
-        )
+        self._loading = Engine(names_for(only_redis, is_newer=is_newer), runner.runtime, with_standard=False)
+        fields = redis_fields(runner.caller, is_newer=is_newer) | register
+        self._calling = engine_with(runner.caller, fields, is_newer=is_newer)
         self._registered: dict[bytes, LibraryFunction] | None = None
         """The functions that the library has registered, while one is loaded."""
 
@@ -106,20 +108,31 @@ class Libraries:
             del self._libraries[next(iter(self._libraries))]
         return library
 
+    def stored(self, text: bytes, function: bytes | None = None) -> tuple[Libraries, Library]:
+        """Return a library that the cluster has, and who runs it. A library may look at `redis.REDIS_VERSION` while it
+        is loaded. If it then fails, or lacks this function, it keeps the version with which it was added."""
+        if self._older is None:
+            return self, self.translate(text)
+        with suppress(Refused):
+            library = self.translate(text)
+            if function is None or function in library.functions:
+                return self, library
+        return self._older.stored(text)
+
     def _run_loader(self, program: Program, registrations_max: float) -> dict[bytes, LibraryFunction]:
         # A library must not depend on when it was loaded. So the limit is not the setting `script-steps-max`, and each
         # load follows the first rules.
         functions = self._registered = {}
         self._registrations, self._registrations_max = 0, registrations_max
         try:
-            self._loading.run(program, [], [], STEPS_MAX, 0, LOADING_RULES)
+            self._loading.run(program, [], [], FIRST_STEPS_MAX, 0, LOADING_RULES)
         except (LuaError, OutOfSteps) as error:
             text = error_text(error.value) if isinstance(error, LuaError) else "ERR FUNCTION LOAD timeout"
             raise Refused(Error(f"ERR Error registering functions: {text}")) from error
         finally:
             self._registered = None
             self._registrations_max = inf
-            steps = STEPS_MAX - self._loading.runtime.steps.__length_hint__()
+            steps = FIRST_STEPS_MAX - self._loading.runtime.steps.__length_hint__()
             self.work = steps // LOADING_RULES.steps_in_microsecond
         return functions
 
@@ -128,16 +141,16 @@ class Libraries:
         store, key = db.keyspace.scripts, name.lower()
         if key not in store.functions:
             return NOT_FOUND
-        library = self.translate(store.libraries[store.functions[key]])
+        owner, library = self.stored(store.libraries[store.functions[key]], key)
         may_write = NO_WRITES not in library.functions[key].flags
 
         def run(arguments: list[Value], keys: list[Value]) -> Any:
             """Run the text of the library, and then the function that it has registered."""
-            functions = self._registered = {}
+            functions = owner._registered = {}
             try:
                 library.program([], [])
             finally:
-                self._registered = None
+                owner._registered = None
             return functions[key].callback(array(keys), array(arguments))
 
         function = Script(library.functions[key].name, _SOURCE.decode(), run, may_write, must_write=may_write)

@@ -1,4 +1,5 @@
-"""The table `redis`, through which scripts call commands (Redis documentation, "Redis Lua API").
+"""The table `redis`, or `server` as Valkey calls it, through which scripts call commands
+(Redis documentation, "Redis Lua API").
 
 `Caller` executes `redis.call` and `redis.pcall`. It knows the script that runs now. The other functions need nothing
 but their arguments.
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping
+from functools import partial
 from types import MethodType
 from typing import Any, Final
 
@@ -22,11 +24,12 @@ from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.specs import REDIS_VERSION
 from raftkv.compiled import has_compiled
 from raftkv.lua.arguments import to_integer
-from raftkv.lua.numbers import to_argument, to_number, to_text
-from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, Runtime, Table, Value
+from raftkv.lua.engine import Engine
+from raftkv.lua.numbers import to_argument, to_number, to_short_text, to_text
+from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, ReadonlyTable, Runtime, Table, Value
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
-from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
+from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, NEWER_SCRIPTS_SINCE, NEWEST, SECOND_RELEASE
 from raftkv.redis.scripting.calls import (
     NO_RIGHTS,
     READ_ONLY,
@@ -36,9 +39,12 @@ from raftkv.redis.scripting.calls import (
     known_in,
     was_unchecked,
 )
-from raftkv.redis.scripting.conversions import LONG_BYTES, error_table, lua_value
+from raftkv.redis.scripting.command_steps import taking_steps
+from raftkv.redis.scripting.conversions import FRACTION_STEPS, LONG_BYTES, error_table, lua_value
+from raftkv.redis.scripting.server_commands import NAMED_VERSION, UNCHECKED_BEFORE
 
-_VERSION_NUMBER: Final = int.from_bytes(bytes(map(int, REDIS_VERSION.split("."))), "big")
+_VALKEY_VERSION: Final = "7.2.5"
+"""The first release of Valkey. raftkv lacks some commands of later ones."""
 _LEVELS: Final = ("LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING")
 _TARGETS: Final = {"REPL_NONE": 0, "REPL_AOF": 1, "REPL_SLAVE": 2, "REPL_REPLICA": 2, "REPL_ALL": 3}
 
@@ -94,6 +100,9 @@ class Caller:
             version: {name: each[:3] for name, each in known_in(version, commands).items()}
             for version in range(SECOND_RELEASE, NEWEST + 1)
         }
+        for version in range(LONG_SCRIPTS_SINCE, NEWEST + 1):
+            for name, (handler, arity, writes) in tables[version].items():
+                tables[version][name] = taking_steps(name.lower(), handler, runtime), arity, writes
         self.commands_of = [tables[max(version, SECOND_RELEASE)] for version in range(NEWEST + 1)]
         self.commands: Mapping[bytes, PlainCommand] = tables[NEWEST]
         self.allowed: Mapping[bytes, PlainCommand] = {}
@@ -178,12 +187,17 @@ class Caller:
             raise failure(_NO_ARGUMENTS.text[4:])
         if not all(isinstance(arg, bytes | float) for arg in arguments):
             raise failure(_WRONG_ARGUMENT.text[4:])
-        argv = [_as_arg(arg) for arg in arguments]
-        if argv[0][:_NAME_BYTES_MAX].lower() not in self.commands:  # the name may have 60 MB
+        argv = [_as_arg(self.runtime, arg) for arg in arguments]
+        found = self.commands.get(argv[0][:_NAME_BYTES_MAX].lower())  # the name may have 60 MB
+        if found is None:
             raise failure("Invalid command passed to redis.acl_check_cmd()")
+        if not fits(found[1], len(argv)) and not self.database.keyspace.is_before(NEWER_SCRIPTS_SINCE):
+            raise failure("Wrong number of args for redis.acl_check_cmd()")
         return self._denial(argv) is None
 
     def _denial(self, argv: list[bytes]) -> Denial | None:
+        if self.database.keyspace.is_before(NEWER_SCRIPTS_SINCE) and argv[0].lower() in UNCHECKED_BEFORE:
+            return None
         denial = None if self.rights is None else self.rights.denial(argv, self.database.number)
         if denial is None or self.database.keyspace.has_new_options:
             return denial
@@ -207,12 +221,12 @@ def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: b
     try:
         size = len(b"".join(argv))  # for a few short arguments, this is faster than any loop
     except TypeError:  # some of them are not strings
-        argv = [_as_arg(value) for value in argv]
+        argv = [_as_arg(caller.runtime, value) for value in argv]
         size = sum(map(len, argv))
     for _ in _COMMAND_STEPS:
         next(steps, None)
     if size >= BYTES_PER_STEP:
-        caller.runtime.spend_bytes(size)
+        caller.runtime.spend_reading(size)
     handler, arity, _ = caller.allowed.get(argv[0]) or caller.permitted(argv)
     length = len(argv)
     if length != arity and (arity > 0 or length < -arity):
@@ -226,7 +240,19 @@ def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: b
     return caller.value_of(reply)
 
 
-def redis_fields(caller: Caller) -> dict[bytes, Value]:
+def engine_with(caller: Caller, fields: dict[bytes, Value], *, is_newer: bool) -> Engine:
+    """Return an engine whose table `redis` has these fields. is_newer: for entries from NEWER_SCRIPTS_SINCE on."""
+    names = names_for(ReadonlyTable(fields), is_newer=is_newer)
+    calls = {f"{name.decode()}.call": caller.execute for name in names}
+    return Engine(names, caller.runtime, with_list=calls, is_newer=is_newer)
+
+
+def names_for(table: Table, *, is_newer: bool) -> dict[bytes, Value]:
+    """Return the globals under which scripts find the table `redis`."""
+    return dict.fromkeys((b"redis", b"server") if is_newer else (b"redis",), table)
+
+
+def redis_fields(caller: Caller, *, is_newer: bool) -> dict[bytes, Value]:
     """Return the fields of `redis` that scripts and functions have in common."""
     fields: dict[str, Value] = {
         "call": caller.call,
@@ -236,29 +262,34 @@ def redis_fields(caller: Caller) -> dict[bytes, Value]:
         "error_reply": caller.error_reply,
         "status_reply": status_reply,
         "sha1hex": sha1hex(caller.runtime),
-        "set_repl": set_repl,
+        "set_repl": partial(set_repl, "one argument" if is_newer else "two arguments"),
         **{name: float(number) for name, number in _TARGETS.items()},
     }
-    return {name.encode(): value for name, value in fields.items()} | loading_fields()
+    return {name.encode(): value for name, value in fields.items()} | loading_fields(is_newer=is_newer)
 
 
-def script_fields(caller: Caller) -> dict[bytes, Value]:
+def script_fields(caller: Caller, *, is_newer: bool) -> dict[bytes, Value]:
     """Return the fields of `redis` in a script of EVAL."""
-    return redis_fields(caller) | {
+    return redis_fields(caller, is_newer=is_newer) | {
         b"replicate_commands": lambda *_: True,
         b"breakpoint": lambda *_: False,
         b"debug": lambda *_: [],
     }
 
 
-def loading_fields() -> dict[bytes, Value]:
+def loading_fields(*, is_newer: bool) -> dict[bytes, Value]:
     """Return the fields of `redis` that a library has while it is loaded, without `register_function`."""
-    return {
-        b"log": log,
+    fields: dict[bytes, Value] = {
+        b"log": partial(log, "log" if is_newer else "debug"),
         **{name.encode(): float(level) for level, name in enumerate(_LEVELS)},
-        b"REDIS_VERSION": REDIS_VERSION.encode(),
-        b"REDIS_VERSION_NUM": float(_VERSION_NUMBER),
+        **_version_fields(b"REDIS", NAMED_VERSION if is_newer else REDIS_VERSION),
     }
+    return fields | {b"SERVER_NAME": b"raftkv"} | _version_fields(b"VALKEY", _VALKEY_VERSION) if is_newer else fields
+
+
+def _version_fields(server: bytes, version: str) -> dict[bytes, Value]:
+    number = int.from_bytes(bytes(map(int, version.split("."))), "big")
+    return {server + b"_VERSION": version.encode(), server + b"_VERSION_NUM": float(number)}
 
 
 def failure(message: str) -> LuaError:
@@ -266,12 +297,15 @@ def failure(message: str) -> LuaError:
     return LuaError(Table({b"err": f"ERR {message}".encode()}), 0)
 
 
-def _as_arg(value: Value) -> bytes:
+def _as_arg(runtime: Runtime, value: Value) -> bytes:
     """Convert a Lua value to an argument of a command."""
     if isinstance(value, bytes):
         return value
     if isinstance(value, float):
-        return to_argument(value)
+        if not runtime.rules.has_short_numbers:
+            return to_argument(value)
+        runtime.spend(1 + FRACTION_STEPS if value % 1.0 else 1)
+        return to_short_text(value)
     raise _refused(_WRONG_ARGUMENT)
 
 
@@ -302,28 +336,29 @@ def sha1hex(runtime: Runtime) -> Value:
             text = to_text(text)
         if not isinstance(text, bytes):
             text = b""
-        runtime.spend_bytes(len(text))
+        runtime.spend_reading(len(text))
+        runtime.spend_slow(1)
         return hashlib.sha1(text, usedforsecurity=False).hexdigest().encode()
 
     return digest
 
 
-def set_repl(*arguments: Value) -> list[Value]:
-    """`redis.set_repl`: see above."""
+def set_repl(expected: str, *arguments: Value) -> list[Value]:
+    """`redis.set_repl`: see above. `expected` is a part of an error text."""
     if len(arguments) != 1:
-        raise failure("redis.set_repl() requires two arguments.")
+        raise failure(f"redis.set_repl() requires {expected}.")
     if to_integer(to_number(arguments[0]) or 0.0) & ~_TARGETS["REPL_ALL"]:
         raise failure("Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")
     return []
 
 
-def log(*arguments: Value) -> list[Value]:
-    """`redis.log`: see above."""
+def log(word: str, *arguments: Value) -> list[Value]:
+    """`redis.log`: see above. `word` is a part of an error text."""
     if len(arguments) < 2:
         raise failure("redis.log() requires two arguments or more.")
     level = to_number(arguments[0])
     if level is None:
         raise failure("First argument must be a number (log level).")
     if not 0 <= to_integer(level) < len(_LEVELS):
-        raise failure("Invalid debug level.")
+        raise failure(f"Invalid {word} level.")
     return []

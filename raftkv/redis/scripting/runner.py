@@ -3,15 +3,19 @@
 While a script runs:
 
 - time stands still: `Keyspace.log_time_ms` is the time of the entry;
-- all commands of the script share one budget of work;
-- every command and every loop takes steps. A script that has used up its steps ends with an error;
+- every loop, every command and its work take steps. A script that has used up its steps or its memory ends with an
+  error;
 - an error ends the script, and what it has written before stays, as in Redis.
+
+Many scripts together take no longer than one. A log entry defers what follows a long script. The scripts of a
+transaction share one limit, and so do the read-only scripts of an entry or a read round, which cannot be deferred.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from operator import length_hint
 from typing import Any, Final
 
 from raftkv.commands.refusals import Refused
@@ -22,7 +26,9 @@ from raftkv.lua.values import (
     BYTES_PER_STEP,
     RULES,
     RULES_OF_VERSION_10,
+    RULES_OF_VERSION_11,
     LuaError,
+    OutOfMemory,
     OutOfSteps,
     Runtime,
     Table,
@@ -30,10 +36,10 @@ from raftkv.lua.values import (
     first,
     type_name,
 )
-from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.limits import SCRIPT_COST_MAX, Budget
-from raftkv.redis.engine.script_store import SCRIPT_BYTES_MAX
-from raftkv.redis.engine.versions import MEASURED_STEPS_SINCE
+from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.limits import COMMAND_TOO_LATE, SCRIPT_COST_MAX, Budget
+from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, SCRIPT_BYTES_MAX, STEPS_MAX
+from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, MEASURED_STEPS_SINCE, NEWER_SCRIPTS_SINCE
 from raftkv.redis.scripting.calls import ScriptCommand
 from raftkv.redis.scripting.conversions import NestedTooDeep, reply_of
 from raftkv.redis.scripting.library import Caller, TooMuchWork
@@ -46,6 +52,11 @@ _TRANSLATION_STEPS_MAX: Final = 1_000_000
 WRITES_IN_READ_ONLY: Final = Error("ERR Can not execute a script with write flag using *_ro command.")
 
 _NESTED_TOO_DEEP: Final = Error("ERR reached lua stack limit")
+_TRANSACTION_USED_UP: Final = Error(
+    "BUSY the scripts of this transaction have used up their steps (script-steps-max); this one was not carried out"
+)
+_READ_STEPS_MIN: Final = 2000
+"""A read-only script gets this many steps even behind an endless one, which another client may have sent."""
 _NOTHING: Final[dict[bytes, Any]] = {}
 _SEED_STEP: Final = 0x9E3779B9
 _NOTED_MIN: Final = 100
@@ -63,6 +74,7 @@ class Script:
     source: what error texts call its text.
     may_write: whether its flags do not forbid this.
     must_write: whether it cannot run as a read, such as EVAL_RO.
+    older: returns the program for entries before NEWER_SCRIPTS_SINCE. None: `program` fits the present entry.
     """
 
     name: bytes
@@ -70,6 +82,24 @@ class Script:
     program: Program
     may_write: bool
     must_write: bool
+    older: Callable[[], Program] | None = None
+
+
+class _StepBudget(Budget, kw_only=True, gc=False):
+    """Takes a step of the script for each cost unit of its commands. As in each budget, the first command may do as
+    much work as its data needs."""
+
+    runtime: Runtime
+
+    def spend(self, units: int, repeated: int = 0) -> None:
+        if self.units and units > length_hint(self.runtime.steps):
+            raise Refused(COMMAND_TOO_LATE)
+        self.add(max(0, units), repeated)
+
+    def add(self, units: int, repeated: int = 0) -> None:
+        Budget.add(self, units, repeated)
+        if units:
+            self.runtime.spend(min(units, length_hint(self.runtime.steps)))
 
 
 class Runner:
@@ -83,7 +113,8 @@ class Runner:
         self.runtime = Runtime()
         self.caller = Caller(self.runtime, commands)
         self.work: dict[bytes, int] = {}
-        self._budget = Budget(SCRIPT_COST_MAX)
+        self._budget: Budget = _StepBudget(runtime=self.runtime)
+        self._older_budget = Budget(SCRIPT_COST_MAX)
 
     def run(
         self, db: Database, script: Script, keys: list[bytes], arguments: list[bytes], is_read: bool = False
@@ -95,14 +126,21 @@ class Runner:
         whole = keyspace.budget
         if whole.units > whole.units_max:
             whole.spend(0)
-        budget = keyspace.budget = self._budget
+        version = keyspace.version
+        if version >= LONG_SCRIPTS_SINCE:
+            budget, rules, steps_max = self._budget, RULES, keyspace.scripts.steps_max or STEPS_MAX
+            if is_read or whole.script_steps:
+                steps_max = _steps_left(keyspace, steps_max, is_read=is_read)
+        else:
+            budget, steps_max = self._older_budget, keyspace.scripts.steps_max or FIRST_STEPS_MAX
+            rules = RULES_OF_VERSION_10 if version < MEASURED_STEPS_SINCE else RULES_OF_VERSION_11
+        program = script.older() if version < NEWER_SCRIPTS_SINCE and script.older else script.program
+        keyspace.budget = budget
         if budget.units:
             budget.units = 0
-        steps_max = keyspace.scripts.steps_max
         may_write = script.may_write and not is_read
         caller.database = db
         caller.is_read_only = not may_write
-        version = keyspace.version
         caller.commands = caller.commands_of[version]
         caller.allowed = caller.commands if may_write and caller.rights is None else _NOTHING
         caller.resp3 = False
@@ -112,8 +150,8 @@ class Runner:
             else:
                 keyspace.is_scripting = True
                 seed = keyspace.script_seed = keyspace.script_seed + _SEED_STEP
-            runtime.begin(steps_max, seed, RULES_OF_VERSION_10 if version < MEASURED_STEPS_SINCE else RULES)
-            result = script.program(arguments, keys)
+            runtime.begin(steps_max, seed, rules)
+            result = program(arguments, keys)
             if result.__class__ is list:
                 result = first(result)
             if result is OK or (result.__class__ is bytes and len(result) < BYTES_PER_STEP):  # nearly always
@@ -124,15 +162,25 @@ class Runner:
         except NestedTooDeep:
             return _NESTED_TOO_DEEP
         except OutOfSteps as end:
-            return _ended(script, end, steps_max, version)
+            if isinstance(end, TooMuchWork) and version >= LONG_SCRIPTS_SINCE:
+                runtime.steps = iter(())  # nothing is left for other scripts, either
+            return _ended(script, end, runtime, version)
         finally:
             keyspace.is_scripting = False
             if keyspace.script_keys:
                 keyspace.script_keys.clear()
             caller.database = None  # otherwise it would keep the whole old state after a `restore`
             steps = steps_max - runtime.steps.__length_hint__()
-            work = budget.units + steps // runtime.rules.steps_in_microsecond
-            whole.units += work
+            if version < LONG_SCRIPTS_SINCE:
+                work = budget.units + steps // rules.steps_in_microsecond
+                whole.units += work
+            else:
+                work = steps if steps > budget.units else budget.units
+                keyspace.script_steps += work
+                if whole.script_steps is None:
+                    whole.units += work
+                else:
+                    whole.script_steps += work
             keyspace.budget = whole
             if work >= _NOTED_MIN or self.work.get(script.name) != 0:
                 self._note_work(script.name.lower(), work)
@@ -146,13 +194,26 @@ class Runner:
             del self.work[next(iter(self.work))]
 
 
-def _ended(script: Script, end: OutOfSteps, steps_max: int, version: int) -> Error:
+def _steps_left(keyspace: Keyspace, steps_max: int, *, is_read: bool) -> int:
+    """Return the limit of a script that shares it with those before it. Raises Refused if nothing is left."""
+    left = steps_max - (keyspace.budget.script_steps or 0)
+    if left <= 0:
+        raise Refused(_TRANSACTION_USED_UP)
+    if is_read:  # These scripts may be those of many clients, so a low limit is not divided among them.
+        return min(left, max(_READ_STEPS_MIN, max(steps_max, STEPS_MAX) - keyspace.script_steps))
+    return left
+
+
+def _ended(script: Script, end: OutOfSteps, runtime: Runtime, version: int) -> Error:
     """Return the reply of a script that has reached a limit."""
-    if isinstance(end, TooMuchWork):
+    if isinstance(end, OutOfMemory):
+        reason = f"because it has made more than {runtime.bytes_max} bytes of strings and tables"
+        advice = " Do less in one script, and join many strings with table.concat."
+    elif isinstance(end, TooMuchWork) and version < LONG_SCRIPTS_SINCE:
         reason = f"because its commands are too much work: more than {SCRIPT_COST_MAX} steps"
         advice = " Do less in one script."
     else:
-        reason = f"after {steps_max} steps (script-steps-max)"
+        reason = f"after {runtime.steps_max} steps (script-steps-max)"
         advice = " Do less in one script, or raise the limit with CONFIG SET."
     if version < MEASURED_STEPS_SINCE:
         advice = ""  # sessions keep replies, so this text is a part of the state
