@@ -268,6 +268,8 @@ def _with_large_values(runtime: Runtime) -> dict[bytes, Function]:
         if stop - begin + 1 > STACK_MAX - arguments:
             raise LuaError(b"too many results to unpack")
         runtime.spend((stop - begin) // runtime.rules.moved_elements)
+        if fields.hash.__class__ is not dict:  # it takes longer to read a `ListFields`
+            runtime.spend((stop - begin) // runtime.rules.moved_elements)
         get = fields.hash.get
         return [get(place) for place in range(begin, stop + 1)]
 
