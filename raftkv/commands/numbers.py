@@ -2,16 +2,21 @@
 bits at most.
 
 Python's `int` accepts much more. So its result is converted back to text and compared.
+
+`shortest_text` writes a double.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from decimal import Context, Decimal
+from math import isfinite
 from typing import Final
 
 INT64_MIN: Final = -(2**63)
 INT64_MAX: Final = 2**63 - 1
 _INT64_DIGITS_MAX: Final = 20
+_DIGITS: Final = Context(prec=17)
 _SMALL: Final = {b"%d" % number: number for number in range(-1, 1001)}
 """Most integers in commands are small, and looking them up takes a quarter of the time."""
 
@@ -34,3 +39,16 @@ def signed_size(number: int, sizes: Iterable[int]) -> int | None:
     """Return the first of these `sizes` in bytes that can hold the signed integer, or None if none can."""
     bits = (number if number >= 0 else ~number).bit_length() + 1
     return next((size for size in sizes if bits <= 8 * size), None)
+
+
+def shortest_text(number: float) -> bytes:
+    """Return the shortest text that is read back as this double, in the form that Redis has since version 7.2."""
+    if number.is_integer() and abs(number) <= 2**62:
+        return b"%.0f" % number
+    text = repr(number)
+    if 0.001 <= abs(number) < 10_000 or not isfinite(number) or ("e" not in text and "." in text[-7:]):
+        return text.encode()
+    exact = Decimal(text).normalize(_DIGITS)
+    last_place = exact.as_tuple().exponent
+    assert isinstance(last_place, int)
+    return format(exact, "f" if -7 < last_place < 8 else "e").encode()

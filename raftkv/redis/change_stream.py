@@ -29,6 +29,7 @@ from raftkv.commands.replies import OK, Reply
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.limits import ENTRY_COST_MAX, NEW_BYTES_PER_UNIT
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
+from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers.keys import place
 from raftkv.redis.types.stream import ID_MAX, SEQUENCE_BITS, Stream
 
@@ -45,6 +46,9 @@ WHOLE_DATABASES: Final = frozenset({"flushall", "flushdb", "swapdb"})
 _ENTRY_COST: Final = 5
 """How many cost units it takes to name an event, and to add it to the stream."""
 _STARS_PER_UNIT: Final = 4
+
+_KEY_COPIES_BYTES_MAX: Final = 10 * 1024 * 1024
+"""Each expired field has an entry with a copy of the key. If the copies would be larger, one entry names no field."""
 
 _ALL_DATABASES: Final = -1
 _WILDCARD: Final = re.compile(rb"[*?\[\\]")
@@ -156,10 +160,15 @@ def record(keyspace: Keyspace) -> int:
     name, patterns, fits, key_cost = choice_of(keyspace.stream_setting.text)
     entries = []
     key_bytes = 0
-    for event, number, key in events:
+    names_fields = not keyspace.is_before(NEWER_REPLIES_SINCE)
+    for _, event, number, key, fields in events:
         key_bytes += len(key)
         if fits(key) and (number or key != name):
-            entries.append([b"event", event, b"key", key, b"db", b"%d" % number])
+            entry = [b"event", event, b"key", key, b"db", b"%d" % number]
+            if fields and event == b"hexpired" and names_fields and len(key) * len(fields) <= _KEY_COPIES_BYTES_MAX:
+                entries += [[*entry, b"field", field] for field in fields]
+            else:
+                entries.append(entry)
     if entries:
         _add(keyspace, name, entries)
     return key_cost * len(events) + _ENTRY_COST * len(entries) + key_bytes * len(patterns) // NEW_BYTES_PER_UNIT

@@ -39,7 +39,13 @@ from raftkv.redis.engine.overlay import Overlay
 from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, STEPS_MAX
 from raftkv.redis.engine.thresholds import changed
 from raftkv.redis.engine.values import Stored, type_name
-from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE, LONG_SCRIPTS_SINCE, NEWEST, SECOND_RELEASE
+from raftkv.redis.engine.versions import (
+    CHANGE_STREAM_SINCE,
+    LONG_SCRIPTS_SINCE,
+    NEWER_REPLIES_SINCE,
+    NEWEST,
+    SECOND_RELEASE,
+)
 from raftkv.redis.eviction import KeyEvictor, evict
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.blocking import wait_of
@@ -65,6 +71,9 @@ _SCRIPT_COMMANDS: Final = script_commands(COMMANDS)
 """What scripts may call."""
 
 _rights_of: Final = rights_reader(COMMANDS)
+_OLDER_DELIFEQ: Final = msgspec.structs.replace(COMMANDS[b"delifeq"], key_specs=COMMANDS[b"lrem"].key_specs)
+_older_rights_of: Final = rights_reader({**COMMANDS, b"delifeq": _OLDER_DELIFEQ, b"DELIFEQ": _OLDER_DELIFEQ})
+"""In older entries, a script needs no right to read the key of DELIFEQ."""
 
 
 class RedisMachine(StateMachine, Waiting, Changes):
@@ -85,6 +94,9 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self.waiting_part = WaitingForKeys(self)
         self.changes_part = KeyChanges(self)
         self._meter = Meter()
+        self._unsaved = 0
+        """How many commands the entries have had since the last snapshot began."""
+
         self.keyspace = Keyspace(databases)
         self.evictor = KeyEvictor(self.keyspace)
         self._use(self.keyspace)
@@ -113,6 +125,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         budget = self.keyspace.budget
         if budget.units > budget.defer_after:  # by an earlier part of this entry
             return [DEFERRED] * len(commands)
+        self._unsaved += len(commands)
         if self.evictor.notes_use:
             with self._meter.contained("use of keys"):
                 self.evictor.on_writes(commands, context.time_ms)
@@ -201,6 +214,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return digests_of(self.keyspace)
 
     def snapshot(self) -> Iterator[bytes]:
+        self._unsaved = 0
         return slices_of(self.keyspace)
 
     def restore(self, slices: Iterator[bytes]) -> None:
@@ -213,6 +227,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
             pass
         self._use(keyspace_from(chain(first, slices), len(old.databases)))
         old.databases = []  # a reference cycle
+        self._unsaved = 0
 
     def count_types(self, items_max: int) -> Mapping[str, int]:
         """Half of the keys are the oldest ones, and half the newest ones."""
@@ -232,10 +247,16 @@ class RedisMachine(StateMachine, Waiting, Changes):
                 "used_memory_lua": str(scripts.scripts_bytes),
                 "used_memory_scripts": str(scripts.scripts_bytes + scripts.libraries_bytes),
                 "number_of_cached_scripts": str(len(scripts.loaded) + len(scripts.evaled)),
+                "number_of_functions": str(len(scripts.functions)),
+                "number_of_libraries": str(len(scripts.libraries)),
+                "used_memory_scripts_eval": str(scripts.scripts_bytes),
+                "used_memory_functions": str(scripts.libraries_bytes),
             },
+            "Persistence": {"rdb_changes_since_last_save": str(self._unsaved)},
             "Keyspace": {f"db{number}": _sizes(database) for number, database in databases if database.values},
             "Stats": {
                 "expired_subkeys": str(self._meter.expired_fields),
+                "expired_fields": str(self._meter.expired_fields),
                 "expired_keys": str(self._meter.expired_keys),
                 "evicted_keys": str(self._meter.evicted_keys),
                 "notify_stream_lost": str(self.keyspace.stream_setting.lost),
@@ -423,7 +444,7 @@ def _with_limits(handlers: _Handlers) -> _Handlers:
 
     def limited(db: Database, argv: list[bytes]) -> Reply:
         caller = db.keyspace.host.runner.caller
-        caller.rights = _rights_of(argv[1])
+        caller.rights = (_older_rights_of if db.keyspace.is_before(NEWER_REPLIES_SINCE) else _rights_of)(argv[1])
         try:
             return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
         finally:

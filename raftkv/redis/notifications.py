@@ -4,6 +4,7 @@
 
     RPUSH jobs a   -->   channel __keyspace@0__:jobs    message rpush
                          channel __keyevent@0__:rpush   message jobs
+    HDEL cart a    -->   also __subkeyevent@0__:hdel    message 4:cart|1:a
 
 Each member makes these messages when it applies an entry, and only while it has clients that listen. The messages are
 not a part of the state. While nobody listens, nothing here runs, because the machine uses other handlers then.
@@ -21,7 +22,7 @@ Redis has a letter for each class of events. The setting is made of these letter
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from raftkv.commands.command import Command, Kind
@@ -31,33 +32,44 @@ from raftkv.commands.specs import Spec
 from raftkv.errors import ONE_MEMBER_ALONE
 from raftkv.redis.change_stream import WHOLE_DATABASES, concerns_stream, count, keeping_stream, record
 from raftkv.redis.engine.database import Database, Handler, Keyspace
-from raftkv.redis.engine.notifier import CLASSES, IN_ALL, Notifier
+from raftkv.redis.engine.notifier import IN_ALL, NOT_IN_ALL, KeyEvent, Notifier
+from raftkv.redis.engine.values import type_name
+from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers import hash_expiry
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
 from raftkv.redis.registry import SPECS
 
 MISSING: Final = "m"
-_NEW: Final = "n"
+_NOT_RECORDED: Final = "noc"
+"""The classes that the stream of changes leaves out."""
 
 
 def normal_form(text: str) -> str | None:
     """Return a value of the setting in the order of Redis, or None if it has an unknown letter."""
     letters = set(text.replace("A", IN_ALL))
-    if letters - {*CLASSES, "K", "E"}:
+    if letters - {*IN_ALL, *NOT_IN_ALL}:
         return None
     classes = "A" if letters.issuperset(IN_ALL) else "".join(each for each in IN_ALL if each in letters)
-    return classes + "".join(each for each in "nKEm" if each in letters)
+    return classes + "".join(each for each in NOT_IN_ALL if each in letters)
 
 
 class KeyChange(NamedTuple):
-    """What a command has done to a key. number: of the database. existed, exists: whether the key was there before, and
-    is there now. times: how often the command has changed it."""
+    """What a command has done to a key. number: of the database. old_type, new_type: as TYPE replies them.
+    times: how often the command has changed it."""
 
     number: int
     key: bytes
-    existed: bool
-    exists: bool
+    old_type: str
+    new_type: str
     times: int
+
+    @property
+    def existed(self) -> bool:
+        return self.old_type != "none"
+
+    @property
+    def exists(self) -> bool:
+        return self.new_type != "none"
 
 
 Event = tuple[str, str, KeyChange]
@@ -102,29 +114,39 @@ def _hand_out(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None
     if notifier.unrecorded is not None:
         if concerns_stream(keyspace, notifier):
             events = events or _events(notifier, keyspace, argv)
-            notifier.unrecorded += [each[1:] for each in events if each[0] != _NEW]
+            notifier.unrecorded += [each for each in events if each[0] not in _NOT_RECORDED]
         count(keyspace, record(keyspace))
     notifier.touched.clear()
 
 
-def _events(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> list[tuple[str, bytes, int, bytes]]:
-    """Return the events of a command that was executed: (class, name, number of the database, key)."""
+def _events(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> list[KeyEvent]:
+    """Return the events of a command that was executed."""
     told = notifier.told
     if not notifier.touched:
         return told
     databases, name = keyspace.databases, argv[0].lower()
     changes = [
-        KeyChange(number, key, existed[0], key in databases[number].values, len(existed))
-        for (number, key), existed in notifier.touched.items()
+        KeyChange(number, key, types[0], type_name(databases[number].values.get(key)), len(types))
+        for (number, key), types in notifier.touched.items()
     ]
     try:
-        named = EVENTS[name.decode()](argv, changes)
-        return [(letter, event.encode(), change.number, change.key) for letter, event, change in named] + told
+        is_too_late = name == b"set" and not changes[0].exists and not keyspace.is_before(NEWER_REPLIES_SINCE)
+        named = (_set_too_late if is_too_late else EVENTS[name.decode()])(argv, changes)
+        events: list[KeyEvent] = [
+            (letter, event.encode(), change.number, change.key, _fields(notifier, event, argv) if letter == "h" else ())
+            for letter, event, change in named
+        ]
     except Exception as error:  # perhaps the command was executed in part. Its changes must not be lost
         if notifier.unrecorded is not None and isinstance(error, ONE_MEMBER_ALONE):
             raise
         keyspace.meter.on_raised("notifications", error)
-        return [("g", name, change.number, change.key) for change in changes] + told
+        events = [("g", name, change.number, change.key, ()) for change in changes]
+    return events + told
+
+
+def _fields(notifier: Notifier, event: str, argv: list[bytes]) -> Sequence[bytes]:
+    """Return the fields that HDEL has deleted, or that HSET or a relative has written."""
+    return notifier.deleted_fields if event == "hdel" else argv[2::2]
 
 
 def _telling_misses(spec: Command, handler: Handler) -> Handler:
@@ -152,7 +174,15 @@ def _new(change: KeyChange, *, always: bool = False) -> Iterator[Event]:
     """The event of a key that was not there before. always: the command removes an old key first, so its key is always
     new."""
     if always or not change.existed:
-        yield _NEW, "new", change
+        yield "n", "new", change
+
+
+def _overwritten(change: KeyChange) -> Iterator[Event]:
+    """The events of a key that has got a whole new value."""
+    if change.existed and change.exists:
+        yield "o", "overwritten", change
+        if change.old_type != change.new_type:
+            yield "c", "type_changed", change
 
 
 def _changes(letter: str, event: str) -> Events:
@@ -175,7 +205,11 @@ def _replaces(letter: str, event: str, *, always_new: bool = False) -> Events:
         for change in changes:
             if change.exists:
                 yield from _new(change, always=always_new)
+                if letter != "g":  # otherwise only the deadline is new, or the old key was removed first
+                    yield from _overwritten(change)
                 yield letter, event, change
+                if always_new:
+                    yield from _overwritten(change)
             else:
                 yield "g", "del", change
 
@@ -186,11 +220,17 @@ def _set(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     """SET, SETEX and PSETEX."""
     [change] = changes
     yield from _new(change)
+    yield from _overwritten(change)
     yield "$", "set", change
     if argv[0].lower() != b"set" or extended_options(argv, 3, SET_OPTIONS).keys() & EXPIRY_UNITS:
         yield "g", "expire", change
         if not change.exists:  # its time was over already
             yield "x", "expired", change
+
+
+def _set_too_late(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:  # noqa: ARG001
+    """SET with a time that is over already."""
+    return (("g", "del", change) for change in changes if change.existed)
 
 
 def _mset(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
@@ -200,10 +240,11 @@ def _mset(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     expires = any(arg.upper() in EXPIRY_UNITS for arg in argv[end:])
     for key in argv[first:end:2]:
         yield from _new(by_key[key])
+        yield from _overwritten(by_key[key])
         if expires:
             yield "g", "expire", by_key[key]
         yield "$", "set", by_key[key]
-        by_key[key] = by_key[key]._replace(existed=True)
+        by_key[key] = by_key[key]._replace(old_type="string")
     yield from (("x", "expired", change) for change in changes if not change.exists)  # their time was over already
 
 
@@ -261,6 +302,7 @@ def _rename(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     yield from _new(by_key[argv[2]], always=True)
     yield "g", "rename_from", by_key[argv[1]]
     yield "g", "rename_to", by_key[argv[2]]
+    yield from _overwritten(by_key[argv[2]])
 
 
 def _move(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:  # noqa: ARG001

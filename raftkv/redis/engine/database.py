@@ -31,7 +31,7 @@ place of the dict of values (overlay.py). A large database has tables (tables.py
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Container, Iterable, MutableMapping
+from collections.abc import Callable, Container, Iterable, MutableMapping, Sequence
 from random import Random
 from typing import Any, Final, TypeVar, cast
 
@@ -45,14 +45,14 @@ from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_later, free_some
 from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, unlimited
-from raftkv.redis.engine.notifier import Notifier, StreamSetting
+from raftkv.redis.engine.notifier import NAMED_FIELDS_MAX, Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, packed, unpacked
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.tables import HashTable, new_table
 from raftkv.redis.engine.thresholds import Thresholds
-from raftkv.redis.engine.values import Collection, Packed, Stored, Value
+from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
 from raftkv.redis.engine.versions import DEFER_SINCE, NEW_OPTIONS_SINCE, NEWEST
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.expiring_hash import ExpiringHash, LivingHash
@@ -546,22 +546,22 @@ class Database:
         if tracked is not None and entry is not None and key in tracked:
             entry.note_change(key)
         if (notifier := self.keyspace.notifier) is not None:
-            notifier.touched.setdefault((self.number, key), []).append(key in self.values)
+            notifier.touched.setdefault((self.number, key), []).append(type_name(self.values.get(key)))
 
-    def tell(self, key: bytes, event: bytes, letter: str = "t") -> None:
+    def tell(self, key: bytes, event: bytes, letter: str = "t", fields: Sequence[bytes] = ()) -> None:
         """Tell of an event that does not follow from the changes, such as a new consumer of a stream
         (`redis/notifications.py`). `letter`: the class of the event."""
         if (notifier := self.keyspace.notifier) is not None:
-            notifier.told.append((letter, event, self.number, key))
+            notifier.told.append((letter, event, self.number, key, fields))
 
-    def tell_removed(self, letter: str, event: bytes, key: bytes) -> None:
+    def tell_removed(self, letter: str, event: bytes, key: bytes, fields: Sequence[bytes] = ()) -> None:
         """Tell that a key was removed, but not by the present command. `letter`: the class of the event."""
         if (entry := self.keyspace.entry) is not None:
             entry.removed.append(key)
         if (notifier := self.keyspace.notifier) is not None:
-            notifier.on_removed(event, self.number, key)
+            notifier.on_removed((letter, event, self.number, key, fields))
             with self.keyspace.meter.contained("notifications"):
-                notifier.publish(letter, event, self.number, key)
+                notifier.publish(letter, event, self.number, key, fields)
 
     def _report_all(self) -> None:
         """Report that any key may have changed."""
@@ -632,9 +632,11 @@ class Database:
         if self._has_expired(key):
             self._remove_expired_key(key)
         else:
-            fields = len(self.values[key])
+            value = cast(ExpiringHash, self.values[key])
+            is_named = self.keyspace.notifier is not None and len(value) <= NAMED_FIELDS_MAX
+            fields = sorted(value.deadlines, key=lambda each: (value.deadlines[each], each)) if is_named else []
             self.remove(key)
-            self._tell_expired(key, fields)
+            self._tell_expired(key, fields, len(value))
             self.tell_removed("g", b"del", key)
 
     def _remove_expired_key(self, key: bytes) -> None:
@@ -874,10 +876,11 @@ class Database:
         """Remove those of these fields that have expired. `value` is from `fetch`, so a field is left."""
         if self.overdue:
             now_ms = self.keyspace.log_time_ms
-            expired = sum(value.discard(each) for each in fields if value.deadlines.get(each, now_ms + 1) <= now_ms)
+            due = (each for each in fields if value.deadlines.get(each, now_ms + 1) <= now_ms)
+            expired = list(filter(value.discard, due))
             if expired:
                 self.touch(key)
-                self._tell_expired(key, expired)
+                self._tell_expired(key, expired, len(expired))
 
     def sweep_fields(self, budget: int) -> int:
         """Like `sweep`, for expired fields. The hash with the earliest deadline comes first."""
@@ -893,16 +896,16 @@ class Database:
             else:
                 self._preserve(key)
                 expired = value.remove_expired(now_ms, budget)
-                budget -= expired
+                budget -= len(expired)
                 self.touch(key)
-                self._tell_expired(key, expired)
+                self._tell_expired(key, expired, len(expired))
         if self.overdue:
             self.sweep(0)  # it stays true if keys are overdue
         return budget
 
-    def _tell_expired(self, key: bytes, fields: int) -> None:
-        self.keyspace.meter.expired_fields += fields
-        self.tell_removed("h", b"hexpired", key)
+    def _tell_expired(self, key: bytes, named: list[bytes], count: int) -> None:
+        self.keyspace.meter.expired_fields += count
+        self.tell_removed("h", b"hexpired", key, named)
 
 
 def _as(value: Stored, kind: type[C]) -> C:

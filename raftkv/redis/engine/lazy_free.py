@@ -32,6 +32,9 @@ class _Cuttable(Protocol):
 waiting: Final[list[dict[Any, Any] | list[Any] | _Cuttable]] = []
 """The containers that are still to be freed."""
 
+freed = 0
+"""How many containers were freed here."""
+
 
 def free_later(container: dict[Any, Any] | list[Any] | _Cuttable) -> None:
     """Take over a container that nobody else refers to. A small one is freed at once."""
@@ -63,6 +66,7 @@ Python."""
 
 def free_some() -> bool:
     """Free some of the waiting members. Return whether more are left."""
+    global freed
     budget = FREED_MEMBERS_MAX
     while waiting and budget:
         container = waiting.pop()  # its members may put their own containers here
@@ -77,6 +81,8 @@ def free_some() -> bool:
         budget -= part
         if container:
             waiting.append(container)
+        else:
+            freed += 1
     return bool(waiting)
 
 

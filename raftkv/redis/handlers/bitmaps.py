@@ -21,6 +21,7 @@ from raftkv.commands.specs import Specs
 from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import edit_cost
+from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer, remembering
 from raftkv.redis.types.rope import CHUNK_BYTES, ROPE_BYTES_MIN, Rope, String, overwritten
@@ -145,7 +146,7 @@ def _with_outside(block: bytes, at: int, mask: int, outside: int) -> bytes:
 
 @command("bitcount", -2, "readonly", keys="RO access", cost=costs.read_string, script_walk=500)
 def bitcount(db: Database, argv: list[bytes]) -> Reply:
-    found = string_at(db, argv[1])
+    found = _string_for_range(db, argv[1], argv[2:], (2, 3))
     if found is None:
         return 0
     if len(argv) not in (2, 4, 5):
@@ -166,6 +167,16 @@ def count_ones(block: bytes) -> int:
     return int.from_bytes(block, "big").bit_count()
 
 
+def _string_for_range(db: Database, name: bytes, args: list[bytes], counts: tuple[int, ...]) -> String | None:
+    """Like `string_at`, but a mistake in the range `args` is refused before the key is looked at. `counts`: how many
+    arguments a range may have."""
+    if args and not db.keyspace.is_before(NEWER_REPLIES_SINCE):
+        if len(args) not in counts:
+            raise Refused(SYNTAX)
+        _bit_range(args, 0)
+    return string_at(db, name)
+
+
 def _is_reversed(start: bytes, end: bytes) -> bool:
     """Whether both positions count from the end, and in the wrong order. BITCOUNT returns 0 for them. The other
     commands limit the positions to the string first, and may then find a bit."""
@@ -177,7 +188,7 @@ def bitpos(db: Database, argv: list[bytes]) -> Reply:
     bit = integer(argv[2])
     if bit not in (0, 1):
         return _NOT_A_BIT
-    found = string_at(db, argv[1])
+    found = _string_for_range(db, argv[1], argv[3:], (1, 2, 3))
     if found is None:
         return -1 if bit else 0
     if len(argv) > 6:

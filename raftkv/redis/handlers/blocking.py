@@ -23,7 +23,7 @@ from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Collection, type_name
-from raftkv.redis.engine.versions import SECOND_RELEASE
+from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers import lists, zsets
 from raftkv.redis.handlers.arguments import remembering
 from raftkv.redis.handlers.stream_delivery import XREADGROUP_ARITY, claim_due_ms, read_as_group
@@ -37,6 +37,7 @@ command: Final = Specs("list", acl="list", version=SECOND_RELEASE)
 
 _NOT_A_TIMEOUT: Final = Error("ERR timeout is not a float or out of range")
 _NEGATIVE_TIMEOUT: Final = Error("ERR timeout is negative")
+_TIMEOUT_TOO_LONG: Final = Error("ERR timeout is out of range")
 
 
 def read_timeout(text: bytes) -> int:
@@ -45,11 +46,11 @@ def read_timeout(text: bytes) -> int:
     if number is None:
         raise Refused(_NOT_A_TIMEOUT)
     if isinstance(number, float):
-        raise Refused(_NEGATIVE_TIMEOUT)  # Redis says so of "inf", because C cannot convert it to an integer
+        raise Refused(_TIMEOUT_TOO_LONG if number > 0 else _NEGATIVE_TIMEOUT)
     mantissa, exponent = number[0] * 1000, number[1]
     milliseconds = mantissa << exponent if exponent >= 0 else -(-mantissa >> -exponent)  # rounded up
     if not 0 <= milliseconds <= INT64_MAX:
-        raise Refused(_NEGATIVE_TIMEOUT)
+        raise Refused(_TIMEOUT_TOO_LONG if milliseconds > 0 else _NEGATIVE_TIMEOUT)
     return milliseconds
 
 
@@ -186,7 +187,8 @@ class _Scored(Wait):
 
 class _GroupEntries(Wait):
     """Entries of streams that a consumer group has not seen yet, and with CLAIM those that have been pending long
-    enough. A stream is also ready if it or its group is gone: the client then gets an error."""
+    enough. A stream is also ready if it or its group is gone: the client then gets the error of a new
+    XREADGROUP."""
 
     value_type = Stream
 
@@ -227,16 +229,18 @@ class _GroupEntries(Wait):
         return reads_again or any(self.is_ready(db, name) for name in self.keys)
 
     def take(self, db: Database, name: bytes) -> Reply:
-        stream = db.fetch(name)
-        if not isinstance(stream, Stream):
-            return _STREAM_GONE
-        if self._options.group not in stream.groups:
-            return _GROUP_GONE
+        if db.keyspace.is_before(NEWER_REPLIES_SINCE):
+            stream = db.fetch(name)
+            if not isinstance(stream, Stream):
+                return _STREAM_GONE
+            if self._options.group not in stream.groups:
+                return _GROUP_GONE
         return read_as_group(db, self._options._replace(names=[name], ids=[b">"]))
 
 
 _STREAM_GONE: Final = Error("UNBLOCKED the stream key no longer exists")
 _GROUP_GONE: Final = Error("NOGROUP the consumer group this client was blocked on no longer exists")
+"""The errors of Redis 7.0, for older entries."""
 
 
 # What each command wants. These functions get a command with the right number of arguments, and raise Refused.
@@ -254,7 +258,11 @@ def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadW
     def add(read: ReadWait) -> ReadWait:
         @command(name, arity, flags, wait_ms=lambda argv: read(argv).timeout_ms, **more)
         def take_now(db: Database, argv: list[bytes]) -> Reply:
-            wait = read(argv)
+            try:
+                wait = read(argv)
+            except Refused as refused:
+                is_old = refused.reply is _TIMEOUT_TOO_LONG and db.keyspace.is_before(NEWER_REPLIES_SINCE)
+                raise Refused(_NEGATIVE_TIMEOUT if is_old else refused.reply) from None
             for each in wait.keys:
                 if db.fetch_as(each, wait.value_type) is not None:
                     return wait.take(db, each)

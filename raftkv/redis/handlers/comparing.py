@@ -58,7 +58,7 @@ def digest(db: Database, argv: list[bytes]) -> Reply:
     return None if value is None else _digest_of(value)
 
 
-@command("delifeq", 3, "write fast", keys="RM delete", replaces=True)
+@command("delifeq", 3, "write fast", keys="RM access delete", replaces=True)
 def delifeq(db: Database, argv: list[bytes]) -> Reply:
     return int(holds(db, argv[1], b"IFEQ", argv[2]) and db.remove(argv[1]))
 

@@ -28,7 +28,7 @@ from raftkv.commands.replies import Reply
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import NEW_BYTES_PER_UNIT, edit_cost
 from raftkv.redis.engine.values import LISTED_MAX, Stored, type_name
-from raftkv.redis.engine.versions import DATABASES_COUNT_SINCE, SMALL_COLLECTIONS_SINCE
+from raftkv.redis.engine.versions import DATABASES_COUNT_SINCE, NEWER_REPLIES_SINCE, SMALL_COLLECTIONS_SINCE
 from raftkv.redis.handlers.arguments import asks_for_names, remembering
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.types.chunked_list import CHUNK_MAX
@@ -537,10 +537,15 @@ def stream_autoclaim(db: Database, argv: list[bytes]) -> Cost:
     return Cost(_ENTRY_COST * min(10 * max(0, count), _pending(db, argv[1], argv[2])))
 
 
-def stream_claim(db: Database, argv: list[bytes]) -> Cost:  # noqa: ARG001
+CLAIMED_IDS_MAX: Final = 50_000
+
+
+def stream_claim(db: Database, argv: list[bytes]) -> Cost:
     """The cost of XCLAIM and XNACK. Each ID may be in another node, and the whole node has to be read."""
-    units = _NODE_COST * max(0, len(argv) - 5)
-    return Cost(units, units)
+    ids = max(0, len(argv) - 5)
+    if db.keyspace.is_before(NEWER_REPLIES_SINCE):
+        return Cost(_NODE_COST * ids, _NODE_COST * ids)
+    return Cost(_NODE_COST * min(ids, CLAIMED_IDS_MAX))  # the handlers refuse more
 
 
 def _claiming(db: Database, name: bytes, group_name: bytes, count: int) -> int:

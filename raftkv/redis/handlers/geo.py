@@ -10,10 +10,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftkv.commands.numbers import shortest_text
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply, SpelledDouble
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers.arguments import double
 from raftkv.redis.handlers.zsets import zadd
 from raftkv.redis.math import geohash
@@ -57,7 +59,7 @@ def geoadd(db: Database, argv: list[bytes]) -> Reply:
 @command("geopos", -2, "readonly", keys="RO access")
 def geopos(db: Database, argv: list[bytes]) -> Reply:
     scores = _scores(db, argv[1], argv[2:])
-    return [NULL_ARRAY if score is None else coordinates(*geohash.decode(score)) for score in scores]
+    return [NULL_ARRAY if score is None else coordinates(db, *geohash.decode(score)) for score in scores]
 
 
 @command("geohash", -2, "readonly", keys="RO access")
@@ -83,8 +85,10 @@ def _scores(db: Database, key_name: bytes, names: list[bytes]) -> list[float | N
     return [None if found is None else found.members.get(name) for name in names]
 
 
-def coordinates(longitude: float, latitude: float) -> Reply:
-    """The reply for a place, with up to 17 digits after the decimal point."""
+def coordinates(db: Database, longitude: float, latitude: float) -> Reply:
+    """The reply for a place. In older entries, it has up to 17 digits after the decimal point."""
+    if not db.keyspace.is_before(NEWER_REPLIES_SINCE):
+        return [SpelledDouble(shortest_text(longitude)), SpelledDouble(shortest_text(latitude))]
     texts = [(b"%.17f" % number).rstrip(b"0").rstrip(b".") for number in (longitude, latitude)]
     return [SpelledDouble(text) for text in texts]
 

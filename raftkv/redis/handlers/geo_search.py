@@ -23,6 +23,8 @@ from raftkv.commands.refusals import COUNT_TOO_SMALL, SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.limits import REPEATED_COST_MAX
+from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import double, integer, integer32
 from raftkv.redis.handlers.geo import coordinates, distance_text, place_of, unit_of
@@ -301,7 +303,7 @@ def _answer(db: Database, search: Search) -> Reply:
     like_redis_max = inf if db.keyspace.is_first_version else LIKE_REDIS_MAX
     found = _select(search, _find(db, search), like_redis_max)
     if search.target is None:
-        return [_reply(search, each) for each in found]
+        return [_reply(db, search, each) for each in found]
     distances = search.distances_as_scores
     members = {name: distance / search.unit_m if distances else score for distance, name, score in found}
     return store_sorted_set(db, search.target, members)
@@ -313,9 +315,11 @@ def _find(db: Database, search: Search) -> list[_Found]:
         return []
     corners, budget = len(search.corners), db.keyspace.budget
     if corners:
+        if not db.keyspace.is_before(NEWER_REPLIES_SINCE):
+            _check_polygon(source, search.corners)
         budget.spend(corners * _CORNER_COST, corners * _CORNER_COST)
     shape = search.shape(is_first_version=db.keyspace.is_first_version)
-    cells = [source.places_by_score(ScoreRange(*cell, excludes_high=True)) for cell in geohash.ranges(shape)]
+    cells = _cells(source, shape)
     units = _SAME_DISTANCE_COST if shape.unsure == geohash.ALWAYS else _DISTANCE_COST
     places = sum(stop - first for first, stop in cells)
     if corners:
@@ -323,6 +327,27 @@ def _find(db: Database, search: Search) -> list[_Found]:
     else:
         budget.spend(places * units)
     return list(islice(_places_within(source, shape, cells), search.count if search.any else None))
+
+
+def _cells(source: SortedSet, shape: geohash.Shape) -> list[tuple[int, int]]:
+    """Return where the places around a shape begin and end in the sorted set."""
+    return [source.places_by_score(ScoreRange(*cell, excludes_high=True)) for cell in geohash.ranges(shape)]
+
+
+def _check_polygon(source: SortedSet, corners: Sequence[tuple[float, float]]) -> None:
+    """Raises Refused if it is too much work to compare the places with all edges. To find the middle of many corners
+    takes long, too. So this counts the places around the polygon's bounding box."""
+    units = len(corners) // _EDGES_PER_UNIT
+    if len(source) * units <= REPEATED_COST_MAX:
+        return
+    xs, ys = zip(*corners, strict=True)
+    box = geohash.Polygon([(x, y) for x in (min(xs), max(xs)) for y in (min(ys), max(ys))], geohash.ALWAYS)
+    places = sum(stop - first for first, stop in _cells(source, box))
+    if places * units > REPEATED_COST_MAX:
+        raise Refused(
+            f"{len(corners)} corners are too many for the {places} places around the polygon; the command was not"
+            " carried out. Use fewer corners, or a smaller area"
+        )
 
 
 def _places_within(source: SortedSet, shape: geohash.Shape, cells: list[tuple[int, int]]) -> Iterator[_Found]:
@@ -343,7 +368,7 @@ def _select(search: Search, found: list[_Found], like_redis_max: float) -> list[
     return [found[position] for position in first_in_order(distances, count, like_redis_max)]
 
 
-def _reply(search: Search, found: _Found) -> Reply:
+def _reply(db: Database, search: Search, found: _Found) -> Reply:
     distance, name, score = found
     if not search.details:
         return name
@@ -353,5 +378,5 @@ def _reply(search: Search, found: _Found) -> Reply:
     if b"score" in search.details:
         reply.append(int(score))
     if b"place" in search.details:
-        reply.append(coordinates(*geohash.decode(score)))
+        reply.append(coordinates(db, *geohash.decode(score)))
     return reply

@@ -6,7 +6,7 @@ may set some fields and delete others, so the handlers tell their events themsel
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
@@ -98,17 +98,21 @@ def _expire_fields(
             results.append(_DONE)
     if _DONE in results:
         db.note_deadlines(name)
-        _changed(db, name, target, b"hexpire")
+        _changed(db, name, target, b"hexpire", _with_result(_DONE, fields, results))
     elif _DELETED in results:
-        _changed(db, name, target, b"hdel")
+        _changed(db, name, target, b"hdel", _with_result(_DELETED, fields, results))
     return results
 
 
-def _changed(db: Database, name: bytes, target: Hash, event: bytes) -> None:
-    """Note a change of the hash, and remove its key if no field is left."""
+def _with_result(wanted: int, fields: list[bytes], results: list[Reply]) -> Iterator[bytes]:
+    return (field for field, result in zip(fields, results, strict=True) if result == wanted)
+
+
+def _changed(db: Database, name: bytes, target: Hash, event: bytes, fields: Iterable[bytes]) -> None:
+    """Note a change of these fields of the hash, and remove its key if no field is left."""
     if db.has_observers:
         db.touch(name)
-        db.tell(name, event, "h")
+        db.tell(name, event, "h", list(fields))
     if not target.members:
         db.remove(name)
         db.tell(name, b"del", "g")
@@ -130,7 +134,7 @@ def _persist_fields(db: Database, name: bytes, target: Hash, fields: list[bytes]
         for field in fields
     ]
     if _DONE in results:
-        _changed(db, name, target, b"hpersist")
+        _changed(db, name, target, b"hpersist", _with_result(_DONE, fields, results))
     return results
 
 
@@ -146,7 +150,9 @@ def hgetdel(db: Database, argv: list[bytes]) -> Reply:
         values.append(found.members.get(field))
         found.discard(field)
     if len(found) < before:
-        _changed(db, argv[1], found, b"hdel")
+        _changed(
+            db, argv[1], found, b"hdel", (each for each, old in zip(fields, values, strict=True) if old is not None)
+        )
     return values
 
 
@@ -185,7 +191,7 @@ def hsetex(db: Database, argv: list[bytes]) -> Reply:
         target = Hash() if deadline_ms is None else ExpiringHash()
         db.put(name, target)
     target.set_all(args, thresholds)
-    _changed(db, name, target, b"hset")
+    _changed(db, name, target, b"hset", fields)
     if deadline_ms is not None:
         _expire_fields(db, name, db.with_deadlines(name, target), fields, deadline_ms)
     elif target.deadlines and b"KEEPTTL" not in options:

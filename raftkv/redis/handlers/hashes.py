@@ -92,10 +92,12 @@ def hdel(db: Database, argv: list[bytes]) -> Reply:
         return 0
     if db.overdue:
         db.remove_expired(argv[1], target, argv[2:])
-    removed = sum(map(target.discard, argv[2:]))
+    removed = [*filter(target.discard, argv[2:])]
     if removed:
         db.touch_or_remove(argv[1], target)
-    return removed
+        if db.keyspace.notifier is not None:
+            db.keyspace.notifier.deleted_fields = removed
+    return len(removed)
 
 
 @command("hincrby", 4, "write denyoom fast", keys="RW access update")

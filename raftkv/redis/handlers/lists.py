@@ -17,8 +17,17 @@ from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_PER_UNIT
 from raftkv.redis.engine.values import LISTED_MAX
+from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers import costs
-from raftkv.redis.handlers.arguments import NO_COUNT, at_least, index_range, integer, multi_pop_options, option_pairs
+from raftkv.redis.handlers.arguments import (
+    NO_COUNT,
+    at_least,
+    index_range,
+    integer,
+    multi_pop_options,
+    option_pairs,
+    signed_count,
+)
 from raftkv.redis.types.chunked_list import ChunkedList
 from raftkv.redis.types.list import List
 
@@ -308,7 +317,7 @@ def linsert(db: Database, argv: list[bytes]) -> Reply:
 
 @command("lrem", 4, "write", keys="RW delete", cost=costs.walk(members_per_unit=25))
 def lrem(db: Database, argv: list[bytes]) -> Reply:
-    count = integer(argv[2])
+    count = _from_either_end(db, argv[2])
     target = db.fetch_as(argv[1], List)
     if target is None:
         return 0
@@ -322,7 +331,7 @@ def lrem(db: Database, argv: list[bytes]) -> Reply:
 def lpos(db: Database, argv: list[bytes]) -> Reply:
     """``LPOS key element [RANK rank] [COUNT count] [MAXLEN length]``. A rank of 2 skips the first match; a negative
     rank searches from the right. Without COUNT the reply is one position instead of an array."""
-    rank, count, length_max = _position_options(argv[3:])
+    rank, count, length_max = _position_options(db, argv[3:])
     found = db.peek_as(argv[1], List)
     if found is None:
         return None if count is None else []
@@ -336,15 +345,20 @@ def lpos(db: Database, argv: list[bytes]) -> Reply:
     return positions
 
 
-def _position_options(args: list[bytes]) -> tuple[int, int | None, int]:
+def _from_either_end(db: Database, text: bytes) -> int:
+    """Read a number whose sign tells at which end to begin. Raises Refused."""
+    return integer(text) if db.keyspace.is_before(NEWER_REPLIES_SINCE) else signed_count(text)
+
+
+def _position_options(db: Database, args: list[bytes]) -> tuple[int, int | None, int]:
     """Return (rank, count, how many elements to look at; 0 for all). Raises Refused."""
     rank, count, length_max = 1, None, 0
     for arg, text in option_pairs(args, b"RANK", b"COUNT", b"MAXLEN"):
         if arg == b"RANK":
-            rank = integer(text)
+            rank = _from_either_end(db, text)
             if rank == 0:
                 raise Refused(_ZERO_RANK)
-            if rank == INT64_MIN:  # C cannot negate this number, so Redis skips no match
+            if rank == INT64_MIN:  # C cannot negate this number, so Redis 7.0 skips no match
                 rank = -1
         elif arg == b"COUNT":
             count = at_least(0, text, Error("ERR COUNT can't be negative"))

@@ -11,12 +11,13 @@ from collections.abc import Callable, Collection
 from typing import Any, Final, NamedTuple, TypeVar
 
 from raftkv.commands.glob import matching, must_search
-from raftkv.commands.numbers import INT64_MAX
+from raftkv.commands.numbers import INT64_MAX, parse_integer
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply, as_replies
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX, type_name
+from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import NAMES_ONLY, asks_for_names, integer
 from raftkv.redis.types.dict_collection import DictCollection
@@ -62,7 +63,7 @@ def _matching(db: Database, pattern: bytes, names: Collection[bytes]) -> list[by
 
 @command("scan", -2, "readonly", cost=costs.scan_keys)
 def scan(db: Database, argv: list[bytes]) -> Reply:
-    cursor = _read_cursor(argv[1])
+    cursor = _read_cursor(db, argv[1])
     options = _read_options(db, argv, 2)
     if not db.values:
         return [b"0", []]
@@ -77,7 +78,7 @@ NAMES_ONLY_OPTION: Final[tuple[int, Callable[[list[bytes]], bool]]] = (11, lambd
 def scan_members(db: Database, argv: list[bytes], kind: type[K]) -> tuple[bytes, K | None, list[bytes]]:
     """Execute ``HSCAN key cursor [MATCH pattern] [COUNT n]``, SSCAN or ZSCAN. Return (next cursor, the collection,
     names of some of its members). The collection is None if the reply has only the names. Raises Refused."""
-    cursor = _read_cursor(argv[2])
+    cursor = _read_cursor(db, argv[2])
     collection = db.peek_as(argv[1], kind)
     if collection is None:
         return b"0", None, []
@@ -132,12 +133,16 @@ def _read_options(db: Database, argv: list[bytes], start: int) -> _Options:
     return _Options(page_size, pattern, type_, names_only)
 
 
-def _read_cursor(text: bytes) -> int:
-    """Read a cursor as C's strtoul does: a sign is allowed, an empty text is 0, a negative number counts down from
-    2**64, and the number ends at a NUL byte. Raises Refused."""
+def _read_cursor(db: Database, text: bytes) -> int:
+    """Read a cursor as C's strtoul does: a sign is allowed, and the number ends at a NUL byte. In older entries, an
+    empty text is 0, and a negative number counts down from 2**64. Raises Refused."""
     text = text.split(b"\0", 1)[0]
-    if not text:
-        return 0
+    if db.keyspace.is_before(NEWER_REPLIES_SINCE):
+        text = text or b"0"
+    elif (parse_integer(text) or 0) < 0:
+        raise Refused(_INVALID_CURSOR)
+    else:
+        text = text.lstrip()
     if not _CURSOR_FORM.fullmatch(text) or len(text) > _CURSOR_DIGITS_MAX:
         raise Refused(_INVALID_CURSOR)
     number = int(text)

@@ -17,7 +17,7 @@ from raftkv.commands.replies import (
 )
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, NEWER_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.stream_groups import (
     DELIVERED_MAX,
@@ -108,7 +108,9 @@ def _deliver(
         return []
     note_consumer(db, key, group, options.consumer, is_active=not options.no_ack)
     ids = [entry[0] for entry in entries]
-    if group.entries_read is not None and not stream.may_lack_entries_after(ids[0]):
+    if not db.keyspace.is_before(NEWER_REPLIES_SINCE):
+        _count_read(stream, group, ids)
+    elif group.entries_read is not None and not stream.may_lack_entries_after(ids[0]):
         group.entries_read += len(ids)
     else:
         for entry_id in ids:
@@ -122,6 +124,18 @@ def _deliver(
     if not options.no_ack:
         group.deliver_new(ids, options.consumer, db.keyspace.log_time_ms)
     return entries
+
+
+def _count_read(stream: Stream, group: ConsumerGroup, ids: list[int]) -> None:
+    """Count the new entries of a group. It has also passed those that were trimmed or deleted before them."""
+    before = group.last_id
+    for at, entry_id in enumerate(ids):
+        if group.entries_read is not None and before >= stream.first_id and not stream.may_lack_entries_after(before):
+            group.entries_read += len(ids) - at
+            return
+        if stream.entries_added:
+            group.entries_read = stream.entries_up_to(entry_id)
+        before = entry_id
 
 
 def _deliver_again(

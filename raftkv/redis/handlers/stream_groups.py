@@ -25,7 +25,13 @@ from raftkv.commands.replies import (
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import CLAIM_WITHOUT_MINIMUM_SINCE, NEW_OPTIONS_SINCE, REDIS_7_4_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import (
+    CLAIM_WITHOUT_MINIMUM_SINCE,
+    NEW_OPTIONS_SINCE,
+    NEWER_REPLIES_SINCE,
+    REDIS_7_4_SINCE,
+    SECOND_RELEASE,
+)
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.handlers.stream_ids import counted_ids, parse_id, parse_interval
@@ -144,6 +150,12 @@ def _group_options(argv: list[bytes], *, takes_mkstream: bool) -> tuple[bool, in
     return makes_stream, None if entries_read == -1 else entries_read
 
 
+def _at_most_added(db: Database, stream: Stream, entries_read: int | None) -> int | None:
+    if entries_read is None or db.keyspace.is_before(NEWER_REPLIES_SINCE):
+        return entries_read
+    return min(entries_read, stream.entries_added)
+
+
 @command("xgroup|create", -5, "write denyoom", keys="RW insert at 2")
 def create_group(db: Database, argv: list[bytes]) -> Reply:
     makes_stream, entries_read = _group_options(argv, takes_mkstream=True)
@@ -155,7 +167,7 @@ def create_group(db: Database, argv: list[bytes]) -> Reply:
     last_id = stream.last_id if argv[4] == b"$" else parse_id(argv[4])
     if argv[3] in stream.groups:
         return Error("BUSYGROUP Consumer Group name already exists")
-    stream.groups[argv[3]] = ConsumerGroup(last_id, entries_read)
+    stream.groups[argv[3]] = ConsumerGroup(last_id, _at_most_added(db, stream, entries_read))
     db.tell(argv[2], b"xgroup-create")
     if argv[2] not in db.values:
         db.put(argv[2], stream)
@@ -169,7 +181,7 @@ def set_group_id(db: Database, argv: list[bytes]) -> Reply:
     group = _group_of(stream, argv)
     _check_length(argv, 7)
     group.last_id = stream.last_id if argv[4] == b"$" else parse_id(argv[4], takes_ends=True)
-    group.entries_read = entries_read
+    group.entries_read = _at_most_added(db, stream, entries_read)
     db.tell(argv[2], b"xgroup-setid")
     db.serve_waiting(argv[2])  # older entries may be new for the group again
     return OK
@@ -240,6 +252,7 @@ def xnack(db: Database, argv: list[bytes]) -> Reply:
         at += 1
     if not texts:
         return Error("ERR syntax error, expected IDS keyword")
+    _check_count(len(texts))
     ids, given_back = list(map(parse_id, texts)), 0
     for entry_id, fields in zip(ids, stream.find_all(ids) if force else repeat(None), strict=False):
         pending = group.pending.get(entry_id)
@@ -249,6 +262,12 @@ def xnack(db: Database, argv: list[bytes]) -> Reply:
             given_back += 1
     db.serve_waiting(argv[1])
     return given_back
+
+
+def _check_count(ids: int) -> None:
+    """Raises Refused if XCLAIM or XNACK has too many IDs."""
+    if ids > costs.CLAIMED_IDS_MAX:
+        raise Refused(f"at most {costs.CLAIMED_IDS_MAX} IDs are possible at a time; the command was not carried out")
 
 
 @command("xpending", -3, "readonly", keys="RO access", cost=costs.stream_pending)
@@ -304,11 +323,12 @@ def xclaim(db: Database, argv: list[bytes]) -> Reply:
     stream, group = found_group(db, name, group_name)
     idle_ms_min = integer(argv[4], Error("ERR Invalid min-idle-time argument for XCLAIM"))
     ids: list[int] = []
-    for text in argv[5:]:
+    for text in argv[5 : 6 + costs.CLAIMED_IDS_MAX]:
         try:
             ids.append(parse_id(text))
         except Refused:
             break  # the options begin here
+    _check_count(len(ids))
     now_ms = db.keyspace.log_time_ms
     delivered_ms, deliveries, force, just_ids, last_id = now_ms, -1, False, False, 0
     at = 5 + len(ids)
@@ -435,12 +455,12 @@ def info_stream(db: Database, argv: list[bytes]) -> Reply:
         told[b"last-entry"] = next(stream.entries(0, ID_MAX, backwards=True), None)
     else:
         told[b"entries"] = range_reply(stream, 0, ID_MAX, shown or None)
-        is_new = db.keyspace.has_new_options
+        version = db.keyspace.version
         told[b"groups"] = _listed(
             len(stream.groups),
             stream,
             lambda stream: (
-                _full_group(stream, name, shown or None, ahead_ms, is_new) for name in sorted(stream.groups)
+                _full_group(stream, name, shown or None, ahead_ms, version) for name in sorted(stream.groups)
             ),
         )
     return told
@@ -461,7 +481,7 @@ def _listed(count: int, source: T, items_of: Callable[[T], Iterable[Reply]]) -> 
     return LazyItems(count, lambda: items_of(frozen))
 
 
-def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, is_new: bool) -> Reply:
+def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, version: int) -> Reply:
     group = stream.groups[name]
 
     def pending(table: PendingTable) -> list[tuple[int, Pending]]:
@@ -476,7 +496,7 @@ def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, i
         return {
             b"name": name,
             b"seen-time": consumer.seen_ms + ahead_ms,
-            **({b"active-time": active_ms} if is_new else {}),
+            **({b"active-time": active_ms} if version >= NEW_OPTIONS_SINCE else {}),
             b"pel-count": len(consumer.pending),
             b"pending": own,
         }
@@ -485,7 +505,7 @@ def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, i
         b"name": name,
         b"last-delivered-id": stream_id_text(group.last_id),
         b"entries-read": group.entries_read,
-        b"lag": _lag(stream, group),
+        b"lag": _lag(stream, group, version),
         b"pel-count": len(group.pending),
         b"pending": [
             [stream_id_text(at), each.consumer or b"", each.date_ms(ahead_ms), each.deliveries]
@@ -499,10 +519,14 @@ def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, i
     }
 
 
-def _lag(stream: Stream, group: ConsumerGroup) -> int | None:
-    """Return how many entries the group has still to read, or None if nobody can tell."""
+def _lag(stream: Stream, group: ConsumerGroup, version: int) -> int | None:
+    """Return how many entries the group has still to read, or None if nobody can tell. In older entries, this also
+    counts those that were trimmed unread."""
     if not stream.entries_added:
         return 0
+    is_before_all = not stream.length or max(group.last_id, stream.max_deleted_id) < stream.first_id
+    if is_before_all and version >= NEWER_REPLIES_SINCE:
+        return stream.length
     read = group.entries_read
     if read is None or stream.may_lack_entries_after(group.last_id):
         read = stream.entries_up_to(group.last_id)
@@ -511,7 +535,7 @@ def _lag(stream: Stream, group: ConsumerGroup) -> int | None:
 
 @command("xinfo|groups", 3, "readonly", keys="RO access at 2")
 def info_groups(db: Database, argv: list[bytes]) -> Reply:
-    stream = _stream_to_show(db, argv)
+    stream, version = _stream_to_show(db, argv), db.keyspace.version
     return _listed(
         len(stream.groups),
         stream,
@@ -522,7 +546,7 @@ def info_groups(db: Database, argv: list[bytes]) -> Reply:
                 b"pending": len(group.pending),
                 b"last-delivered-id": stream_id_text(group.last_id),
                 b"entries-read": group.entries_read,
-                b"lag": _lag(stream, group),
+                b"lag": _lag(stream, group, version),
             }
             for name, group in sorted(stream.groups.items())
         ),

@@ -21,7 +21,7 @@ from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import Budget
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, NEWER_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer, option_pairs, remembering
 from raftkv.redis.handlers.stream_ids import parse_id, parse_interval
@@ -33,6 +33,15 @@ SIZE_BYTES_MAX: Final = 4 * 1024 * 1024
 """A higher MAXSIZE is lowered to this limit. Otherwise one command could spend minutes counting bytes."""
 _SIZE_COST: Final = 4
 """The cost units to count the bytes of an entry. Each field takes one more."""
+
+_UNBALANCED: Final = {
+    name: Error(f"ERR Unbalanced {shown} list of streams: for each stream key an ID{others} must be specified.")
+    for name, shown, others in (
+        ("xread", "'xread'", ", '+', or '$'"),
+        ("xreadgroup", "'xreadgroup'", " or '>'"),
+        ("older xread", "XREAD", " or '$'"),
+    )
+}
 
 _E = TypeVar("_E", bound=tuple[int, list[bytes] | None])
 
@@ -209,11 +218,7 @@ def _read_options(argv: list[bytes], in_script: bool = False, has_new_options: b
             raise Refused(SYNTAX)
     args = argv[at + 1 :]
     if len(args) % 2:
-        # XREADGROUP is a write: members of all versions must give it the same reply.
-        what = "XREAD list of streams: for each stream key an ID or '$'"
-        if name == "xreadgroup":
-            what = "'xreadgroup' list of streams: for each stream key an ID or '>'"
-        raise Refused(Error(f"ERR Unbalanced {what} must be specified."))
+        raise Refused(_UNBALANCED[name])
     if not args:
         raise Refused(SYNTAX)
     if name == "xreadgroup" and group is None:
@@ -251,7 +256,11 @@ def has_new_read_option(argv: list[bytes]) -> bool:
 )
 def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
     """XREAD. This never waits: with BLOCK, the connection repeats the read (`frontend/parts/blocking/`)."""
-    options = read_options(argv, in_script=in_script, has_new_options=db.keyspace.has_new_options)
+    try:
+        options = read_options(argv, in_script=in_script, has_new_options=db.keyspace.has_new_options)
+    except Refused as refused:
+        is_old = refused.reply is _UNBALANCED["xread"] and db.keyspace.is_before(NEWER_REPLIES_SINCE)
+        raise Refused(_UNBALANCED["older xread"] if is_old else refused.reply) from None
     found: list[tuple[bytes, Reply]] = []
     ids: list[int] = []
     for name, text in zip(options.names, options.ids, strict=True):

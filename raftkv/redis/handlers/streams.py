@@ -21,7 +21,7 @@ from raftkv.commands.replies import (
 from raftkv.commands.specs import Specs
 from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, NEWER_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers.arguments import integer, option_pairs
 from raftkv.redis.handlers.stream_deleting import NEEDED_IN_XADD_MAX, TrimOptions, spend_on_groups, trim
 from raftkv.redis.handlers.stream_ids import parse_id
@@ -270,6 +270,12 @@ def xsetid(db: Database, argv: list[bytes]) -> Reply:
     stream.last_id = last_id
     if entries_added is not None:
         stream.entries_added = entries_added
+        if not db.keyspace.is_before(NEWER_REPLIES_SINCE):
+            db.keyspace.budget.add(len(stream.groups))
+            for name in [name for name, each in stream.groups.items() if (each.entries_read or 0) > entries_added]:
+                group = stream.own_group(name)
+                assert group is not None
+                group.entries_read = entries_added
     if max_deleted_id:
         stream.max_deleted_id = max_deleted_id
     db.tell(argv[1], b"xsetid")  # as in Redis, the key does not count as changed

@@ -235,7 +235,7 @@ def msetex(db: Database, argv: list[bytes]) -> Reply:
     return 1
 
 
-@command("getset", 3, "write denyoom fast", keys="RW access update", event="set")
+@command("getset", 3, "write denyoom fast", keys="RW access update", event="set", replaces=True)
 def getset(db: Database, argv: list[bytes]) -> Reply:
     before = string_for_write(db, argv[1])
     db.replace(argv[1], argv[2])

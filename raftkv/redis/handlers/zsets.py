@@ -8,10 +8,12 @@ from __future__ import annotations
 from math import isnan
 from typing import Final, NamedTuple
 
+from raftkv.commands.numbers import shortest_text
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Pairs, Reply, as_replies, wrong_arity
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least, double, multi_pop_options, random_options
 from raftkv.redis.handlers.scan import NAMES_ONLY_OPTION, scan_members
@@ -190,7 +192,9 @@ def zscan(db: Database, argv: list[bytes]) -> Reply:
     cursor, found, names = scan_members(db, argv, SortedSet)
     if found is None:
         return [cursor, [*names]]
-    return [cursor, [item for name in names for item in (name, b"%.17g" % found.members[name])]]
+    is_short = found.is_compact and not db.keyspace.is_before(NEWER_REPLIES_SINCE)  # as in Redis
+    text_of = shortest_text if is_short else b"%.17g".__mod__
+    return [cursor, [item for name in names for item in (name, text_of(found.members[name]))]]
 
 
 @command("zrandmember", -2, "readonly", keys="RO access", cost=costs.random_members)

@@ -148,8 +148,8 @@ class ExpiringHash(Hash):
         """Whether all fields have expired."""
         return len(self.deadlines) == len(self.members) == self.count_expired(now_ms)
 
-    def remove_expired(self, now_ms: int, most: int) -> int:
-        """Remove at most `most` expired fields, in the order of (deadline, field). Return how many."""
+    def remove_expired(self, now_ms: int, most: int) -> list[bytes]:
+        """Remove at most `most` expired fields, in the order of (deadline, field). Return them."""
         if self._order is None:
             pairs = sorted([(each, field) for field, each in self.deadlines.items() if each <= now_ms])
             fields = [field for _, field in pairs[:most]]
@@ -161,7 +161,7 @@ class ExpiringHash(Hash):
             del deadlines[field]
             discard(field)
         self._tell_queue()
-        return len(fields)
+        return fields
 
     # As a collection
 
