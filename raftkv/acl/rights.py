@@ -47,28 +47,29 @@ class Denial(NamedTuple):
 
     reason: "command", "key", "channel", "database", or "option" of SORT.
     what: the name of the command, the key, the channel or the option, or the number of the database.
+    user: the name of the user. Scripts do not know it.
     """
 
     reason: str
     what: bytes
     position: int = 0
+    user: bytes = b""
 
     @property
     def error(self) -> Error:
         if self.reason == "command":
-            return Error(f"NOPERM this user has no permissions to run the '{printable(self.what)}' command")
+            return Error(f"NOPERM {self.explanation}")
         if self.reason == "database":
             return Error("NOPERM No permissions to access database")
         if self.reason == "option":
             return Error(f"ERR {printable(self.what)} option of SORT denied due to insufficient ACL permissions.")
-        return Error(f"NOPERM this user has no permissions to access one of the {self.reason}s used as arguments")
+        return Error(f"NOPERM No permissions to access a {self.reason}")
 
     @property
     def explanation(self) -> str:
         """The reply of ACL DRYRUN."""
-        if self.reason == "command":
-            return f"This user has no permissions to run the '{printable(self.what)}' command"
-        return f"This user has no permissions to access the '{printable(self.what)}' {self.reason}"
+        verb = "run" if self.reason == "command" else "access"
+        return f"User {printable(self.user)} has no permissions to {verb} the '{printable(self.what)}' {self.reason}"
 
 
 _RANKS: Final = {"command": 0, "database": 1, "key": 2, "channel": 3}
@@ -192,9 +193,10 @@ class _Scope:
 
 
 class Rights:
-    """The rights of one user. `find`: finds the specs of commands."""
+    """The rights of one user. `find`: finds the specs of commands. `name`: of the user, for errors."""
 
-    def __init__(self, user: User, find: Find) -> None:
+    def __init__(self, user: User, find: Find, name: bytes = b"") -> None:
+        self._name = name
         self._find = find
         self._scopes = [_Scope(selector) for selector in user.selectors]
         self._checks: dict[bytes, Check] = {}
@@ -259,7 +261,7 @@ class Rights:
         keys += [(key, WRITE) for key in _overlooked(spec.name, argv)]
         denials = [scope.denial(spec, parent, argv, keys, db) for scope in self._scopes]
         if None not in denials:
-            return max((each for each in denials if each is not None), key=_rank)
+            return max((each for each in denials if each is not None), key=_rank)._replace(user=self._name)
         if spec.name in _SORTING and (option := _option_for_other_keys(argv)):
             allowing = (scope for scope, denial in zip(self._scopes, denials, strict=True) if denial is None)
             if not any(scope.keys[READ].fit_all for scope in allowing):
@@ -273,7 +275,7 @@ class Rights:
         them."""
         prefixes = [value for option, value in pairwise(argv) if option.lower() == b"prefix"] or [b""]
         denied = (prefix for prefix in prefixes if not self.may_hear_of_keys(prefix))
-        return next((Denial("key", prefix) for prefix in denied), None)
+        return next((Denial("key", prefix, user=self._name) for prefix in denied), None)
 
     def may_hear_of_keys(self, prefix: bytes) -> bool:
         """Whether the user may read all keys that begin with `prefix`, in all databases."""

@@ -17,6 +17,7 @@ from raftkv.commands.unsupported import LEFT_OUT
 from raftkv.frontend.cluster_view import host_and_port
 from raftkv.frontend.descriptions import line
 from raftkv.frontend.frontend import DIRTY_READS_DISABLED, ClientState, Frontend
+from raftkv.frontend.handlers.unused_names import value_of
 from raftkv.settings import Settings, is_on_this_machine, split_address
 from raftkv.wire.resp_parse import TooLarge
 
@@ -125,7 +126,9 @@ def note_refusal(client: ClientState, denial: Denial, user: bytes | None = None)
     """Remember for ACL LOG what was refused. `user`: whom the client has claimed to be, if that was wrong."""
     context = "toplevel" if client.transaction is None else "multi"
     frontend, name = client.frontend, client.account.name if user is None else user
-    frontend.users.note(name, denial, context, lambda: line(client).rstrip())
+    length_max = int(value_of("acllog-max-len", frontend.unused_settings))
+    frontend.users.note(name, denial, context, lambda: line(client).rstrip(), length_max)
+    frontend.stats.denials[denial.reason] += 1
     if frontend.audit is not None:
         fields = {"reason": denial.reason, "what": printable(denial.what)}
         if frontend.users.get(name) is None:  # a line for each name would let unauthenticated clients fill the disk

@@ -233,24 +233,31 @@ class Dispatcher(msgspec.Struct, eq=False):
         if spec.subcommands:
             self.cost += SUBCOMMAND_COST
         reply = handler(spec, argv)
-        self._take_reply(argv, reply, noted)
+        self._take_reply(spec, argv, reply, noted)
+        has_held = client.held is not None
+        if has_held:  # the pipeline ends here, so that later messages cannot overtake these
+            self.slots.append(Encoded(client.take_held()))
         if reply is UNFINISHED:  # the rest of the command is left for the next pass
             self.is_over = True
             return
         if frontend.watching:
             self._show(spec, argv)
         self.position += 1
-        self.is_over = client.closed or client.close_when_sent or client.busy or self._load > PIPELINE_COST_MAX
+        is_ending = client.closed or client.close_when_sent
+        self.is_over = is_ending or client.busy or has_held or self._load > PIPELINE_COST_MAX
 
-    def _take_reply(self, argv: list[bytes], reply: Reply | NoReply, noted: AuditedCommand | None) -> None:
+    def _take_reply(
+        self, spec: Command, argv: list[bytes], reply: Reply | NoReply, noted: AuditedCommand | None
+    ) -> None:
         client, usage = self.client, self.client.frontend.usage
         if isinstance(reply, NoReply):
             if isinstance(reply, ForMachine):
                 self._measure_reply(argv)
                 self._hand_over(reply)
                 return
-            self.own_commands.append(argv)
-            self.own_replies.append(None)
+            if spec.wait_ms is None and not spec.is_system:  # those that may wait count when they are executed
+                self.own_commands.append(argv)
+                self.own_replies.append(None)
             client.audited = noted
             if usage.is_on and client.busy:
                 usage.awaited[client] = argv

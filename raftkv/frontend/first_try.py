@@ -57,7 +57,10 @@ def execute(client: ClientState, wait_ms: int | Error, spec: Command, argv: list
         # and take an older entry for one that came after the `$` of XREAD.
         first_try = _FirstTry(client, spec, argv, wait_ms)
         return first_try.submit(spec.kind, argv, sum(map(len, argv)), max(0, len(argv) - _FEW_ARGS) * _ARG_COST)
-    return redirection(client, spec, argv) or _wait(client, spec, argv, wait_ms)
+    if (moved := redirection(client, spec, argv)) is not None:
+        return moved
+    client.uncounted = argv
+    return _wait(client, spec, argv, wait_ms)
 
 
 def _wait(client: ClientState, spec: Command, argv: list[bytes], timeout_ms: int) -> NoReply:

@@ -20,7 +20,7 @@ import msgspec
 from raftkv.acl.rights import Rights
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.refusals import Refused
-from raftkv.commands.replies import Error, Push, Reply
+from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
 from raftkv.frontend.huge_replies import HugeReplySender, kept_bytes
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
@@ -51,7 +51,7 @@ from raftkv.runtime.disk_watch import DiskWatch
 from raftkv.runtime.member import Member
 from raftkv.runtime.shared_settings import SharedSettings
 from raftkv.settings import Settings
-from raftkv.wire.resp_encode import HugeReply, encode, encode_in_pieces, encode_together
+from raftkv.wire.resp_encode import HugeReply, encode_in_pieces, encode_together
 from raftkv.wire.resp_parse import RequestParser
 
 HEAVY_BYTES: Final = 64 * 1024
@@ -213,6 +213,7 @@ class ClientState(Transport, ABC):
         "connected_ms",
         "db",
         "frontend",
+        "held",
         "hidden_replies",
         "huge_reply",
         "id",
@@ -231,6 +232,7 @@ class ClientState(Transport, ABC):
         "subscriptions",
         "tracking",
         "transaction",
+        "uncounted",
         "waiting",
         "watched",
     )
@@ -270,6 +272,12 @@ class ClientState(Transport, ABC):
 
         self.hidden_replies = 0
         """How many of the next replies the client does not want to see (CLIENT REPLY), or ALL_REPLIES."""
+
+        self.held: list[bytes] | None = None
+        """While a subscriber publishes: its messages, which follow the reply to PUBLISH or EXEC."""
+
+        self.uncounted: list[bytes] | None = None
+        """The command with which the client waits for a key, if the `Meter` has not counted it yet."""
 
         self.transaction: Transaction | None = None
         """Not None between MULTI and EXEC."""
@@ -342,8 +350,17 @@ class ClientState(Transport, ABC):
 
     def end_wait(self, reply: Reply) -> None:
         """Like `answer`, for a reply that may be an error of the group, such as -UNKNOWN."""
+        if self.uncounted is not None:
+            meter = self.frontend.meter
+            self.pipeline, self.uncounted = [self.uncounted], None  # SLOWLOG finds the client by its pipeline
+            meter.end(meter.begin(), self.pipeline, [reply])
         if not (isinstance(reply, Error) and self.disconnects_at(reply)):
             self.answer(reply, self.resp3)
+
+    def refuse_waiting(self) -> None:
+        """If the client waits with a command that its user may no longer send, end the waiting with this error."""
+        if self.waiting is not None and (refusal := self.account.refusal(self.waiting.argv, self.db)) is not None:
+            self.frontend.waiting.deny(self.waiting, refusal)
 
     def disconnects_at(self, error: Error) -> bool:
         """If `client.failover_reply` says so, end the connection instead of sending `error`, and return True. Earlier
@@ -408,20 +425,23 @@ class ClientState(Transport, ABC):
         self.frontend.polling.wake()
         return self.answer_later()
 
-    def push(self, message: Push) -> None:
-        """Send a message that is not the reply to a command."""
-        self.send_message(encode(message, self.resp3))
-
     def send_message(self, data: bytes) -> None:
-        """Like `push`, for a message that is encoded already."""
+        """Send an encoded message that is not the reply to a command."""
         self.can_take_fast_path = False
-        if self.huge_reply is None:
+        if self.held is not None:
+            self.held.append(data)
+        elif self.huge_reply is None:
             self.send_soon(data)
             if len(data) >= HEAVY_BYTES:
                 self.send_what_is_due()  # a client with ten thousand patterns gets as many copies in one pass
         else:
             self.huge_reply.messages += data
             self.frontend.limits.on_unread(self)
+
+    def take_held(self) -> bytes:
+        """Return the messages that were held back, and hold back no more."""
+        held, self.held = self.held, None
+        return b"".join(held or ())
 
     @property
     def unread_bytes(self) -> int:

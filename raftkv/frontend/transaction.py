@@ -12,7 +12,7 @@ own ones, and puts their replies between the machine's.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, islice
 from operator import itemgetter
 from typing import Final
@@ -240,8 +240,15 @@ class TransactionRequest(InternalRequest):
         super().fail(error)
 
     def _answer(self, reply: Reply) -> None:
+        self._end(lambda: self.client.answer(reply, self.resp3))
+
+    def _end(self, answer: Callable[[], object]) -> None:
+        """Answer the client. What it has published to itself follows the reply."""
         self.client.end_transaction()
-        self.client.answer(reply, self.resp3)
+        held = self.client.take_held()
+        answer()
+        if held:
+            self.client.send_message(held)
 
     def _answer_together(self, machine_replies: Sequence[Reply]) -> None:
         if not self.client.closed:
@@ -262,8 +269,7 @@ class TransactionRequest(InternalRequest):
         if len(start) == 1:
             self._answer(Encoded(start[0]))
         else:
-            self.client.end_transaction()
-            self.client.answer_in_pieces(chain(start, pieces), len(machine_replies))
+            self._end(lambda: self.client.answer_in_pieces(chain(start, pieces), len(machine_replies)))
 
     def _execute_own(self) -> Iterator[bytes | None]:
         """The machine has executed its part, so now the connection does. Yields the connection's replies, with None

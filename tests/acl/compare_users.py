@@ -23,6 +23,7 @@ from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error, Simple
 from raftkv.frontend.command_table import LOCAL_COMMANDS
 from raftkv.redis.registry import COMMANDS, ONLY_HERE
+from tests.redis_machine.newer_servers import in_older_words
 from tests.support.redis_server import RespConnection, start_redis_server
 
 TABLE: Final = {**COMMANDS, **LOCAL_COMMANDS}
@@ -160,7 +161,9 @@ def differences(redis: RespConnection, random: Random, commands: int) -> Iterato
             continue  # the command itself is wrong
         with patch("raftkv.acl.rights._overlooked", return_value=()):  # Redis does not check these keys
             denial = rights.denial(argv)
-        ours = Simple("OK") if denial is None or denial.reason == "option" else denial.explanation.encode()
+        ours = (
+            Simple("OK") if denial is None or denial.reason == "option" else in_older_words(denial.explanation.encode())
+        )
         if ours != theirs:
             yield f"{given}\n  {argv}\n  here:  {ours}\n  redis: {theirs}"
         if rights.passes(argv) and rights.denial(argv) is not None:

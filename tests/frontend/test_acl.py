@@ -10,18 +10,19 @@ import pytest
 
 from raftkv.acl.rules import sha256
 from raftkv.commands.replies import OK, Error, Simple
+from tests.redis_machine.newer_servers import in_older_words
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
 
 MakeCluster = Callable[..., Cluster]
-NO_KEY = Error("NOPERM this user has no permissions to access one of the keys used as arguments")
-NO_CHANNEL = Error("NOPERM this user has no permissions to access one of the channels used as arguments")
+NO_KEY = Error("NOPERM No permissions to access a key")
+NO_CHANNEL = Error("NOPERM No permissions to access a channel")
 WRONG = Error("WRONGPASS invalid username-password pair or user is disabled.")
 NOAUTH = Error("NOAUTH Authentication required.")
 
 
-def no_command(name: str) -> Error:
-    return Error(f"NOPERM this user has no permissions to run the '{name}' command")
+def no_command(name: str, user: str = "app") -> Error:
+    return Error(f"NOPERM User {user} has no permissions to run the '{name}' command")
 
 
 def logged_in(cluster: Cluster, rules: str, at: int = 1) -> Client:
@@ -142,7 +143,7 @@ def comparable(line: str, reply: Any) -> Any:
         return [entry[:10] for entry in reply]
     if line == "hello 2 auth bob secret":
         return isinstance(reply, Error)
-    return reply
+    return in_older_words(reply)
 
 
 @pytest.mark.slow
@@ -288,7 +289,7 @@ def test_a_transaction_is_looked_at_again(cluster: Cluster) -> None:
     admin.ask("acl setuser app -incr")
     reply = client.ask("exec")
     assert reply.text.startswith("EXECABORT Transaction discarded because of: NOPERM ACLs rules changed")
-    assert reply.text.endswith("This user has no permissions to run the 'incr' command")
+    assert reply.text.endswith("User app has no permissions to run the 'incr' command")
     assert client.ask("get a") is None
 
 
@@ -324,7 +325,7 @@ def test_clients_end_that_may_no_longer_hear(cluster: Cluster) -> None:
     assert [client.connection.closed for client in clients] == [False, True, True, True, False]
 
 
-def test_clients_end_that_wait_for_keys_of_others(make_cluster: MakeCluster) -> None:
+def test_clients_stop_waiting_for_keys_of_others(make_cluster: MakeCluster) -> None:
     """Otherwise they would get an element, or the name of a key, hours after the rules have changed."""
     cluster = make_cluster(newest=True)
     lines = ("blpop q 0", "xread block 0 streams q $", "client tracking on bcast", "blpop a 0", "client tracking on")
@@ -334,7 +335,8 @@ def test_clients_end_that_wait_for_keys_of_others(make_cluster: MakeCluster) -> 
         client.send(line.encode().split())
     admin = cluster.connect()
     admin.ask("acl setuser app resetkeys ~a*")
-    assert [client.connection.closed for client in clients] == [True, True, True, False, False]
+    assert [client.connection.closed for client in clients] == [False, False, True, False, False]
+    assert [clients[0].receive(), clients[1].receive(), clients[0].ask("get a")] == [NO_KEY, NO_KEY, None]
     assert admin.pipeline("rpush q 1", "lrange q 0 -1", "rpush a 1") == [1, [b"1"], 1]
     assert clients[3].receive() == [b"a", b"1"]
 
@@ -384,7 +386,7 @@ def test_a_change_is_not_tried_again_without_the_right_to_it(make_cluster: MakeC
     operator.post(b"acl setuser intruder on nopass ~* +@all".split())
     admin.post(change.encode().split())
     cluster.run()
-    assert operator.receive() == no_command("acl|setuser")
+    assert operator.receive() == no_command("acl|setuser", "operator")
     admin.receive()
     assert b"intruder" not in admin.ask("acl users")
 
@@ -559,8 +561,8 @@ def test_the_default_user_may_be_restricted(cluster: Cluster) -> None:
     other = cluster.connect()
     assert other.ask("set a 1") == OK
     assert admin.ask("acl setuser default -@all +get") == OK
-    assert other.pipeline("get a", "set a 2") == [b"1", no_command("set")]
-    assert cluster.connect().pipeline("get a", "set a 2") == [b"1", no_command("set")]
+    assert other.pipeline("get a", "set a 2") == [b"1", no_command("set", "default")]
+    assert cluster.connect().pipeline("get a", "set a 2") == [b"1", no_command("set", "default")]
 
 
 # ---- the file
@@ -765,7 +767,7 @@ def test_a_user_reaches_no_other_database(make_cluster: MakeCluster) -> None:
     assert client.ask("client tracking on bcast") == NO_KEY
     assert client.pipeline("copy a b db 2", "move a 2", "swapdb 1 2", "dbsize", "flushdb") == [1, 1, OK, 2, OK]
     assert client.ask("acl log 1")[0][3] == b"key"
-    assert client.ask("acl dryrun app select 3") == b"This user has no permissions to access the '3' database"
+    assert client.ask("acl dryrun app select 3") == b"User app has no permissions to access the '3' database"
 
 
 def test_each_selector_has_its_own_databases(cluster: Cluster) -> None:
@@ -793,13 +795,13 @@ def test_a_script_reaches_no_other_database(cluster: Cluster) -> None:
     assert client.call(b"EVAL", b"redis.call('select',2) return redis.call('incr','a')", b"0") == 1
 
 
-def test_a_waiting_client_that_loses_its_database_is_closed(cluster: Cluster) -> None:
+def test_a_waiting_client_that_loses_its_database_is_refused(cluster: Cluster) -> None:
     client = logged_in(cluster, "~* +@all db=0")
     client.send([b"BLPOP", b"a", b"0"])
     assert cluster.connect().ask("acl setuser app db=0,1") == OK
     assert not client.connection.closed
     assert cluster.connect().ask("acl setuser app db=1") == OK
-    assert client.is_closed
+    assert client.receive() == Error("NOPERM No permissions to access database")
 
 
 @pytest.mark.slow

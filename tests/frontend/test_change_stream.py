@@ -27,8 +27,8 @@ def configure(client: Client, text: str) -> object:
 
 
 def lines(entries: list) -> list[str]:
-    """Return each entry as "event key db"."""
-    assert all(fields[::2] == [b"event", b"key", b"db"] for _, fields in entries)
+    """Return each entry as "event key db", and the field if it has one."""
+    assert all(fields[::2] in ([b"event", b"key", b"db"], [b"event", b"key", b"db", b"field"]) for _, fields in entries)
     return [b" ".join(fields[1::2]).decode() for _, fields in entries]
 
 
@@ -94,8 +94,8 @@ def test_served_clients_and_expired_keys_add_entries(three: Cluster, client: Cli
 
 def test_fields_that_expire_add_entries(three: Cluster, client: Client) -> None:
     client.pipeline("HSET o:1 a 1 b 1", "HPEXPIRE o:1 20 FIELDS 1 a", "HPEXPIRE o:1 90 FIELDS 1 b")
-    events = ["hset", "hexpire", "hexpire", "hexpired", "hexpired", "del"]
-    assert recorded(three) == [f"{event} o:1 0" for event in events]
+    first = ["hset o:1 0", "hexpire o:1 0", "hexpire o:1 0"]
+    assert recorded(three) == [*first, "hexpired o:1 0 a", "hexpired o:1 0 b", "del o:1 0"]
 
 
 @pytest.mark.slow

@@ -245,7 +245,7 @@ def test_a_new_log_level_takes_effect(client: Client, capsys: pytest.CaptureFixt
     log.error("fourth")
     events = capsys.readouterr().err
     assert [word for word in ("first", "second", "third", "fourth") if word in events] == ["second", "fourth"]
-    assert get(client, "loglevel") == {"loglevel": "warning"}
+    assert get(client, "loglevel") == {"loglevel": "nothing"}
 
 
 def test_resetstat_sets_the_counters_to_zero(client: Client) -> None:

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error, LazyItems, Push, Reply, SetReply, Simple
+from raftkv.commands.replies import Error, LazyItems, Reply, SetReply, Simple
 from raftkv.frontend.huge_replies import HugeReplySender
 from raftkv.group.request import Responder
 from raftkv.net.event_loop import HOLD_MS
@@ -608,7 +608,7 @@ def test_a_subscriber_that_never_reads_is_closed(make_cluster: Callable[..., Clu
     client = cluster.connect()
     assert client.ask("subscribe +switch-master")
     for _ in range(100):
-        client.connection.push(Push([b"message", b"+switch-master", b"x" * 10_000]))
+        client.connection.send_message(b"+%b\r\n" % (b"x" * 10_000))
         cluster.run()
     assert client.connection.closed
     assert cluster.frontend.stats.output_buffer_limit_disconnections == 1

@@ -87,7 +87,7 @@ def test_an_exception_in_a_notification_changes_nothing(members: Cluster, monkey
 def test_unknown_letters_are_refused(cluster: Cluster) -> None:
     reply = cluster.connect().ask("config set notify-keyspace-events KEq")
     assert isinstance(reply, Error)
-    assert reply.text.endswith("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
+    assert reply.text.endswith("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.")
 
 
 def test_the_machine_publishes_nothing_while_nobody_listens(cluster: Cluster) -> None:

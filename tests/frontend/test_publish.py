@@ -171,11 +171,11 @@ def test_scripts_publish_at_every_member(three: Cluster) -> None:
     assert [everything(client) for client in subscribers] == [[message(b"lock", b"free")]] * 3
 
 
-def test_a_subscriber_that_publishes_gets_its_message_first(cluster: Cluster) -> None:
+def test_a_subscriber_that_publishes_gets_its_message_after_the_reply(cluster: Cluster) -> None:
     client = cluster.connect(resp3=True)
     client.ask("SUBSCRIBE a")
     client.send([b"PING"], b"PUBLISH a x".split(), [b"PING"])
-    assert everything(client) == [Simple("PONG"), Push([b"message", b"a", b"x"]), 1, Simple("PONG")]
+    assert everything(client) == [Simple("PONG"), 1, Push([b"message", b"a", b"x"]), Simple("PONG")]
 
 
 @pytest.mark.slow

@@ -535,8 +535,8 @@ def test_exec_without_a_leader_fails_after_a_while(make_cluster: MakeCluster) ->
 # ---- refused
 
 
-def test_raftkvs_own_commands_and_messages_are_not_allowed(client: Client) -> None:
-    for line in ("RAFT.NODE LIST", "RAFT.SESSION OPEN", "RAFT.ONCE 1 1 SET a 1", "RAFT.STATUS", "SUBSCRIBE +x"):
+def test_raftkvs_own_commands_are_not_allowed(client: Client) -> None:
+    for line in ("RAFT.NODE LIST", "RAFT.SESSION OPEN", "RAFT.ONCE 1 1 SET a 1", "RAFT.STATUS"):
         assert client.pipeline("MULTI", line, "SET a 1", "EXEC", "GET a") == [OK, NOT_ALLOWED, QUEUED, ABORTED, None]
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import NULL_ARRAY, Error
 from raftkv.frontend.parts.blocking import repeated_reads
 from raftkv.group import request
@@ -14,7 +15,7 @@ from raftkv.group.request import TOO_LONG_TO_WAIT, TOO_MANY_WAIT
 from raftkv.wire.peer import Forward
 from tests.support.cluster import Client, Cluster
 
-STREAM_GONE = Error("UNBLOCKED the stream key no longer exists")
+NO_GROUP = "NOGROUP No such key 's' or consumer group 'g' in XREADGROUP with GROUP option"
 
 
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
@@ -73,11 +74,11 @@ def test_groups_do_not_wait_for_each_other(cluster: Cluster) -> None:
 @pytest.mark.parametrize(
     ("line", "reply"),
     [
-        ("DEL s", "UNBLOCKED the stream key no longer exists"),
-        ("SET s x", "UNBLOCKED the stream key no longer exists"),
-        ("FLUSHALL", "UNBLOCKED the stream key no longer exists"),
-        ("RENAME s t", "UNBLOCKED the stream key no longer exists"),
-        ("XGROUP DESTROY s g", "NOGROUP the consumer group this client was blocked on no longer exists"),
+        ("DEL s", NO_GROUP),
+        ("SET s x", WRONG_TYPE.text),
+        ("FLUSHALL", NO_GROUP),
+        ("RENAME s t", NO_GROUP),
+        ("XGROUP DESTROY s g", NO_GROUP),
     ],
 )
 def test_the_group_is_gone(cluster: Cluster, line: str, reply: str) -> None:
@@ -103,7 +104,9 @@ def test_an_expired_stream_ends_the_waiting_of_all_its_consumers(cluster: Cluste
     reader = wait_for(cluster, "XREAD BLOCK 0 STREAMS s $", database)
     cluster.advance(300)
     assert not any(consumer.is_silent for consumer in consumers)
-    assert [consumer.receive() for consumer in consumers] == [STREAM_GONE] * len(consumers)
+    assert [consumer.receive() for consumer in consumers] == [Error(NO_GROUP.replace("'g'", "'h'"))] + [
+        Error(NO_GROUP)
+    ] * (len(consumers) - 1)
     assert bystander.is_silent, "its stream is in another database"
     assert reader.is_silent, "XREAD waits for a new stream, as it does after DEL"
 
@@ -115,7 +118,7 @@ def test_a_numbered_command_keeps_the_error_for_an_expired_stream(cluster: Clust
     consumer = wait_for(cluster, line)
     cluster.advance(300)
     assert not consumer.is_silent
-    assert consumer.receive() == other.ask(line) == STREAM_GONE
+    assert consumer.receive() == other.ask(line) == Error(NO_GROUP)
 
 
 def test_a_stream_expires_together_with_more_keys_than_one_entry_removes(
@@ -127,7 +130,7 @@ def test_a_stream_expires_together_with_more_keys_than_one_entry_removes(
     consumer = wait_for(cluster, "XREADGROUP GROUP g ann BLOCK 0 STREAMS s >")
     cluster.advance(400)
     assert not consumer.is_silent
-    assert consumer.receive() == STREAM_GONE
+    assert consumer.receive() == Error(NO_GROUP)
 
 
 def test_an_evicted_stream_ends_the_waiting(cluster: Cluster) -> None:
@@ -137,7 +140,7 @@ def test_an_evicted_stream_ends_the_waiting(cluster: Cluster) -> None:
     cluster.replicas[1].eviction.on_measured(1 << 30, room_bytes=1)
     cluster.advance(50)
     assert not consumer.is_silent
-    assert consumer.receive() == STREAM_GONE
+    assert consumer.receive() == Error(NO_GROUP)
 
 
 def test_time_limit_and_unblock(cluster: Cluster) -> None:

@@ -143,7 +143,8 @@ DIFFERENCES: Final = (
         "commandstats, latencystats, keyspace_hits in INFO; SLOWLOG",
         "commands count on the member that the client is connected to. Short commands share the time of their log "
         "entry. Commands inside scripts are not counted. A command that the cluster could not execute counts as an "
-        "error only",
+        "error only. XREAD with BLOCK counts when it begins to wait, and so does a command that another client was "
+        "faster than",
         "two looks at the clock take as long as a GET",
     ),
     KeyDifference(
@@ -428,7 +429,7 @@ DIFFERENCES: Final = (
     KeyDifference(
         "commands with several mistakes",
         "sometimes the error names another one of them, as for LMPOP with `COUNT 0 COUNT 1`. XADD accepts `LIMIT 0` "
-        "without MAXLEN or MINID. BITCOUNT refuses `-1 -2 x`, and Redis replies 0",
+        "without MAXLEN or MINID",
         "all members must give the same reply, also those of released versions",
     ),
     KeyDifference(
@@ -455,9 +456,10 @@ DIFFERENCES: Final = (
         "a long pause can be ended, and every EVAL goes through the log",
     ),
     KeyDifference(
-        "subscriptions in a transaction",
-        "refused, like RAFT.* commands; a command that would wait for others is an error in EXEC's reply",
-        "messages cannot stand among replies; a transaction waits for nothing, and neither does it in Redis",
+        "commands that take time, in a transaction",
+        "RAFT.* commands are refused. A command that would wait for others is an error in EXEC's reply, and so is one"
+        " that begins or ends more than 2000 subscriptions",
+        "a transaction waits for nothing, and neither does it in Redis",
     ),
     KeyDifference(
         "BLPOP, BRPOP, BLMOVE, BRPOPLPUSH, BLMPOP, BZPOPMIN, BZPOPMAX, BZMPOP, XREAD, XREADGROUP",
@@ -536,6 +538,27 @@ DIFFERENCES: Final = (
         "each entry may be in another node of the stream, and each member has to read them all",
     ),
     KeyDifference(
+        "BITCOUNT, BITPOS, LPOS, LREM, SCAN, HSCAN, SSCAN, ZSCAN, HELLO, ACL DRYRUN; timeouts, -NOPERM",
+        "refuse wrong arguments in the order and with the words of Redis 8",
+        "INFO names Redis 7.4",
+    ),
+    KeyDifference(
+        "XREADGROUP, XGROUP CREATE, XGROUP SETID, XINFO GROUPS",
+        "as in Redis 8, a client that waits gets -NOGROUP or -WRONGTYPE when its stream is gone, and `lag` does not "
+        "count entries that were trimmed unread",
+        "INFO names Redis 7.4",
+    ),
+    KeyDifference(
+        "GEOPOS, ZSCAN",
+        "numbers have their shortest text, as in Redis 8",
+        "INFO names Redis 7.4",
+    ),
+    KeyDifference(
+        "PUBLISH of a client that has subscribed to the channel",
+        "as in Redis 8, its message follows the reply to PUBLISH or EXEC",
+        "INFO names Redis 7.4",
+    ),
+    KeyDifference(
         "XSETID",
         "refuses an ID below that of the highest deleted entry, as Redis 7.2 does",
         "consumers may have seen an entry with this ID",
@@ -568,14 +591,19 @@ NEWER_FIELDS: Final = frozenset(
 )
 """Fields that XINFO has only in newer servers."""
 
+OLDER_ERRORS: Final = (
+    ("timeout is out of range", "timeout is negative"),
+    ("Unbalanced 'xread' list", "Unbalanced XREAD list"),
+    ("an ID, '+', or '$'", "an ID or '$'"),
+)
+"""A part of an error text in raftkv, and what Redis 7.0 has in its place."""
+
 NEWER_ERRORS: Final = (
-    ("timeout is negative", "timeout is out of range"),
     ("Invalid debug level", "Invalid log level"),
     ("set_repl() requires two arguments", "set_repl() requires one argument"),
-    ("Unbalanced XREAD list", "Unbalanced 'xread' list"),
-    ("an ID or '$'", "an ID, '+', or '$'"),
 )
 VALKEY_ERRORS: Final = (
+    ("an ID, '+', or '$'", "an ID or '$'"),
     ("redis.", "server."),
     ("No matching script. Please use EVAL.", "No matching script."),
     ("could not decode requested zset member", "member * does not exist"),
@@ -660,7 +688,7 @@ NEWER_DIFFERENCES: Final = (
         "OBJECT ENCODING, OBJECT REFCOUNT",
         "a short list is `quicklist`, and a small set of words is `hashtable`; there both are `listpack`. A string is "
         "`embstr` up to 44 bytes; there the limit depends on the key. Small integers are shared",
-        _AS_IN_7,
+        "as in Redis 7.0: snapshots do not tell whether such a value was ever large",
     ),
     KeyDifference(
         "scores, coordinates and doubles of scripts",
@@ -673,10 +701,9 @@ NEWER_DIFFERENCES: Final = (
         _AS_IN_7,
     ),
     KeyDifference(
-        "`entries-read` and `lag` of a group",
-        "`lag` also counts entries that were trimmed unread, and ENTRIESREAD may be above the number of entries ever "
-        "added. Newer servers correct both numbers",
-        _AS_IN_7,
+        "`entries-read` and `lag` of a group, in Valkey",
+        "may be other numbers after entries were trimmed or deleted",
+        "this is what Redis does",
     ),
     KeyDifference(
         "XREADGROUP with BLOCK that waits in vain",
@@ -684,24 +711,23 @@ NEWER_DIFFERENCES: Final = (
         "waiting writes nothing to the log",
     ),
     KeyDifference(
-        "some error texts",
+        "some error texts of scripts",
         "have the words of Redis 7.0, with the same code. Valkey's errors of scripts do not name the script",
         _STORED,
     ),
     KeyDifference(
-        "BITCOUNT, BITPOS, and GETEX in Valkey",
-        "look at the key before they check all arguments. Valkey also accepts BITCOUNT with a start and no end",
-        _AS_IN_7,
+        "BITCOUNT and GETEX, in Valkey",
+        "BITCOUNT needs an end if it has a start. GETEX looks at the key before it checks the time",
+        "this is what Redis does",
     ),
     KeyDifference(
-        "SCAN and its relatives",
-        "accept an empty or negative cursor, but no space before it. Valkey refuses an unknown TYPE",
-        _AS_IN_7,
+        "SCAN with an unknown TYPE, in Valkey",
+        "matches nothing; Valkey refuses it",
+        "this is what Redis does",
     ),
     KeyDifference(
-        "LINDEX, LREM and the RANK of LPOS with -9223372036854775808",
-        "the index is out of range, and the count and the rank count from the end. There the index can mean the first "
-        "element, and the count and the rank are refused",
+        "LINDEX with -9223372036854775808",
+        "the index is out of range. There it can mean the first element",
         "no list is that long",
     ),
     KeyDifference(
@@ -749,10 +775,9 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "notifications and WATCH with a deadline in the past",
-        "SET sends `set` and `expire`; Redis 8 sends `del` or nothing. EXPIRE and its relatives send `del`; Valkey "
-        "sends `expired`. MSETEX sends `new` once for a repeated key. SET of a missing key counts for WATCH; "
-        "there it does not",
-        _AS_IN_7,
+        "SET, EXPIRE and their relatives send `del`; Valkey sends `expired`. MSETEX sends `new` once for a repeated "
+        "key. SET of a missing key counts for WATCH; there it does not",
+        "the key is stored, and removed at once",
     ),
     KeyDifference(
         "scores such as 0x10 or with a space in front, MULTI inside MULTI, RESTORE of version 0, in Valkey",
@@ -785,6 +810,54 @@ NEWER_DIFFERENCES: Final = (
         "the filter ID of clients, in Valkey",
         "needs a number; there it does not. CLIENT LIST finds no client for a number below 1; there it is an error",
         _AS_IN_7,
+    ),
+    KeyDifference(
+        "DELIFEQ, in Valkey 9.1",
+        "needs the right to read the key, too",
+        "its reply tells whether a guess of the value was right",
+    ),
+    KeyDifference(
+        "a time limit of BLPOP, XREAD and their relatives that ends after 2**63 milliseconds",
+        "the client waits; there the limit is out of range",
+        "programs send such numbers for a wait without end",
+    ),
+    KeyDifference(
+        "a client that waits, when its user loses the right to the key",
+        "gets -NOPERM at once, and ACL LOG does not show it; there only when the key has an element. If an entry "
+        "serves it in this moment, its connection ends",
+        "another member may serve the client",
+    ),
+    KeyDifference(
+        "notifications about the fields of a hash",
+        "if more than 10,000 fields expire together with their key, the event names no field",
+        "each member would have to list them at once",
+    ),
+    KeyDifference(
+        "INFO",
+        "lacks the fields about forks, threads, allocators, defragmentation, pipelines and Redis's replication, and "
+        "the sections Threads, Hotkeys, Keysizes, TLS and Scripting. `rdb_changes_since_last_save` counts the "
+        "commands in the log since the last snapshot began, and a transaction as one. `lazyfree_pending_objects` "
+        "counts parts of large values. `total_watched_keys` and `total_blocking_keys` count up to 20,000",
+        "raftkv has no such things, or to count them would slow down all commands",
+    ),
+    KeyDifference(
+        "CONFIG SET of set-max-listpack-entries, slowlog-entry-max-argc and other newer settings",
+        "accepted and shown, but without an effect. Those that promise something, such as hide-user-data-from-log, "
+        "locale-collate and stream-idmp-duration, take only their default. `loglevel nothing` still logs errors. "
+        "`log-format` has raftkv's values, and cluster-slot-stats-enabled only `yes` and `no`",
+        "some applications set them at their start",
+    ),
+    KeyDifference(
+        "COMMAND INFO of older commands",
+        "has the flags of Redis 7.0, such as `noscript` of BLPOP. WAIT is not in the category `@blocking`",
+        "rules of users must mean the same on members of all versions",
+    ),
+    KeyDifference(
+        "a client that waits for several keys, when one transaction or script changes more than one of them",
+        "is served from the key that was ready first. There its whole command runs again: XREAD and XREADGROUP return"
+        " all streams with new entries, and BLPOP and its relatives reply -WRONGTYPE if an earlier key has another "
+        "type",
+        "as in Redis 7.0: the work for a waiting client must not grow with the number of its keys",
     ),
     KeyDifference(
         "CLIENT NO-TOUCH",

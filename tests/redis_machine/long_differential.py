@@ -109,6 +109,7 @@ def play_server_commands(program: str, server: Server, seed_number: int, most: i
                 server_commands.compare(ports, server.kind, chance, in_cluster=in_cluster)
                 tally.sequences += 1
                 tally.commands += server_commands.LINES_IN_SEQUENCE
+            tally.commands += server_commands.compare_settings(ports)
         except AssertionError as error:
             tally.failures.append(str(error))
     return tally

@@ -1,6 +1,7 @@
-"""Recognises the differences between raftkv and servers that are newer than Redis 7.0.
+"""Recognises the differences between raftkv and real servers that depend on their version: Redis 7.0 has some answers
+that raftkv has taken from Redis 8, and newer servers have some that it has not.
 
-`NEWER_DIFFERENCES` in differences.py names each difference and its reason. A rule here takes one of them
+differences.py names each difference and its reason. A rule here takes one of them
 out of the server's reply. The rest is compared as usual, so any other fault in the same reply still shows. Where a
 difference would leave the servers with different data, `prepared` or servers.py avoids it.
 """
@@ -22,30 +23,65 @@ from raftkv.redis.registry import COMMANDS
 from raftkv.redis.types.expiring_hash import DATE_MS_MAX
 from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.stream import Stream
-from tests.redis_machine.differences import NEWER_ERRORS, NEWER_FIELDS, VALKEY_ERRORS, VALKEY_FIELD_ERRORS
+from tests.redis_machine.differences import NEWER_ERRORS, NEWER_FIELDS, OLDER_ERRORS, VALKEY_ERRORS, VALKEY_FIELD_ERRORS
 from tests.redis_machine.servers import PAST, Server
 from tests.redis_machine.words import Argv
 
 OPTIONS: Final = {"set-max-listpack-entries": "0"}
 """With these settings, a newer server stores values as Redis 7.0 does."""
 
+_OTHER_WORDS: Final = {"redis7": OLDER_ERRORS, "redis8": NEWER_ERRORS, "valkey": NEWER_ERRORS + VALKEY_ERRORS}
 _SLACK_MS: Final = 30_000
 _HASHES_IN_VALKEY: Final = ((b"listpackex", b"listpack"), (b"listpackex", b"hashtable"))
 _EXPIRING_FIELDS: Final = frozenset(spec.name.encode() for spec in hash_expiry.command.specs)
+_NEW_VALUE: Final = (b"new", b"overwritten")
 _BAD_ARGUMENT: Final = ("ERR syntax error", "ERR value is not an integer")
 _BAD_TIME: Final = ("ERR invalid expire time", "ERR value is not an integer")
 
 
 def as_in_redis_7(server: Server, argv: Argv, ours: Any, theirs: Any) -> Any:
     """Return the server's reply without the known differences."""
-    if server.kind == "redis7":
-        return theirs
     line = [arg.lower() for arg in argv]
+    if server.kind == "redis7":
+        return _from_redis_7(line, ours, theirs)
     if line[0] == b"dump" and _same_expiring_hash(ours, theirs, server.kind):
         return ours
-    theirs = _counters(ours, _fields(theirs, _lacking(ours))) if line[0] == b"xinfo" else _dump(line, ours, theirs)
+    if line[0] == b"xinfo":
+        theirs = _fields(theirs, _lacking(ours))
+        theirs = _counters(ours, theirs) if server.kind == "valkey" else theirs
+    theirs = _dump(line, _entries_read(line, ours, theirs) if server.kind == "valkey" else theirs)
     theirs = _digits(line, ours, _limits(line, ours, _object(line, ours, theirs, server.kind)))
     return _other_checks(line, ours, error_texts(ours, theirs, server.kind), server.kind)
+
+
+def _from_redis_7(line: Argv, ours: Any, theirs: Any) -> Any:
+    said, here = (each.text if isinstance(each, Error) else "" for each in (theirs, ours))
+    match line:
+        case [b"bitcount" | b"bitpos", *_] if here.startswith(_BAD_ARGUMENT):
+            is_known = theirs in (0, -1) or said.startswith(("WRONGTYPE", *_BAD_ARGUMENT))
+        case [b"lpos", *options]:
+            is_known = b"-9223372036854775808" in options and here.startswith("ERR value is out of range")
+        case [b"scan", cursor, *_] | [b"hscan" | b"sscan" | b"zscan", _, cursor, *_] if cursor[:1] in b"- ":
+            is_known = "ERR invalid cursor" in (said, here)
+        case [b"xinfo", *_]:
+            return _counters(ours, theirs)
+        case _:
+            is_known = False
+    return ours if is_known else _digits(line, ours, _entries_read(line, ours, error_texts(ours, theirs, "redis7")))
+
+
+def _entries_read(line: Argv, ours: Any, theirs: Any) -> Any:
+    """Return the server's payload of a stream with our `entries-read`."""
+    if not (line[0] == b"dump" and type(ours) is type(theirs) is bytes and {ours[0], theirs[0]} <= set(STREAMS)):
+        return theirs
+    here, there = (value_of(each, Thresholds()) for each in (ours, theirs))
+    assert isinstance(here, Stream)
+    assert isinstance(there, Stream)
+    names = here.groups.keys() & there.groups.keys()
+    different = [name for name in names if here.groups[name].entries_read != there.groups[name].entries_read]
+    for name in different:
+        there.groups[name].entries_read = here.groups[name].entries_read
+    return payload_of(there) if different else theirs
 
 
 def _same_expiring_hash(ours: Any, theirs: Any, kind: str) -> bool:
@@ -63,15 +99,11 @@ def _same_expiring_hash(ours: Any, theirs: Any, kind: str) -> bool:
     return all(abs(date_ms - there.deadlines[field]) <= _SLACK_MS for field, date_ms in here.deadlines.items())
 
 
-def _dump(line: Argv, ours: Any, theirs: Any) -> Any:
+def _dump(line: Argv, theirs: Any) -> Any:
     if not (line[0] == b"dump" or line[:2] == [b"function", b"dump"]) or not isinstance(theirs, bytes):
         return theirs
     if line[0] == b"dump" and theirs[0] in (*STREAMS, ZSET_LISTPACK):
-        value, here = (value_of(each, Thresholds()) if isinstance(each, bytes) else None for each in (theirs, ours))
-        if isinstance(value, Stream) and isinstance(here, Stream):
-            for name in value.groups.keys() & here.groups.keys():
-                value.groups[name].entries_read = here.groups[name].entries_read
-        return payload_of(value)
+        return payload_of(value_of(theirs, Thresholds()))
     return with_footer(theirs[:-FOOTER_BYTES])
 
 
@@ -102,11 +134,11 @@ def _digits(line: Argv, ours: Any, theirs: Any) -> Any:
     if type(ours) is not type(theirs) or not isinstance(theirs, bytes | float):
         return theirs
     try:
-        number = float(theirs)
+        here, there = float(ours), float(theirs)
     except ValueError:
         return theirs
-    texts = [b"%.17g" % number, *([(b"%.17f" % number).rstrip(b"0")] if spec.group == "geo" else [])]
-    return ours if ours in (*texts, *map(float, texts)) else theirs
+    is_rounded = spec.group == "geo" and float(f"{here:.17f}") == there  # Redis 7.0 and Valkey have 17 decimals
+    return ours if here == there or is_rounded else theirs
 
 
 def _counters(ours: Any, theirs: Any, name: Any = None) -> Any:
@@ -144,30 +176,44 @@ def error_texts(ours: Any, theirs: Any, kind: str) -> Any:
     wanted, text = ours.text, theirs.text
     if kind == "valkey":
         wanted = re.sub(r" script: \w+, on @", " script: on @", wanted)
-    for here, there in NEWER_ERRORS + (VALKEY_ERRORS if kind == "valkey" else ()):
+    for here, there in _OTHER_WORDS[kind]:
         if here in wanted:
             text = re.sub(re.escape(there).replace(r"\*", ".*"), here, text)
     return ours if text == wanted else theirs
+
+
+def is_older_end_of_waiting(ours: Any, theirs: Any) -> bool:
+    """Whether these are the errors of raftkv and of Redis 7.0 for a consumer whose stream or group is gone."""
+    if not (isinstance(ours, Error) and isinstance(theirs, Error)):
+        return False
+    if theirs.text.startswith("UNBLOCKED the stream key"):
+        return ours.text.startswith(("NOGROUP", "WRONGTYPE"))
+    return theirs.text.startswith("NOGROUP the consumer group") and ours.text.startswith("NOGROUP")
+
+
+def in_older_words(reply: Any) -> Any:
+    """Return a denial, or a reply of ACL DRYRUN, in the words of Redis 7.0."""
+    if isinstance(reply, bytes):
+        return re.sub(rb"^User \S* has no", b"This user has no", reply)
+    if not isinstance(reply, Error):
+        return reply
+    text = re.sub(r"^NOPERM User \S* has no", "NOPERM this user has no", reply.text)
+    older = r"NOPERM this user has no permissions to access one of the \1s used as arguments"
+    return Error(re.sub(r"^NOPERM No permissions to access a (\w+)$", older, text))
 
 
 def _other_checks(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
     said, here = (each.text if isinstance(each, Error) else "" for each in (theirs, ours))
     match line:
         case [b"bitcount", _, _] if kind == "valkey":
-            is_known = here == "ERR syntax error" or (ours == 0 and said.startswith(_BAD_ARGUMENT))
+            is_known = here == "ERR syntax error"
         case [b"bitcount" | b"bitpos", *_]:
-            is_known = said.startswith(_BAD_ARGUMENT) and (
-                ours in (0, -1) or here.startswith(("WRONGTYPE", *_BAD_ARGUMENT))
-            )
+            is_known = said.startswith(_BAD_ARGUMENT) and here.startswith(_BAD_ARGUMENT)
         case [b"getex", *_] if kind == "valkey":
             is_known = said.startswith(_BAD_TIME) and (ours is None or here.startswith("WRONGTYPE"))
         case [name, *_] if kind == "valkey" and name in _EXPIRING_FIELDS:
             is_known = _is_same_mistake(line, here, said) or _checks_time_in_other_order(line, here, said, theirs)
             is_known |= here.startswith("ERR Mandatory argument FIELDS") and isinstance(theirs, list)
-        case [b"lpos", *options]:
-            is_known = b"-9223372036854775808" in options and said.startswith("ERR value is out of range")
-        case [b"scan", cursor, *_] | [b"hscan" | b"sscan" | b"zscan", _, cursor, *_] if cursor[:1] in b"- ":
-            is_known = "ERR invalid cursor" in (said, here)
         case [b"scan", *_] if kind == "valkey":
             is_known = re.fullmatch("ERR unknown type name '(x|nothing)'", said) is not None
         case [b"eval" | b"eval_ro", script, *_]:
@@ -219,14 +265,16 @@ def is_watched_alike(server: Server, argv: Argv) -> bool:
 
 def same_events(server: Server, argv: Argv, ours: list[tuple[bytes, bytes]], theirs: list[tuple[bytes, bytes]]) -> bool:
     """Return whether the notifications of a line are equal, or differ because its deadline is in the past."""
-    if ours == theirs or server.kind == "redis7":
-        return ours == theirs
+    if ours == theirs:
+        return True
     here, there = ([text for channel, text in each if channel.startswith(b"__keyspace")] for each in (ours, theirs))
     name, *rest = (arg.lower() for arg in argv)
     if name == b"set" and {b"exat", b"pxat"} & set(rest) and b"1" in rest[3:]:
-        return here[-2:] == [b"set", b"expire"] and there in ([], [b"del"])
+        return here in ([], [b"del"]) and (server.kind, there[-2:]) in (("redis7", [b"set", b"expire"]), ("valkey", []))
+    if server.kind == "redis7":
+        return False
     if name == b"msetex" and {b"exat", b"pxat"} & set(rest) and b"1" in rest[3:]:  # there a key may be new twice
-        return [each for each in here if each != b"new"] == [each for each in there if each != b"new"]
+        return [each for each in here if each not in _NEW_VALUE] == [each for each in there if each not in _NEW_VALUE]
     if server.kind == "valkey" and name in _EXPIRING_FIELDS and b"hdel" in here:
         return [b"hdel" if each == b"hexpired" else each for each in there if each != b"hexpire"] == here
     is_expiring = name in (b"expire", b"pexpire", b"expireat", b"pexpireat", b"getex", b"restore")

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from raftkv.commands.replies import OK, Error, SetReply
 from raftkv.frontend.handlers.kill import FILTERS
+from raftkv.frontend.handlers.unused_names import UNUSED
 from raftkv.redis.registry import SPECS
 from tests.integration.cluster import Cluster
 from tests.redis_machine.newer_servers import error_texts
@@ -67,7 +68,7 @@ ANYWHERE: Final = {
     "WAITAOF 1 0 {number}": BOTH,
     "CLIENT KILL MAXAGE {age}": BOTH,
     "COMMAND INFO {newer}": REDIS,
-    "COMMAND INFO clusterscan delifeq": VALKEY,
+    "COMMAND INFO clusterscan": VALKEY,
     "CONFIG SET maxmemory-policy volatile-lrm": REDIS,
     "HOTKEYS START METRICS {metrics} {hot} {hot}": REDIS,
     "HOTKEYS GET": REDIS,
@@ -149,6 +150,17 @@ def compare(ports: tuple[int, int], kind: str, chance: Random, *, in_cluster: bo
                 ours, theirs = (_ask(side, argv) for side in sides)
                 shown = "\n".join([*sent, f"  ours   {ours!s:.500}", f"  theirs {theirs!s:.500}"])
                 assert ours == error_texts(ours, theirs, kind), shown
+
+
+def compare_settings(ports: tuple[int, int]) -> int:
+    """Check that raftkv has all settings of the server, and takes the defaults of those without an effect. Return the
+    number of settings. Raises AssertionError."""
+    with RespConnection(ports[0], protocol=3) as ours, RespConnection(ports[1], protocol=3) as theirs:
+        known, wanted = (side.call(b"CONFIG", b"GET", b"*") for side in (ours, theirs))
+        assert not wanted.keys() - known.keys(), f"unknown settings: {sorted(wanted.keys() - known.keys())}"
+        for name in wanted.keys() & {each.name.encode() for each in UNUSED}:
+            assert ours.call(b"CONFIG", b"SET", name, wanted[name] or b"") == OK, name
+    return len(wanted)
 
 
 def _filled(template: str, chance: Random) -> str:

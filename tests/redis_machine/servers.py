@@ -75,6 +75,8 @@ class Server(NamedTuple):
         if self.kind == "valkey" and argv[0].lower() == b"restore" and b"".join(argv[3:4])[:1] in _HASHES_OF_REDIS:
             return False
         name, *rest = (word.lower() for word in argv)
+        if self.kind == "redis7" and name == b"lrem" and rest[1:2] == [b"-9223372036854775808"]:
+            return False  # it would remove elements
         if self.kind == "redis7" and name in (b"zrank", b"zrevrank") and len(rest) > 2:
             return False  # any further word is taken for an option
         for part in [(name,), *((name, word) for word in rest)]:

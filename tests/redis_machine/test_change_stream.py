@@ -40,7 +40,7 @@ def recording() -> MachineClient:
 
 def recorded(machine: RedisMachine) -> list[bytes]:
     entries = MachineClient(machine).call(b"XRANGE", b"changes", b"-", b"+")
-    return [b" ".join(fields[1::2]) for _, fields in entries]
+    return [b" ".join(fields[1:6:2]) for _, fields in entries]
 
 
 def restored(slices: list[bytes]) -> RedisMachine:

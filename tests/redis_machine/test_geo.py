@@ -38,8 +38,8 @@ SICILY: Steps = [
     ("GEOADD s 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 12.758489 38.788135 Egadi", 3),
 ]
 PALERMO, CATANIA = (
-    at(b"13.36138933897018433", b"38.11555639549629859"),
-    at(b"15.08726745843887329", b"37.50266842333162032"),
+    at(b"13.361389338970184", b"38.1155563954963"),
+    at(b"15.087267458438873", b"37.50266842333162"),
 )
 
 CASES = cases(
@@ -67,9 +67,9 @@ CASES = cases(
             *SICILY,
             ("GEOADD s 0 0 zero 180 85.05112878 max -180 -85.05112878 min", 3),
             ("GEOPOS s Palermo x Catania", [PALERMO, NULL_ARRAY, CATANIA]),
-            ("GEOPOS s zero", [at(b"0.00000268220901489", b"0.00000126736058093")]),
-            ("GEOPOS s max", [at(b"180", b"85.0511287799999991")]),
-            ("GEOPOS s min", [at(b"-179.99999731779098511", b"-85.05112751263942528")]),
+            ("GEOPOS s zero", [at(b"2.682209014892578e-6", b"1.2673605809254695e-6")]),
+            ("GEOPOS s max", [at(b"180", b"85.05112878")]),
+            ("GEOPOS s min", [at(b"-179.99999731779099", b"-85.05112751263943")]),
             ("GEOHASH s Palermo x zero", [b"sqc8b49rny0", None, b"s0000000000"]),
             ("GEOHASH s max min", [b"bp05b5048p0", b"00bh0hbj200"]),
             ("GEOPOS nothing a", [NULL_ARRAY]),
@@ -83,7 +83,7 @@ CASES = cases(
                 *(b"00bh0hbj210", b"bp05b5048p0", b"00bh0hbj200", b"00bh0hbj200", b"00bh0hbj200", b"00bh0hbj200"),
                 b"bp05b5048p0",
             ]),
-            ("GEOPOS z b d", [at(b"180", b"85.0511287799999991"), at(b"180", b"-85.05112751263942528")]),
+            ("GEOPOS z b d", [at(b"180", b"85.05112878"), at(b"180", b"-85.05112751263943")]),
             ("GEOSEARCH z FROMLONLAT -180 -85.05 BYRADIUS 20 km WITHHASH", [[b"a", 3]]),
         ],
         "GEODIST": [

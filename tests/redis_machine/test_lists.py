@@ -104,7 +104,10 @@ CASES = cases(
             ("LPOS l c", 2),
             ("LPOS l c RANK 2", 6),
             ("LPOS l c RANK -1", 7),
-            ("LPOS l c RANK -9223372036854775808", 7),
+            (
+                "LPOS l c RANK -9223372036854775808",
+                error(f"value is out of range, value must between {1 - 2**63} and {2**63 - 1}"),
+            ),
             ("LPOS l c COUNT 2", [2, 6]),
             ("LPOS l c RANK -1 COUNT 2", [7, 6]),
             ("LPOS l c COUNT 0", [2, 6, 7]),

@@ -9,7 +9,6 @@ from xxhash import xxh3_64_hexdigest
 
 from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Pairs, SpelledDouble
-from raftkv.redis.engine.limits import REPEATED_TOO_OFTEN
 from raftkv.redis.math import geohash
 from tests.redis_machine.casework import (
     NOT_INTEGER,
@@ -263,11 +262,13 @@ def test_moved_elements_count_as_work() -> None:
 
 
 @pytest.mark.slow
-def test_a_polygon_with_many_corners_around_many_places_is_refused() -> None:
+def test_a_polygon_with_many_corners_around_many_places_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     client = MachineClient()
     client.call(b"GEOADD", b"g", *(arg for number in range(5000) for arg in (b"1", b"1", b"%d" % number)))
     corners = b"0 0 3 0 3 3 0 3".split() * 1000
-    assert client.call(b"GEOSEARCH", b"g", b"BYPOLYGON", b"4000", *corners) == REPEATED_TOO_OFTEN
+    monkeypatch.setattr("raftkv.redis.handlers.geo_search.Search.shape", None)  # to make the polygon is much work
+    reply = client.call(b"GEOSEARCH", b"g", b"BYPOLYGON", b"4000", *corners)
+    assert reply.text.startswith("ERR 4000 corners are too many for the 5000 places around the polygon")
 
 
 @pytest.mark.slow

@@ -27,22 +27,22 @@ from tests.redis_machine.words import DATABASES, Argv
 from tests.support.redis_server import RespConnection, start_redis_server
 
 Message = tuple[bytes, bytes]
-FLAGS = "KEAn"
+FLAGS = {"redis7": "KEAn", "valkey": "KEAn", "redis8": "KEAnocSTIV"}
 END = b"__key-end__:"
 
 
 class Listener:
     """Sends the same commands to a machine and to a redis-server, and collects the messages of both."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, flags: str) -> None:
         self._writer, self._reader = RespConnection(port), RespConnection(port, protocol=3)
         self._writer.pipeline([[b"FLUSHALL"], [b"SCRIPT", b"FLUSH"], [b"FUNCTION", b"FLUSH"]])
-        self._writer.call(b"CONFIG", b"SET", b"notify-keyspace-events", FLAGS.encode())
-        self._reader.call(b"PSUBSCRIBE", b"__key*__:*")
+        self._writer.call(b"CONFIG", b"SET", b"notify-keyspace-events", flags.encode())
+        self._reader.call(b"PSUBSCRIBE", b"__*__:*")
         seconds, microseconds = self._writer.call(b"TIME")
         self._now_ms = int(seconds) * 1000 + int(microseconds) // 1000
         self._machine = RedisMachine(DATABASES)
-        changes_of(self._machine).report_events(FLAGS, lambda channel, text: None)
+        changes_of(self._machine).report_events(flags, lambda channel, text: None)
         self._index = 0
 
     def from_raftkv(self, database: int, argv: Argv) -> list[Message]:
@@ -92,7 +92,7 @@ def compare(port: int, family: str, seed_number: int, most: int, server: Server 
     def play(sequence: list[tuple[int, Argv]]) -> None:
         nonlocal count
         count += len(sequence)
-        listener = Listener(port)
+        listener = Listener(port, FLAGS[server.kind])
         try:
             for database, line in sequence:
                 for argv in with_preparation(line, server):
@@ -138,9 +138,7 @@ def test_random_commands_cause_the_same_events(redis_port: int, family: str) -> 
 
 @pytest.mark.slow
 @pytest.mark.redis
-@pytest.mark.parametrize(
-    "text", ["", "KEA", "AKE", "Kx", "Eg$lshzxetd", "xeKEg$", "KEAnm", "n", "KEq", "A", "K$lshz", "Kng"]
-)
+@pytest.mark.parametrize("text", ["", "KEA", "AKE", "Kx", "xeKEg$", "KEAnm", "n", "KEq", "A", "K$lshz", "Kng"])
 def test_config_get_shows_the_setting_as_redis_does(redis_port: int, text: str) -> None:
     with RespConnection(redis_port) as connection:
         changed = connection.call(b"CONFIG", b"SET", b"notify-keyspace-events", text.encode())

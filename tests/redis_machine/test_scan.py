@@ -49,10 +49,11 @@ CASES = cases(
         ],
         "scan refuses": [
             ("SCAN x", BAD_CURSOR),
-            ('SCAN " 0"', BAD_CURSOR),
+            ('SCAN " 0"', [b"0", []]),
             ("SCAN 18446744073709551616", BAD_CURSOR),
             ("SCAN 0x1", BAD_CURSOR),
-            ('SCAN ""', [b"0", []]),
+            ('SCAN ""', BAD_CURSOR),
+            ("SCAN -1", BAD_CURSOR),
             ("SCAN +0", [b"0", []]),
             ("SCAN 0 COUNT 0", SYNTAX),
             ("SCAN 0 COUNT x", NOT_INTEGER),

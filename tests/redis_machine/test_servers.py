@@ -58,7 +58,6 @@ def test_a_case_can_name_its_servers() -> None:
 @pytest.mark.parametrize(
     ("line", "ours", "known", "wrong"),
     [
-        ("ZSCORE z m", b"0.10000000000000001", b"0.1", b"0.10000000000000002"),
         ("OBJECT ENCODING l", b"quicklist", b"listpack", b"hashtable"),
         (
             "XINFO CONSUMERS s g",
@@ -66,8 +65,6 @@ def test_a_case_can_name_its_servers() -> None:
             [[b"pending", 1, b"inactive", 5]],
             [[b"pending", 2, b"inactive", 5]],
         ),
-        ("BLPOP l inf", error("timeout is negative"), error("timeout is out of range"), error("syntax error")),
-        ("BITPOS a 1 x", -1, error("value is not an integer or out of range"), 3),
         ("HEXPIRE h -1 FIELDS 1 f", NEGATIVE_TIME, error("invalid expire time in 'hexpire' command"), WRONG_TYPE),
         ("HGETEX s EX x FIELDS 1 f", WRONG_TYPE, error("value is not an integer"), error("syntax error")),
         ("HSETEX h XX EX -1 FIELDS 1 f v", NEGATIVE_TIME, 0, 1),
@@ -77,6 +74,19 @@ def test_a_known_difference_hides_no_other(line: str, ours: Any, known: Any, wro
     assert as_in_redis_7(VALKEY, words(line), ours, known) == ours
     assert as_in_redis_7(VALKEY, words(line), ours, wrong) != ours
     assert as_in_redis_7(REDIS_7, words(line), ours, known) != ours
+
+
+@pytest.mark.parametrize(
+    ("line", "ours", "known", "wrong"),
+    [
+        ("ZSCORE z m", b"0.1", b"0.10000000000000001", b"0.10000000000000002"),
+        ("BLPOP l inf", error("timeout is out of range"), error("timeout is negative"), error("syntax error")),
+        ("BITPOS a 1 x", error("value is not an integer or out of range"), -1, 3),
+    ],
+)
+def test_an_answer_of_redis_7_hides_no_other_difference(line: str, ours: Any, known: Any, wrong: Any) -> None:
+    assert as_in_redis_7(REDIS_7, words(line), ours, known) == ours
+    assert as_in_redis_7(REDIS_7, words(line), ours, wrong) != ours
 
 
 @pytest.mark.parametrize(

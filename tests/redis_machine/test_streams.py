@@ -35,7 +35,7 @@ SECOND: Reply = [b"2-1", [b"f", b"b"]]
 THIRD: Reply = [b"3-1", [b"g", b"c"]]
 HIGHEST: Reply = [b"18446744073709551615-5", [b"f", b"b"]]
 
-UNBALANCED = "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified."
+UNBALANCED = "Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified."
 
 CASES = cases(
     {

@@ -21,6 +21,7 @@ from raftkv.machine.interface import Context, Waiter, waiting_of
 from raftkv.machine.internal_commands import exec_command
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.casework import START_MS
+from tests.redis_machine.newer_servers import is_older_end_of_waiting
 from tests.support.cluster import Cluster
 from tests.support.redis_server import RespConnection, as_resp2
 
@@ -238,6 +239,7 @@ class Play:
         self.told.append((client, step))
         theirs = self._theirs.tell(client, step)
         ours = self._ours.tell(client, step, theirs.keys())
+        theirs |= {at: ours[at] for at in ours.keys() & theirs.keys() if is_older_end_of_waiting(ours[at], theirs[at])}
         assert _comparable(ours) == _comparable(theirs), self._story(ours, theirs)
         if client not in theirs:
             self._waiting[client] = step

@@ -30,7 +30,7 @@ from raftkv.frontend.specs import LocalSpecs
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import configure_command, setting_arg, settings_command
 from raftkv.redis import change_stream
-from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE
+from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE, NEWER_REPLIES_SINCE
 from raftkv.runtime.passwords import hashed, is_hash
 from raftkv.runtime.shared_settings import NOT_UPGRADED, PASSWORD
 from raftkv.settings import BY_NAME
@@ -41,6 +41,8 @@ command: Final = LocalSpecs("server")
 NO_FILE: Final = Error("ERR The server is running without a config file")
 _IN_PART: Final = b"-ERR CONFIG SET has changed only some settings, see CONFIG GET. The reply for the others: "
 _FIT_FOR_STREAM: Final = (Simple("none"), Simple("stream"))
+_NEWER_LETTERS: Final = frozenset("aocSTIV")
+"""Members of raftkv 0.3.0 would ignore a value with one of these."""
 
 
 @command("config|get", -3, "admin noscript loading stale", is_quick=True)
@@ -116,10 +118,17 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     for name, _ in chosen:
         if _is_new(name.setting, change.shared.get(name.setting, "")) and not client.frontend.shared.is_upgraded:
             return _failed(name, f"this value {NOT_UPGRADED}")
+    has_newer_letters = not _NEWER_LETTERS.isdisjoint(change.shared.get("redis.notify_keyspace_events", ""))
+    if has_newer_letters and client.frontend.replica.status().machine_version_in_force < NEWER_REPLIES_SINCE:
+        return _failed(NAMES["notify-keyspace-events"], f"this value {_needs(NEWER_REPLIES_SINCE)}")
     if change.shared or change.of_machine:
         return Configuring(client, change).begin()
     change.make_here(client.frontend)
     return OK
+
+
+def _needs(version: int) -> str:
+    return f"needs version {version} of the machine on every member: upgrade all members first"
 
 
 def _is_new(setting: str, value: str) -> bool:
@@ -149,7 +158,7 @@ def _against_stream(client: ClientState, change: ConfigChange) -> str:
     if not change.of_machine.keys() & {text_name, change_stream.LENGTH_MAX.decode()}:
         return ""
     if replica.status().machine_version_in_force < CHANGE_STREAM_SINCE:
-        return f"it needs version {CHANGE_STREAM_SINCE} of the machine on every member: upgrade all members first"
+        return f"it {_needs(CHANGE_STREAM_SINCE)}"
     present = setting_arg(replica.machine_view.settings()[text_name])
     wanted = change.of_machine.get(text_name, present)
     for text in (present, wanted):

@@ -111,7 +111,7 @@ NOTIFY_STREAM: Final = ConfigName(
     "notify-stream", _show_constant(""), read=stream_and_patterns, replicated="notify_stream"
 )
 
-_LOG_LEVELS: Final = {"debug": "debug", "verbose": "info", "notice": "info", "warning": "warning"}
+_LOG_LEVELS: Final = {"debug": "debug", "verbose": "info", "notice": "info", "warning": "warning", "nothing": "error"}
 _REDIS_NAMES: Final = (
     _alias("bind", "client.host"),
     _alias("port", "client.port"),
@@ -132,7 +132,7 @@ _REDIS_NAMES: Final = (
     ),
     ConfigName(
         "loglevel",
-        lambda settings: {"debug": "debug", "info": "notice"}.get(settings.log.level, "warning"),
+        lambda settings: {"debug": "debug", "info": "notice", "error": "nothing"}.get(settings.log.level, "warning"),
         "log.level",
         one_of(_LOG_LEVELS),
     ),

@@ -119,10 +119,22 @@ def one_of(args: Mapping[str, str]) -> Callable[[str], str]:
     return read
 
 
+def one_line(text: str) -> str:
+    """Check a text that INFO shows."""
+    if not text.isprintable():
+        raise BadValue("argument must be one line of visible characters")
+    return text
+
+
+_LIKE_A_LIST: Final = re.compile(r"\*[,;]|(?<!\\)[,;](\s|$)")
+
+
 def stream_and_patterns(text: str) -> str:
     """Check `notify-stream`."""
     if fault := fault_of(text.encode("utf-8", "surrogateescape")):
         raise BadValue(fault)
+    if _LIKE_A_LIST.search(text):
+        raise BadValue("spaces separate the patterns. Write \\, or \\; for such a sign in the name of a key")
     return text
 
 
@@ -130,7 +142,7 @@ def event_classes(text: str) -> str:
     """Parse the letters for notifications about keys."""
     found = normal_form(text)
     if found is None:
-        raise BadValue("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
+        raise BadValue("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.")
     return found
 
 

@@ -12,9 +12,11 @@ import resource
 import sys
 from collections.abc import Callable, Mapping
 from functools import cache
+from itertools import chain, islice
 from typing import Final
 
 from raftkv import compiled
+from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply, Verbatim
 from raftkv.frontend.cluster_view import (
     forty_digits,
@@ -27,26 +29,30 @@ from raftkv.frontend.cluster_view import (
 )
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.snapshots import last_save
-from raftkv.frontend.handlers.unused_names import PERCENTILES, value_of
+from raftkv.frontend.handlers.unused_names import PERCENTILES, ZONE, value_of
+from raftkv.frontend.parts.blocking.clients import WaitingClient
 from raftkv.frontend.parts.limits import clients_max
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.status import GroupStatus
+from raftkv.redis.engine import lazy_free
 from raftkv.runtime.memory import PROGRAM, available_bytes, resident_bytes
 
 command: Final = LocalSpecs("server")
 
 
-NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types"})
+NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types", "sentinel"})
 EVERYTHING: Final = frozenset({"all", "everything"})
 TYPES_KEYS_MAX: Final = 2000
+COUNTED_KEYS_MAX: Final = 20_000
+"""To count the different keys that clients watch or wait for, INFO looks at this many."""
 
 
 @command("info", -1, "loading stale", acl="dangerous", quick_with=frozenset({b"server", b"SERVER"}))
 def info(client: ClientState, argv: list[bytes]) -> Reply:
     wanted = {arg.decode("utf-8", "replace").lower() for arg in argv[1:]}
     if wanted & EVERYTHING:
-        wanted = set(SECTIONS)
+        wanted |= SECTIONS.keys() - {"sentinel"}  # tools take a server with this section for a sentinel
     elif not wanted or "default" in wanted:
         wanted |= SECTIONS.keys() - NOT_BY_DEFAULT
     texts = []
@@ -113,10 +119,16 @@ def _frontend(frontend: Frontend) -> Fields:
         "lru_clock": frontend.date_us() // 1_000_000 % _LRU_CLOCK_SECONDS,
         "executable": sys.executable,
         "config_file": "",
+        "io_threads_active": 0,
+        "listener0": f"name=tcp,bind={frontend.settings.client.host},port={frontend.settings.client.port}",
+        **({"availability_zone": zone} if (zone := value_of(ZONE, frontend.unused_settings)) else {}),
     }
 
 
 def _clients(frontend: Frontend) -> Fields:
+    clients, waiting, pause = frontend.clients.values(), frontend.waiting.clients(), frontend.pause
+    watched = [each.watched for each in clients if each.watched]
+    of_groups = [each for each in waiting if each.argv[0].lower() == b"xreadgroup"]
     return {
         "connected_clients": len(frontend.clients),
         "cluster_connections": 0,
@@ -125,9 +137,28 @@ def _clients(frontend: Frontend) -> Fields:
             (each.parser.buffered_bytes for each in frontend.clients.values()), default=0
         ),
         "client_recent_max_output_buffer": max((each.out_bytes for each in frontend.clients.values()), default=0),
-        "blocked_clients": len(frontend.polling.clients) + len(frontend.waiting) + len(frontend.pause.clients),
+        "blocked_clients": len(frontend.polling.clients) + len(waiting) + len(pause.clients),
         "tracking_clients": len(frontend.tracking.trackings),
+        "pubsub_clients": sum(each.subscriptions is not None for each in clients),
+        "watching_clients": len(watched),
+        "total_watched_keys": len(set(islice(chain(*watched), COUNTED_KEYS_MAX))),
+        "total_blocking_keys": _count_keys(frontend, waiting),
+        "total_blocking_keys_on_nokey": _count_keys(frontend, of_groups),
+        "paused_reason": "client_pause" if pause.until_ms else "none",
+        "paused_actions": "all" if pause.stops_reads else "write" if pause.until_ms else "none",
+        "paused_timeout_milliseconds": max(0, pause.until_ms - frontend.now_ms()),
     }
+
+
+def _count_keys(frontend: Frontend, waiting: list[WaitingClient]) -> int:
+    """Return for how many different keys these clients wait. The target of BLMOVE does not count."""
+    keys = (
+        (each.database, key)
+        for each in waiting
+        for key, flags in keys_of(frontend.commands[each.argv[0].lower()], each.argv) or ()
+        if "insert" not in flags
+    )
+    return len(set(islice(keys, COUNTED_KEYS_MAX)))
 
 
 def _memory(frontend: Frontend) -> Fields:
@@ -164,6 +195,8 @@ def _memory(frontend: Frontend) -> Fields:
         "mem_fragmentation_ratio": f"{in_ram_bytes / used_bytes:.2f}",
         "mem_fragmentation_bytes": in_ram_bytes - used_bytes,
         "mem_allocator": "python",
+        "lazyfree_pending_objects": len(lazy_free.waiting),
+        "lazyfreed_objects": lazy_free.freed,
     }
 
 
@@ -195,6 +228,7 @@ def _persistence(frontend: Frontend) -> Fields:
         "loading": 0,
         "async_loading": 0,
         "rdb_changes_since_last_save": 0,
+        **frontend.replica.machine_view.info("Persistence"),
         "rdb_bgsave_in_progress": int(snapshots.is_taking),
         "rdb_last_save_time": last_save(frontend),
         "rdb_last_bgsave_status": "err" if snapshots.last_failed else "ok",
@@ -247,6 +281,8 @@ def _disk(frontend: Frontend) -> Fields:
 NO_KEYS: Final = dict.fromkeys(("expired_keys", "evicted_keys", "keyspace_hits", "keyspace_misses"), 0)
 """For machines that do not count their keys."""
 
+_DENIALS: Final = {"cmd": "command", "key": "key", "channel": "channel", "db": "database"}
+
 
 def _stats(frontend: Frontend) -> Fields:
     stats, memory = frontend.stats, frontend.memory
@@ -278,6 +314,7 @@ def _stats(frontend: Frontend) -> Fields:
         "total_error_replies": sum(frontend.meter.errors.values()),
         "total_reads_processed": stats.reads,
         "acl_access_denied_auth": stats.rejected_logins,
+        **{f"acl_access_denied_{name}": stats.denials[reason] for name, reason in _DENIALS.items()},
         "internal_errors": stats.internal_errors,
         "pubsub_channels": len(audiences[CHANNEL]),
         "pubsub_patterns": len(audiences[PATTERN]),
@@ -294,7 +331,9 @@ def _replication(frontend: Frontend) -> Fields:
     common = {
         "master_failover_state": "no-failover",
         "master_replid": forty_digits(frontend.cluster_id),
+        "master_replid2": "0" * 40,
         "master_repl_offset": status.commit,
+        "second_repl_offset": -1,
         "repl_backlog_active": 1,
         "repl_backlog_size": value_of("repl-backlog-size", frontend.unused_settings),
         "repl_backlog_first_byte_offset": status.first,
@@ -374,6 +413,23 @@ def _cluster(frontend: Frontend) -> Fields:
     return {"cluster_enabled": int(is_cluster(frontend))}
 
 
+def _sentinel(frontend: Frontend) -> Fields:
+    """The leader, as SENTINEL shows it."""
+    host, port = host_and_port(leader_address(frontend))
+    state, others = "odown" if frontend.reachable_leader() is None else "ok", len(frontend.replica.status().peers)
+    name = frontend.settings.cluster.sentinel_name
+    return {
+        "sentinel_masters": 1,
+        "sentinel_tilt": 0,
+        "sentinel_tilt_since_seconds": -1,
+        "sentinel_total_tilt": 0,
+        "sentinel_running_scripts": 0,
+        "sentinel_scripts_queue_length": 0,
+        "sentinel_simulate_failure_flags": 0,
+        "master0": f"name={name},status={state},address={host}:{port},slaves={others},sentinels={others + 1}",
+    }
+
+
 def _raft(frontend: Frontend) -> Fields:
     status = frontend.replica.status()
     offsets_ms, membership = status.clock_offsets_ms, status.membership
@@ -435,6 +491,7 @@ SECTIONS: Final[Mapping[str, Callable[[Frontend], Fields]]] = {
     "errorstats": _errorstats,
     "latencystats": _latencystats,
     "cluster": _cluster,
+    "sentinel": _sentinel,
     "raft": _raft,
     "keyspace": _keyspace,
     "types": _types,

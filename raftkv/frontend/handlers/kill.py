@@ -19,7 +19,7 @@ from raftkv.redis.handlers.arguments import at_least, integer
 command: Final = LocalSpecs("connection", acl="connection")
 
 
-CLIENT_TYPES: Final = frozenset({b"normal", b"master", b"slave", b"replica", b"pubsub"})
+CLIENT_TYPES: Final = frozenset({b"normal", b"master", b"primary", b"slave", b"replica", b"pubsub"})
 """No client is a "replica", because other members use another port."""
 
 _TEXTS: Final[dict[bytes, Callable[[ClientState], bytes]]] = {

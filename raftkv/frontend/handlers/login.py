@@ -1,6 +1,6 @@
 """AUTH, HELLO and RESET: who the client is, and which protocol it speaks.
 
-As in Redis, the options of HELLO take effect one by one: a wrong option does not undo the login before it.
+As in Redis, HELLO changes nothing unless all its options are right. Of a repeated option, the last one counts.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Final
 from raftkv.acl.rights import Denial
 from raftkv.acl.rules import DEFAULT_USER
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import SYNTAX
+from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import OK, Error, Reply, Simple, printable
 from raftkv.frontend.access import note_refusal
 from raftkv.frontend.cluster_view import mode, redis_version
@@ -102,41 +102,39 @@ def hello(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if version not in (None, 2, 3):
         return Error("NOPROTO unsupported protocol version")
 
+    login, name = _options(argv)
+
     def attempt() -> Reply | NoReply:
-        refusal = _take_options(client, argv)
-        if refusal is not None:
-            return refusal
+        if login and not (is_right := log_in(client, *login)):
+            return NO_REPLY if is_right is None else WRONG_PASSWORD
         if not client.authenticated:
             return HELLO_NEEDS_AUTH
+        if name is not None:
+            client.name = name
         if version is not None:
             client.resp3 = version == 3
         return _greeting(client)
 
-    args = [arg.lower() for arg in argv]
-    user = argv[args.index(b"auth", 2) + 1] if b"auth" in args[2:-1] else None
-    return _answer_login(client, user, attempt)
+    return _answer_login(client, login[0] if login else None, attempt)
 
 
-def _take_options(client: ClientState, argv: list[bytes]) -> Error | NoReply | None:
-    """Execute the options of HELLO, one after another. Returns NO_REPLY while a password is being checked. Then call
-    this again: it does no harm to execute the earlier options twice."""
-    position = 2
+def _options(argv: list[bytes]) -> tuple[list[bytes], bytes | None]:
+    """Return what HELLO has after AUTH, and after SETNAME. Raises Refused."""
+    login, name, position = [], None, 2
     while position < len(argv):
         option = argv[position].lower()
         values = len(argv) - 1 - position
         if option == b"auth" and values >= 2:
-            is_right = log_in(client, argv[position + 1], argv[position + 2])
-            if not is_right:
-                return NO_REPLY if is_right is None else WRONG_PASSWORD
+            login = argv[position + 1 : position + 3]
             position += 3
         elif option == b"setname" and values >= 1:
-            if not is_printable_name(argv[position + 1]):
-                return NAME_REFUSED
-            client.name = argv[position + 1]
+            name = argv[position + 1]
+            if not is_printable_name(name):
+                raise Refused(NAME_REFUSED)
             position += 2
         else:
-            return Error(f"ERR Syntax error in HELLO option '{printable(argv[position])}'")
-    return None
+            raise Refused(f"ERR Syntax error in HELLO option '{printable(argv[position])}'")
+    return login, name
 
 
 def _greeting(client: ClientState) -> Reply:

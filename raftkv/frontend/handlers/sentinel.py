@@ -26,6 +26,7 @@ Fields = dict[str, object]
 
 
 @command("sentinel|get-master-addr-by-name", 3, "admin")
+@command("sentinel|get-primary-addr-by-name", 3, "admin")
 def get_master_address(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if not _is_name(client, argv[2]):
         return NullArray()
@@ -38,11 +39,13 @@ def get_master_address(client: ClientState, argv: list[bytes]) -> Reply | NoRepl
 
 
 @command("sentinel|masters", 2, "admin")
+@command("sentinel|primaries", 2, "admin")
 def masters(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     return when_led(client, lambda leader_id: [_texts(_master(client.frontend, leader_id))], otherwise=[])
 
 
 @command("sentinel|master", 3, "admin")
+@command("sentinel|primary", 3, "admin")
 def master(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if not _is_name(client, argv[2]):
         return NO_SUCH_MASTER
@@ -163,6 +166,7 @@ def my_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 
 
 @command("sentinel|is-master-down-by-addr", 6, "admin")
+@command("sentinel|is-primary-down-by-addr", 6, "admin")
 def is_master_down(client: ClientState, argv: list[bytes]) -> Reply:
     """Whether the last known leader has this address and cannot be reached. No election depends on this answer."""
     port, _epoch = integer(argv[3]), integer(argv[4])

@@ -1,8 +1,9 @@
 """Redis's settings that are no settings of raftkv. Nearly all have no effect here.
 
 Many applications set some of them when they start, and some do not start if that fails. So CONFIG SET accepts the
-values that Redis accepts, and CONFIG GET shows them. The values belong to one member, and last until it stops. Two of
-them are read by the commands that they concern: `acl-pubsub-default` and `latency-tracking-info-percentiles`.
+values that Redis accepts, and CONFIG GET shows them. The values belong to one member, and last until it stops. Some
+of them are read by the commands that they concern: `acl-pubsub-default`, `acllog-max-len`, `availability-zone` and
+`latency-tracking-info-percentiles`. The names are those of Redis 8.8 and Valkey 9.1.
 
 A setting that promises something which raftkv does not do can only be set to the value that holds here. Somebody who
 makes a member the replica of a Redis (`replicaof`) should hear that this is not possible.
@@ -17,6 +18,7 @@ from typing import Final, NamedTuple
 from raftkv.frontend.handlers.config_values import (
     INTEGER_MAX,
     memory_size,
+    one_line,
     one_of,
     percentiles,
     save_points,
@@ -35,6 +37,7 @@ class Unused(NamedTuple):
 
 
 PERCENTILES: Final = "latency-tracking-info-percentiles"
+ZONE: Final = "availability-zone"
 _INT: Final = 2**31 - 1
 _SWITCHES: Final = """
     activedefrag no, activerehashing yes, aof-disable-auto-gc no, aof-load-truncated yes,
@@ -47,13 +50,16 @@ _SWITCHES: Final = """
     rdbcompression no, repl-disable-tcp-nodelay no, repl-diskless-sync yes, replica-announced yes,
     replica-ignore-disk-write-errors no, replica-ignore-maxmemory yes, replica-lazy-flush no, replica-read-only yes,
     replica-serve-stale-data yes, stop-writes-on-bgsave-error yes,
-    tls-prefer-server-ciphers no, tls-session-caching yes
+    tls-prefer-server-ciphers no, tls-session-caching yes, dual-channel-replication-enabled no,
+    extended-redis-compatibility no, key-memory-histograms no, vset-force-single-threaded-execution no
 """
 _SIZES: Final[Mapping[str, tuple[int, int]]] = {
     "active-defrag-ignore-bytes": (104857600, 1),
     "auto-aof-rewrite-min-size": (67108864, 0),
     "cluster-link-sendbuf-limit": (0, 0),
+    "cluster-slot-migration-handoff-max-lag-bytes": (1048576, 0),
     "repl-backlog-size": (1048576, 1),
+    "replica-full-sync-buffer-limit": (0, 0),
 }
 _NUMBERS: Final[Mapping[str, tuple[int, int, int]]] = {
     "acllog-max-len": (128, 0, INTEGER_MAX),
@@ -83,22 +89,48 @@ _NUMBERS: Final[Mapping[str, tuple[int, int, int]]] = {
     "tcp-keepalive": (300, 0, _INT),
     "tls-session-cache-size": (20480, 0, _INT),
     "tls-session-cache-timeout": (300, 0, _INT),
+    # Redis 8
+    "aof-load-corrupt-tail-max-size": (0, 0, INTEGER_MAX),
+    "array-slice-size": (4096, 256, 65536),
+    "array-sparse-kmax": (10, 0, 256),
+    "array-sparse-kmin": (5, 0, 256),
+    "cluster-compatibility-sample-ratio": (0, 0, 100),
+    "cluster-slot-migration-write-pause-timeout": (10000, 0, INTEGER_MAX),
+    "lookahead": (16, 1, _INT),
+    "max-new-connections-per-cycle": (10, 1, 1000),
+    "max-new-tls-connections-per-cycle": (1, 1, 1000),
+    "set-max-listpack-entries": (128, 0, INTEGER_MAX),
+    "set-max-listpack-value": (64, 0, INTEGER_MAX),
+    "slowlog-entry-max-argc": (32, 2, _INT),
+    "slowlog-entry-max-string-len": (128, 1, INTEGER_MAX),
+    # Valkey 9
+    "active-defrag-cycle-us": (500, 0, 100000),
+    "cluster-blacklist-ttl": (60, 0, INTEGER_MAX),
+    "cluster-manual-failover-timeout": (5000, 1, _INT),
+    "cluster-slot-migration-log-max-len": (1000, 0, INTEGER_MAX),
+    "prefetch-batch-max-size": (16, 0, 128),
+    "slot-migration-max-failover-repl-bytes": (0, -1, INTEGER_MAX),
 }
 _WORDS: Final[Mapping[str, tuple[str, str]]] = {
     "acl-pubsub-default": ("resetchannels", "allchannels resetchannels"),
+    "cluster-config-save-behavior": ("sync", "sync best-effort"),
     "cluster-preferred-endpoint-type": ("ip", "ip hostname unknown-endpoint"),
+    "log-timestamp-format": ("legacy", "legacy iso8601 milliseconds"),
     "oom-score-adj": ("no", "no yes relative absolute"),
     "propagation-error-behavior": ("ignore", "ignore panic panic-on-replicas"),
+    "rdb-version-check": ("strict", "strict relaxed"),
     "repl-diskless-load": ("disabled", "disabled on-empty-db swapdb"),
     "sanitize-dump-payload": ("no", "no yes clients"),
 }
-_OLD_NAMES: Final[Mapping[str, str]] = {
+_OTHER_NAMES: Final[Mapping[str, str]] = {
     "cluster-slave-no-failover": "cluster-replica-no-failover",
     "cluster-slave-validity-factor": "cluster-replica-validity-factor",
     "list-max-ziplist-size": "list-max-listpack-size",
     "lua-time-limit": "busy-reply-threshold",
     "min-slaves-max-lag": "min-replicas-max-lag",
     "min-slaves-to-write": "min-replicas-to-write",
+    "primaryauth": "masterauth",
+    "primaryuser": "masteruser",
     "repl-ping-slave-period": "repl-ping-replica-period",
     "slave-ignore-maxmemory": "replica-ignore-maxmemory",
     "slave-lazy-flush": "replica-lazy-flush",
@@ -122,7 +154,10 @@ def _unused() -> Iterator[Unused]:
     yield Unused("appendonly", "yes", yes_or_no, "appendonly")
     yield Unused(PERCENTILES, "50 99 99.9", percentiles, PERCENTILES)
     yield Unused("hz", "10", _read_hz, "hz")
-    for name in ("ignore-warnings", "masterauth", "masteruser"):
+    yield Unused(ZONE, "", one_line, ZONE)
+    yield Unused("oom-score-adj-values", "0 200 800", str, "oom-score-adj-values")
+    yield Unused("proc-title-template", "{title} {listen-addr} {server-mode}", str, "proc-title-template")
+    for name in ("cluster-announce-human-nodename", "ignore-warnings", "masterauth", "masteruser"):
         yield Unused(name, "", str, name)
 
 
@@ -132,7 +167,7 @@ def _read_hz(text: str) -> int:
 
 
 _BY_NAME: Final = {each.name: each for each in _unused()}
-UNUSED: Final = (*_BY_NAME.values(), *(_BY_NAME[key]._replace(name=name) for name, key in _OLD_NAMES.items()))
+UNUSED: Final = (*_BY_NAME.values(), *(_BY_NAME[key]._replace(name=name) for name, key in _OTHER_NAMES.items()))
 
 
 def value_of(name: str, changed: Mapping[str, str]) -> str:
@@ -147,7 +182,9 @@ _FIXED_TABLE: Final = """
     shutdown-on-sigterm default, appenddirname appendonlydir, appendfilename appendonly.aof, dbfilename
     dump.rdb, cluster-config-file nodes.conf, cluster-port 0, unixsocketperm 0,
     aof_rewrite_cpulist, bgsave_cpulist, bio_cpulist, server_cpulist, bind-source-addr, logfile,
-    pidfile, unixsocket
+    pidfile, unixsocket, unixsocketgroup, aof-rewrite-cpulist, bgsave-cpulist, bio-cpulist, server-cpulist,
+    cluster-databases 1, hash-seed, mptcp no, repl-mptcp no, rdma-bind, rdma-completion-vector -1, rdma-port 0,
+    rdma-rx-size 1048576
 """
 FIXED: Final = {name: "".join(value) for name, *value in map(str.split, _FIXED_TABLE.split(","))}
 """Name -> value of settings that Redis itself only reads at its start, or from its own files."""
@@ -160,6 +197,15 @@ PROMISES: Final[Mapping[str, tuple[str, str]]] = {
     "slaveof": ("", "members find their leader by themselves"),
     **{f"{whose}-announce-ip": ("", _ANNOUNCE) for whose in ("cluster", "replica", "slave")},
     **{f"{whose}-announce-port": ("0", _ANNOUNCE) for whose in ("cluster", "replica", "slave")},
+    **{f"cluster-announce-{what}": ("", _ANNOUNCE) for what in ("hostname", "client-ipv4", "client-ipv6")},
+    **{f"cluster-announce-{what}-port": ("0", _ANNOUNCE) for what in ("bus", "tls", "client", "client-tls")},
+    "hide-user-data-from-log": ("no", "the log may name keys and commands"),
+    "import-mode": ("no", "keys always expire; `raftkv import` does not need this mode"),
+    "locale-collate": ("", "all members must sort alike, so they compare bytes"),
+    **dict.fromkeys(("stream-idmp-duration", "stream-idmp-maxsize"), ("100", "XCFGSET changes it for a stream")),
+    "tls-auth-clients-user": ("off", "a certificate logs nobody in: use AUTH"),
+    "tls-auto-reload-interval": ("0", "members read new certificates within a minute"),
+    **dict.fromkeys(("tls-cluster", "tls-replication"), ("no", "tls.members decides whether members use TLS")),
     "tls-ca-cert-dir": ("", "write all authorities into one file: tls-ca-cert-file"),
     "tls-ciphersuites": ("", "Python chooses the ciphers of TLS 1.3, which are all safe"),
     "tls-dh-params-file": ("", "OpenSSL chooses safe parameters"),

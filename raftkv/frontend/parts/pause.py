@@ -23,12 +23,12 @@ class Pause(FrontendPart[PartClient]):
         super().__init__(member)
         self.clients: dict[PartClient, None] = {}
         self.until_ms = 0
-        self._stops_reads = False
+        self.stops_reads = False
 
     def begin(self, until_ms: int, *, stops_reads: bool) -> None:
         """Pause until `until_ms`. As in Redis, a second pause never makes the first one shorter or weaker."""
         self.until_ms = max(self.until_ms, until_ms)
-        self._stops_reads = self._stops_reads or stops_reads
+        self.stops_reads = self.stops_reads or stops_reads
         self.watch(True)
 
     def add(self, client: PartClient) -> None:
@@ -40,7 +40,7 @@ class Pause(FrontendPart[PartClient]):
         return self.wake()
 
     def end(self) -> None:
-        self.until_ms, self._stops_reads = 0, False
+        self.until_ms, self.stops_reads = 0, False
         self.watch(False)
         clients, self.clients = self.clients, {}
         for client in clients:
@@ -56,7 +56,7 @@ class Pause(FrontendPart[PartClient]):
 
     def stops(self, spec: Command | None, argv: list[bytes], queued: list[tuple[Command, list[bytes]]]) -> bool:
         """Whether a command is paused. `queued`: the client's transaction. CLIENT UNPAUSE is never paused."""
-        if self._stops_reads:
+        if self.stops_reads:
             return spec is None or spec.name != "client" or len(argv) < 2 or argv[1].lower() != b"unpause"
         if spec is None:
             return False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from typing import Final, NamedTuple
 
 from raftkv.frontend.part import FrontendPart, PartClient
@@ -67,6 +67,9 @@ class Stats(FrontendPart[PartClient]):
         self.query_buffer_limit_disconnections = 0
         self.evicted_clients = 0
         self.rejected_logins = 0
+        self.denials: Counter[str] = Counter()
+        """`Denial.reason` -> how many commands were refused for it."""
+
         self.internal_errors = 0
         self.traffic.reset()
         self._samples: deque[tuple[int, Rates]] = deque(maxlen=SAMPLES)

@@ -6,8 +6,8 @@ the account changes with it, and so its clients have their new rights at once. A
 
 Redis closes the clients of a deleted user, and those that have subscribed to a channel which their user may not hear
 any more. So does a member. If the rules of a user change, the member also closes the clients that would otherwise keep
-a right which the user has lost: clients that show all commands (MONITOR), that wait for a key (BLPOP), or that hear of
-all changed keys (CLIENT TRACKING with BCAST).
+a right which the user has lost: clients that show all commands (MONITOR), or that hear of all changed keys (CLIENT
+TRACKING with BCAST). A client that waits for a key (BLPOP) which it may no longer use gets -NOPERM.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ from raftkv.runtime import users_file
 from raftkv.runtime.member import Member
 from raftkv.runtime.shared_settings import SharedSettings
 
-LOG_MAX: Final = 128
-"""How many denials ACL LOG remembers."""
+LOG_MAX: Final = 10_000
+"""ACL LOG never remembers more denials, whatever `acllog-max-len` says."""
 
 _COMPARED_MAX: Final = 10
 _TOGETHER_MS: Final = 60_000
@@ -68,7 +68,7 @@ class Account(msgspec.Struct, eq=False):
             self.text, self.user = text, user_of(text)
         except (BadRule, Unclosed):
             self.text, self.user = text, User()
-        self.rights = None if self.user.may_do_everything else Rights(self.user, find)
+        self.rights = None if self.user.may_do_everything else Rights(self.user, find, self.name)
         self.limits = msgspec.structs.replace(self.user, passwords=(), payloads=b"").text()
 
     def delete(self, find: Find) -> None:
@@ -119,13 +119,14 @@ class AccountHolder(TrackingClient, Protocol):
     account: Account
     authenticated: bool
     can_take_fast_path: bool
-    db: int
     waiting: WaitingClient | None
 
     @property
     def gets_messages(self) -> bool: ...
 
     def log_in(self, account: Account, *, authenticated: bool = True) -> None: ...
+
+    def refuse_waiting(self) -> None: ...
 
 
 class AclLogEntry:
@@ -172,7 +173,7 @@ class Accounts(FrontendPart[AccountHolder]):
         self.asking: set[AccountHolder] = set()
         """Clients whose own ACL command is in flight. They get its reply, even if they have deleted their user."""
 
-        self.acl_log: deque[AclLogEntry] = deque(maxlen=LOG_MAX)
+        self.acl_log: deque[AclLogEntry] = deque()
         """What ACL LOG shows, newest first."""
 
         self._entry_ids = count()
@@ -256,14 +257,14 @@ class Accounts(FrontendPart[AccountHolder]):
                     client.close("the user was deleted")
                 elif not self._may_go_on_hearing(client):
                     client.close("the user may no longer hear what this client waits for")
+                else:
+                    client.refuse_waiting()
 
     def _may_go_on_hearing(self, client: AccountHolder) -> bool:
         rights, subscriptions = client.account.rights, client.subscriptions
         if rights is None:
             return True
         if client in self._monitors and rights.denial([b"monitor"]) is not None:
-            return False
-        if client.waiting is not None and rights.denial(client.waiting.argv, client.db) is not None:
             return False
         if client.tracking is not None and not all(map(rights.may_hear_of_keys, client.tracking.prefixes)):
             return False
@@ -293,11 +294,12 @@ class Accounts(FrontendPart[AccountHolder]):
 
     # ---- refusals
 
-    def note(self, user: bytes, denial: Denial, context: str, describe: Callable[[], bytes]) -> None:
+    def note(self, user: bytes, denial: Denial, context: str, describe: Callable[[], bytes], length_max: int) -> None:
         """Remember a refusal for ACL LOG. A similar one within a minute only counts.
 
         context: "toplevel" or "multi".
         describe: returns the client as CLIENT LIST shows it.
+        length_max: how many entries are kept.
         """
         now_ms = self.member.now_ms()
         new = AclLogEntry(denial, context, user, now_ms)
@@ -314,3 +316,5 @@ class Accounts(FrontendPart[AccountHolder]):
         if not new.client or now_ms > new.time_ms:  # a client may be refused a thousand times in a pipeline
             new.time_ms, new.client = now_ms, describe()
         self.acl_log.appendleft(new)
+        while len(self.acl_log) > min(length_max, LOG_MAX):
+            self.acl_log.pop()

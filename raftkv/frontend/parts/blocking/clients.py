@@ -78,7 +78,8 @@ class WaitingClient(msgspec.Struct, eq=False):
 
     ticket: names the client in the whole cluster.
     client: None if it is gone.
-    last_reply: what the client gets if it is not served: null, or the error of CLIENT UNBLOCK.
+    last_reply: what the client gets if it is not served: null, or an error.
+    is_denied: the client's user has lost the right to send the command.
     is_leaving: the client does not want to wait any longer.
     asker: the client that has sent CLIENT UNBLOCK and waits for the outcome.
     only_reads: the command changes nothing, so only this member knows of the client (`repeated_reads.py`).
@@ -90,6 +91,7 @@ class WaitingClient(msgspec.Struct, eq=False):
     database: int
     only_reads: bool
     last_reply: Reply = NULL_ARRAY
+    is_denied: bool = False
     is_leaving: bool = False
     asker: BlockedClient | None = None
 
@@ -122,7 +124,11 @@ class BlockedClients(FrontendPart[BlockedClient]):
 
     def __len__(self) -> int:
         """How many connected clients wait."""
-        return sum(waiting.client is not None for waiting in self._clients.values())
+        return len(self.clients())
+
+    def clients(self) -> list[WaitingClient]:
+        """Return the connected clients that wait."""
+        return [waiting for waiting in self._clients.values() if waiting.client is not None]
 
     def new_ticket(self) -> int:
         """Return a number for a client that begins to wait. The numbers begin at a random one, so that no other member
@@ -161,6 +167,11 @@ class BlockedClients(FrontendPart[BlockedClient]):
             else:
                 self.member.replica.waiting.stop(waiting.ticket)
 
+    def deny(self, waiting: WaitingClient, error: Error) -> None:
+        """The client's user may no longer send the command."""
+        waiting.last_reply, waiting.is_denied = error, True
+        self.stop(waiting)
+
     def on_closed(self, client: BlockedClient) -> None:
         """The client's connection is closed."""
         if client.waiting is not None:
@@ -197,6 +208,8 @@ class BlockedClients(FrontendPart[BlockedClient]):
         started again and applies an old entry."""
         if waiting is None:
             return
+        if waiting.is_denied and waiting.client is not None:  # -NOPERM would say that nothing was done
+            waiting.client.close("the user has lost the right to a command that was executed meanwhile")
         if waiting.client is None:
             self.give_back(waiting.argv, waiting.database, reply)
         self._answer(waiting, reply, was_served=True)

@@ -14,7 +14,9 @@ from typing import Final
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, NameKind
 from raftkv.runtime.member import Member
 
-_CHANNELS: Final = (b"__keyspace@", b"__keyevent@")
+_CHANNELS: Final = tuple(
+    b"__%b@" % kind for kind in b"keyspace keyevent subkeyspace subkeyevent subkeyspaceitem subkeyspaceevent".split()
+)
 """How the names of all these channels begin."""
 
 _FIRST_WILDCARD: Final = re.compile(rb"[*?\[\\]")
