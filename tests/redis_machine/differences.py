@@ -691,9 +691,10 @@ NEWER_DIFFERENCES: Final = (
         "as in Redis 7.0: snapshots do not tell whether such a value was ever large",
     ),
     KeyDifference(
-        "scores, coordinates and doubles of scripts",
-        "have 17 digits, as in 0.10000000000000001; there they have the shortest text, 0.1",
-        f"it is the same number, and {_STORED}",
+        "scores",
+        "have 17 digits, as in 0.10000000000000001; there they have the shortest text, 0.1. GEOPOS, ZSCAN and scripts"
+        " have the shortest text, for which Redis takes more digits about once in 300 numbers",
+        "it is the same number",
     ),
     KeyDifference(
         "XINFO",
