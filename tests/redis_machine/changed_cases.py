@@ -19,6 +19,8 @@ from typing import Final
 from raftkv.commands.replies import Error
 from tests.redis_machine.casework import words
 from tests.redis_machine.differential import same_reply
+from tests.redis_machine.newer_servers import as_in_redis_7
+from tests.redis_machine.servers import REDIS_7
 from tests.redis_machine.test_against_redis import SHARED
 from tests.redis_machine.words import Argv
 from tests.support.cluster import Client, Cluster
@@ -88,7 +90,8 @@ def _difference(random: Random, case: list[Argv], ours: Client, theirs: RespConn
     for argv in case:
         more = [] if argv[0].lower() in UNCHANGED else [changed(random, argv), changed(random, argv)]
         for line in (*more, argv):
-            left, right = ours.call(*line), theirs.call(*line)
+            left = ours.call(*line)
+            right = as_in_redis_7(REDIS_7, line, left, theirs.call(*line))
             if not same_reply(line, left, right) and not (isinstance(left, Error) and isinstance(right, Error)):
                 return f"{line}\n  raftkv: {left}\n  Redis:  {right}\n  after:  {played}"
             played.append(line)
