@@ -9,7 +9,7 @@ There are two differences to redis-server, because all members must come to the 
 from __future__ import annotations
 
 import re
-from math import inf, isfinite, nan
+from math import inf, nan
 from typing import Final
 
 from raftkv.lua.values import Value
@@ -39,28 +39,6 @@ def to_argument(number: float) -> bytes:
     if number != number:
         return b"-nan"
     return b"%.17g" % number
-
-
-def to_short_text(number: float) -> bytes:
-    """Return the text of a number as Redis 7.2 and later write it: a whole number with all its digits, and any other
-    with the fewest digits that mean the same number."""
-    if not isfinite(number):
-        return to_text(number)
-    if number % 1.0 == 0.0 and abs(number) <= 2.0**62:
-        return b"%d" % number
-    mantissa, _, power = repr(abs(number)).partition("e")
-    whole, _, fraction = mantissa.partition(".")
-    digits = (whole + fraction).strip("0")
-    first = int(power or 0) + len((whole + fraction).lstrip("0")) - len(fraction) - 1
-    last = first + 1 - len(digits)  # these are the powers of ten of the first and the last digit
-    if 0 <= last <= 7:
-        text = digits + "0" * last
-    elif last < 0 and (last > -7 or abs(first) < 4):
-        padded = digits.rjust(1 - last, "0")
-        text = f"{padded[:last]}.{padded[last:]}"
-    else:
-        text = f"{digits[0]}.{digits[1:]}".rstrip(".") + f"e{first:+d}"
-    return (f"-{text}" if number < 0 else text).encode()
 
 
 def to_number(value: Value) -> float | None:

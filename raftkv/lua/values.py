@@ -71,7 +71,7 @@ class Rules(NamedTuple):
         accepts an unfinished capture that it does not read.
     is_for_long_scripts: memory has a limit, long arrays are moved in a list (`list_fields.py`), `cmsgpack` copies long
         strings as fast as others do, and `Runtime.spend_slow` takes steps.
-    has_short_numbers: numbers pass between scripts and commands as `numbers.to_short_text` writes them.
+    has_short_numbers: numbers pass between scripts and commands in their shortest text, and not with 17 digits.
     """
 
     is_first: bool = False

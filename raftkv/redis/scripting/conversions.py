@@ -8,8 +8,10 @@ with one field, or as nil. The protocol of the client does not matter here. Its 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from math import isfinite
 from typing import Any, Final
 
+from raftkv.commands.numbers import shortest_text
 from raftkv.commands.replies import (
     BigNumber,
     Error,
@@ -27,7 +29,6 @@ from raftkv.commands.replies import (
     stream_id_text,
 )
 from raftkv.lua.arguments import to_integer
-from raftkv.lua.numbers import to_short_text
 from raftkv.lua.values import FIELD_BYTES, TABLE_BYTES, Runtime, Table, Value, shown_key
 from raftkv.redis.types.rope import ROPE_BYTES_MIN
 
@@ -120,11 +121,11 @@ def _keyed(reply: KeyedReplies, resp3: bool, runtime: Runtime) -> Table:
 
 
 def _double_text(number: float, runtime: Runtime) -> bytes:
-    if not runtime.rules.has_short_numbers or not number or number != number:
+    if not runtime.rules.has_short_numbers or not number or not isfinite(number):
         return b"%.17g" % number
     if number % 1.0:
         runtime.spend(FRACTION_STEPS)
-    return to_short_text(number)
+    return shortest_text(number)
 
 
 def _double(text: bytes, resp3: bool) -> Value:

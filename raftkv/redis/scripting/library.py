@@ -13,19 +13,20 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator, Mapping
 from functools import partial
+from math import isfinite
 from types import MethodType
 from typing import Any, Final
 
 from raftkv.acl.rights import Denial, Rights
 from raftkv.commands.command import fits
-from raftkv.commands.numbers import parse_integer
+from raftkv.commands.numbers import parse_integer, shortest_text
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.specs import REDIS_VERSION
 from raftkv.compiled import has_compiled
 from raftkv.lua.arguments import to_integer
 from raftkv.lua.engine import Engine
-from raftkv.lua.numbers import to_argument, to_number, to_short_text, to_text
+from raftkv.lua.numbers import to_argument, to_number, to_text
 from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, ReadonlyTable, Runtime, Table, Value
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
@@ -305,7 +306,7 @@ def _as_arg(runtime: Runtime, value: Value) -> bytes:
         if not runtime.rules.has_short_numbers:
             return to_argument(value)
         runtime.spend(1 + FRACTION_STEPS if value % 1.0 else 1)
-        return to_short_text(value)
+        return shortest_text(value + 0.0) if isfinite(value) else to_text(value)  # the sum makes 0 of -0
     raise _refused(_WRONG_ARGUMENT)
 
 
