@@ -86,9 +86,9 @@ class Server(NamedTuple):
         return all(self.has(argv[at:]) for at in inner if argv[at].lower() in COMMANDS)
 
     def lines_of(self, sequence: list[tuple[int, list[bytes]]]) -> Iterator[tuple[int, list[bytes]]]:
-        """Yield the (database, line) that may be sent to the server. Once there are many places, a newer server gets no
-        search that picks among equally far ones. Once a set may have an order of its own, no server gets a SORT that
-        shows it (differences.py)."""
+        """Yield the (database, line) that may be sent to the server. Once there are many places, it gets no search that
+        picks among equally far ones. Once a set may have an order of its own, it gets no SORT that shows it
+        (differences.py)."""
         has_many_places = has_own_order = False
         for database, argv in sequence:
             name, *rest = (word.lower() for word in argv)
@@ -96,7 +96,7 @@ class Server(NamedTuple):
             may_pick = has_many_places and name.startswith(b"geo") and b"count" in rest and b"any" not in rest
             has_own_order |= name == b"restore" or (b"sadd" in (name, *rest) and not _is_small_intset(rest[1:]))
             may_show_order = has_own_order and any(word == b"by" and b"*" not in text for word, text in pairwise(rest))
-            if self.has(argv) and not may_show_order and not (may_pick and self.kind != "redis7"):
+            if self.has(argv) and not may_show_order and not may_pick:
                 yield database, argv
 
 

@@ -39,11 +39,11 @@ def test_a_server_gets_only_what_it_has(line: str, is_sent: bool) -> None:
     assert Case("one line", [(line, OK)]).is_for(VALKEY) is is_sent
 
 
-def test_only_redis_7_gets_a_search_that_picks_among_many_places() -> None:
+def test_no_server_gets_a_search_that_picks_among_many_places() -> None:
     search = "GEORADIUS g 1 1 1 km COUNT 3"
     sequence = [(0, words(line)) for line in (search, "GEOADD g" + " 1 1 m" * 101, f"{search} ANY", search)]
     assert list(VALKEY.lines_of(sequence)) == sequence[:-1]
-    assert list(REDIS_7.lines_of(sequence)) == sequence
+    assert list(REDIS_7.lines_of(sequence)) == sequence[:-1]
 
 
 def test_a_case_that_moves_the_time_is_for_no_real_server() -> None:
