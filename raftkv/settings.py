@@ -30,7 +30,7 @@ MEMORY_PATTERN = r"^([0-9]{1,18}|([0-9]{1,2}|100)%)$"
 BUFFER_LIMIT_PATTERN = r"^[0-9]{1,19} [0-9]{1,19} [0-9]{1,10}$"
 CLASS_PATTERN = r"^(redis|register|[A-Za-z_][\w.]*:[A-Za-z_]\w*)$"
 VERSION_PATTERN = r"^([0-9]{1,3}\.[0-9]{1,3}\.[0-9]{1,3})?\Z"
-EVENTS_PATTERN = r"^[Ag$lshzxeKEtmdn]*$"
+EVENTS_PATTERN = r"^[Ag$lshzxeKEtmdnocaSTIV]*$"
 DURATION_PATTERN = r"^[1-9][0-9]{0,8} ?(ms|s|m|min|h|d)$"
 PATH_PATTERN = r"^[^\x00]*$"
 PATTERN_MEANINGS = {
@@ -41,7 +41,7 @@ PATTERN_MEANINGS = {
     NAME_PATTERN: "1 to 64 of the characters a-z A-Z 0-9 _ . -",
     MEMORY_PATTERN: "a number of bytes, or a percentage such as 25%",
     VERSION_PATTERN: "three numbers such as 7.4.0, or nothing",
-    EVENTS_PATTERN: "letters out of Ag$lshzxeKEtmdn",
+    EVENTS_PATTERN: "letters out of Ag$lshzxeKEtmdnocaSTIV",
     CLASS_PATTERN: "redis, register, or package.module:Class",
 }
 

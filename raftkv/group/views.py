@@ -18,6 +18,7 @@ from raftkv.machine.interface import changes_of, waiting_of
 from raftkv.redis.engine.tables import HashTable
 from raftkv.redis.handlers.functions import preparing_restore
 from raftkv.redis.machine import RedisMachine
+from raftkv.redis.scripting.growth import has_no_writes_flag
 
 
 class KeyView:
@@ -73,6 +74,10 @@ class MachineView:
         if not isinstance(self._machine, RedisMachine):
             return iter([argv])
         return preparing_restore(self._machine.keyspace.databases[0], argv, self._system_machine.version)
+
+    def has_no_writes_flag(self, argv: list[bytes]) -> bool:
+        """Whether a command runs a script that may not write. Only the Redis machine has scripts."""
+        return isinstance(self._machine, RedisMachine) and has_no_writes_flag(self._machine.keyspace, argv)
 
     def settings(self) -> Mapping[str, int | bytes]:
         return self._machine.settings()

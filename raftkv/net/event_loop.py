@@ -124,6 +124,7 @@ class EventLoop:
         self.pass_ms = 0
         """When the present pass began, by the driver's clock."""
 
+        self.passes = 0
         self._read_clock: Callable[[], int] = lambda: 0
 
     def add(self, fd: int, handler: Handler, events: int) -> None:
@@ -191,6 +192,7 @@ class EventLoop:
         """Take all events, waiting up to `wait_s` for the first. Returns whether there was anything to do."""
         events = self._epoll.poll(wait_s, EVENTS_PER_PASS_MAX)
         self.pass_ms = self._read_clock()
+        self.passes += 1
         handlers = self._handlers
         for fd, mask in events:
             on_event = handlers.get(fd)  # an earlier event of this pass may have closed it

@@ -18,7 +18,7 @@ TEXTS = {
     None: ("x", "two words", "\udcff\x00\n", "long" * 10_000, ""),
     MEMORY_PATTERN: ("1", "1%", "100%", "9" * 18, "0", "0%"),
     BUFFER_LIMIT_PATTERN: ("1 1 0", f"{2**63 - 1} {2**63 - 1} {2**31 - 1}", "0 0 0"),
-    EVENTS_PATTERN: ("A", "KEA", "Km", "KEAnm", ""),
+    EVENTS_PATTERN: ("A", "KEA", "Km", "KEAnm", "KEAnmocSTIV", ""),
     VERSION_PATTERN: ("0.0.0", "999.999.999", ""),
 }
 """Pattern of a text -> values to try."""

@@ -207,3 +207,31 @@ def test_only_spaces_separate_the_patterns_of_the_stream(three: Cluster, text: b
     client = three.connect()
     assert "spaces separate the patterns" in client.call(b"CONFIG", b"SET", b"notify-stream", text).text
     assert client.call(b"CONFIG", b"SET", b"notify-stream", b"changes a,b:* c\\,") == OK
+
+
+def test_a_subscriber_hears_which_field_has_expired(three: Cluster) -> None:
+    client, listener = three.connect(), three.connect()
+    listener.ask("SUBSCRIBE __subkeyevent@0__:hexpired")
+    assert client.pipeline("CONFIG SET notify-keyspace-events hT", "HSETEX h PX 100 FIELDS 1 f v") == [OK, 1]
+    three.advance(500)
+    assert listener.receive()[2] == b"1:h|1:f"
+
+
+def test_newer_letters_wait_until_all_members_know_them(make_cluster: Callable[..., Cluster]) -> None:
+    client = make_cluster(voters=3).connect()
+    assert "upgrade all members first" in client.ask("CONFIG SET notify-keyspace-events Eoc").text
+
+
+def test_a_pause_of_writes_lets_scripts_without_writes_pass(three: Cluster) -> None:
+    client, text = three.connect(), b"#!lua flags=no-writes\nreturn 1"
+    function = b"redis.register_function{function_name='f', callback=function() return 1 end, flags={'no-writes'}}"
+    assert client.call(b"FUNCTION", b"LOAD", b"#!lua name=l\n" + function) == b"l"
+    lines = [[b"EVAL", text, b"0"], [b"EVALSHA", client.call(b"SCRIPT", b"LOAD", text), b"0"], [b"FCALL", b"f", b"0"]]
+    assert client.ask("CLIENT PAUSE 100000 WRITE") == OK
+    client.send(*lines, [b"MULTI"], lines[0], [b"EXEC"], [b"EVAL", b"return 1", b"0"])
+    assert [client.receive() for _ in range(6)] == [1, 1, 1, OK, QUEUED, [1]]
+    assert client.is_silent
+
+
+def test_info_counts_the_passes_of_the_event_loop(client: Client) -> None:
+    assert int(info(client)["eventloop_cycles"]) < int(info(client)["eventloop_cycles"])

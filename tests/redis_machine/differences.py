@@ -451,9 +451,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "CLIENT PAUSE",
-        "holds the clients of the asked member; CLIENT UNPAUSE is always executed. WRITE also holds an EVAL with "
-        "the flag no-writes",
-        "a long pause can be ended, and every EVAL goes through the log",
+        "holds the clients of the asked member; CLIENT UNPAUSE is always executed",
+        "a long pause can be ended",
     ),
     KeyDifference(
         "commands that take time, in a transaction",

@@ -313,6 +313,7 @@ def _stats(frontend: Frontend) -> Fields:
         "total_forks": 0,
         "total_error_replies": sum(frontend.meter.errors.values()),
         "total_reads_processed": stats.reads,
+        "eventloop_cycles": frontend.event_loop.passes,
         "acl_access_denied_auth": stats.rejected_logins,
         **{f"acl_access_denied_{name}": stats.denials[reason] for name, reason in _DENIALS.items()},
         "internal_errors": stats.internal_errors,

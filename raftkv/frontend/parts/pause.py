@@ -60,9 +60,10 @@ class Pause(FrontendPart[PartClient]):
             return spec is None or spec.name != "client" or len(argv) < 2 or argv[1].lower() != b"unpause"
         if spec is None:
             return False
-        return _writes(spec) or (spec.name == "exec" and any(_writes(each) for each, _ in queued))
+        return self._writes(spec, argv) or (spec.name == "exec" and any(self._writes(*each) for each in queued))
 
-
-def _writes(spec: Command) -> bool:
-    """Whether CLIENT PAUSE WRITE stops a command."""
-    return spec.kind is Kind.WRITE or spec.name in _LIKE_WRITES
+    def _writes(self, spec: Command, argv: list[bytes]) -> bool:
+        """Whether CLIENT PAUSE WRITE stops a command."""
+        if spec.kind is Kind.WRITE:
+            return not self.member.replica.machine_view.has_no_writes_flag(argv)
+        return spec.name in _LIKE_WRITES

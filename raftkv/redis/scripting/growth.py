@@ -67,9 +67,26 @@ def _script_may_grow(text: bytes) -> bool:
 
 
 def _function_may_grow(keyspace: Keyspace, name: bytes) -> bool:
+    flags = _function_flags(keyspace, name)
+    return flags is not None and not flags & {NO_WRITES, ALLOW_OOM}
+
+
+def _function_flags(keyspace: Keyspace, name: bytes) -> set[str] | None:
+    """None: there is no such function."""
     store = keyspace.scripts
     if name not in store.functions:
-        return False
+        return None
     host: ScriptHost = keyspace.host
-    function = host.libraries.stored(store.libraries[store.functions[name]], name)[1].functions[name]
-    return not {NO_WRITES, ALLOW_OOM} & set(function.flags)
+    return set(host.libraries.stored(store.libraries[store.functions[name]], name)[1].functions[name].flags)
+
+
+def has_no_writes_flag(keyspace: Keyspace, argv: list[bytes]) -> bool:
+    """Whether `argv` runs a script or a function that says of itself that it writes nothing."""
+    name = argv[0].lower() if len(argv) > 1 else b""
+    if name == b"fcall":
+        return NO_WRITES in (_function_flags(keyspace, argv[1].lower()) or ())
+    text = argv[1] if name == b"eval" else keyspace.scripts.find(argv[1].lower()) if name == b"evalsha" else None
+    try:
+        return text is not None and NO_WRITES in (script_shebang(text).flags or ())
+    except Refused:
+        return False
