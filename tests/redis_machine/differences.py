@@ -352,24 +352,36 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "EVAL, EVALSHA, FCALL",
-        "a script ends with an error after 500000 steps (`CONFIG SET script-steps-max`), or when its "
-        "commands need more than a second. A short loop iteration is a step, and so is up to a microsecond of other "
-        "work: copying 512 bytes of text, or moving 8 elements of a table. What it has written is kept. In "
-        "Redis it goes on, and all clients get BUSY until somebody sends SCRIPT KILL",
+        "a script ends with an error after 5000000 steps (`CONFIG SET script-steps-max`), which is about five seconds, "
+        "or when it has made 512 MiB of strings and tables, also if it has dropped them. A short loop iteration is a "
+        "step, and so is about a microsecond of other work, also of its commands. The scripts of a transaction share "
+        "the steps. What it has written is kept. In Redis it goes on, and all clients get BUSY until somebody sends "
+        "SCRIPT KILL",
         "every member runs every script, and an endless one would stop all members",
     ),
     KeyDifference(
         "scripts",
         "`pairs()`, `cjson` and `cmsgpack` walk a table in the order in which its fields were added. If an array has "
         "holes, `#` may stop at another one. At most 400 calls may be inside each other, and a loop with closures "
-        "counts as a call. MEMORY, INFO, COMMAND and CLUSTER are not allowed. KEYS replies in sorted order. "
+        "counts as a call. `os.clock` counts steps. KEYS replies in sorted order. "
         "`redis.log` writes nothing. PUBLISH replies 0. Functions such as `math.log10` may differ in the last of 17 "
         "digits",
         "all members must get the same result, and each has other subscribers",
     ),
     KeyDifference(
-        "BLPOP and its relatives in scripts",
-        "reply at once, as in newer versions of Redis. Redis 7.0 refuses most of them",
+        "commands about the server in scripts",
+        "INFO has only `redis_version`, `arch_bits`, `loading`, `role` and the numbers of keys. MEMORY USAGE estimates "
+        "from the first members, and differs from the reply outside of scripts. PUBSUB sees no subscribers. WAIT and "
+        "WAITAOF count no copies. CLUSTER has only KEYSLOT. The other subcommands of MEMORY, all HELP, COMMAND, "
+        "SLOWLOG, COMMANDLOG, LASTSAVE, LOLWUT, MIGRATE, RESTORE-ASKING, CLUSTERSCAN, PFDEBUG, PFSELFTEST, ASKING, "
+        "READONLY and READWRITE are refused",
+        "all members must get the same result",
+    ),
+    KeyDifference(
+        "what scripts have of newer servers",
+        "BLPOP and its relatives, XREAD with BLOCK and WAIT reply at once, and numbers have their shortest text. "
+        "Redis 7.0 refuses most of these commands, and writes 17 digits. As in Valkey, `server` is another name for "
+        "`redis`; `SERVER_NAME` is raftkv, and `VALKEY_VERSION` 7.2.5. Settings of `cjson` last for one script",
         "INFO names Redis 7.4",
     ),
     KeyDifference(
@@ -385,7 +397,7 @@ DIFFERENCES: Final = (
         "all that Redis has are there, except `string.dump`, which raises an error. `collectgarbage` and `gcinfo` "
         "return constants, and `tostring` shows no addresses. About 100 coroutines may run inside each other. "
         "`error(text, 2)` may name another line after a tail call. An error in a loaded text ends with the line of the "
-        "script. As in Redis 7.0, there are no `io`, `os`, `debug`, `package`, `require`, `module`, `dofile`, "
+        "script. As in Redis, there are no `io`, `debug`, `package`, `require`, `module`, `dofile`, "
         "`loadfile`, `print`, `getfenv` and `setfenv`",
         "scripts are not translated to Lua's bytecode, and memory and addresses differ between members",
     ),
@@ -597,10 +609,6 @@ OLDER_ERRORS: Final = (
 )
 """A part of an error text in raftkv, and what Redis 7.0 has in its place."""
 
-NEWER_ERRORS: Final = (
-    ("Invalid debug level", "Invalid log level"),
-    ("set_repl() requires two arguments", "set_repl() requires one argument"),
-)
 VALKEY_ERRORS: Final = (
     ("an ID, '+', or '$'", "an ID or '$'"),
     ("redis.", "server."),
@@ -767,11 +775,6 @@ NEWER_DIFFERENCES: Final = (
         "BYPOLYGON with corners far to the east and far to the west",
         "finds all places between them on the map; Valkey misses those far from the date line",
         "a search must not miss places",
-    ),
-    KeyDifference(
-        "WAIT, WAITAOF and XREAD with BLOCK in scripts, `redis.REDIS_VERSION`",
-        "these commands are refused; there they reply at once. The version is always 7.0.15",
-        _AS_IN_7,
     ),
     KeyDifference(
         "notifications and WATCH with a deadline in the past",

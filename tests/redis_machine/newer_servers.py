@@ -23,14 +23,14 @@ from raftkv.redis.registry import COMMANDS
 from raftkv.redis.types.expiring_hash import DATE_MS_MAX
 from raftkv.redis.types.hash import Hash
 from raftkv.redis.types.stream import Stream
-from tests.redis_machine.differences import NEWER_ERRORS, NEWER_FIELDS, OLDER_ERRORS, VALKEY_ERRORS, VALKEY_FIELD_ERRORS
+from tests.redis_machine.differences import NEWER_FIELDS, OLDER_ERRORS, VALKEY_ERRORS, VALKEY_FIELD_ERRORS
 from tests.redis_machine.servers import PAST, Server
 from tests.redis_machine.words import Argv
 
 OPTIONS: Final = {"set-max-listpack-entries": "0"}
 """With these settings, a newer server stores values as Redis 7.0 does."""
 
-_OTHER_WORDS: Final = {"redis7": OLDER_ERRORS, "redis8": NEWER_ERRORS, "valkey": NEWER_ERRORS + VALKEY_ERRORS}
+_OTHER_WORDS: Final = {"redis7": OLDER_ERRORS, "redis8": (), "valkey": VALKEY_ERRORS}
 _SLACK_MS: Final = 30_000
 _HASHES_IN_VALKEY: Final = ((b"listpackex", b"listpack"), (b"listpackex", b"hashtable"))
 _EXPIRING_FIELDS: Final = frozenset(spec.name.encode() for spec in hash_expiry.command.specs)
@@ -217,7 +217,7 @@ def _other_checks(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
         case [b"scan", *_] if kind == "valkey":
             is_known = re.fullmatch("ERR unknown type name '(x|nothing)'", said) is not None
         case [b"eval" | b"eval_ro", script, *_]:
-            is_known = re.search(rb"redis_version|call\('xread', 'block'", script) is not None
+            is_known = re.search(rb"redis_version", script) is not None
         case _:
             is_known = False
     return ours if is_known else theirs
