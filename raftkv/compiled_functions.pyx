@@ -14,17 +14,18 @@ from cpython.dict cimport PyDict_Next
 from cpython.float cimport PyFloat_AsDouble
 from cpython.list cimport PyList_GetSlice
 from cpython.long cimport PyLong_AsUnsignedLongLongMask
-from cpython.number cimport PyNumber_Remainder
 from cpython.object cimport PyObject
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.math cimport INFINITY, asin, cos, fabs, sin, sqrt
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
+from raftkv.commands.numbers import shortest_text as _shortest_text
 from raftkv.commands.replies import OK as _OK, Error as _Error, Pairs as _Pairs, SetReply as _SetReply
 from raftkv.commands.replies import Simple as _Simple
 
 cdef object OK = _OK, Error = _Error, Pairs = _Pairs, SetReply = _SetReply, Simple = _Simple
+cdef object shortest_text = _shortest_text
 
 python = {}
 """Name -> the Python function. `has_compiled` fills this."""
@@ -184,7 +185,7 @@ cdef enum:
     INTEGER_MAX = 1_000_000_000
     DEPTH_MAX = 8
     SHORT_VALUE_BYTES_MAX = 4096  # Python may leave a longer one uncopied
-    DOUBLE_BYTES_MAX = 31  # "$24", "-1.2345678901234567e-308", and two line ends
+    DOUBLE_BYTES_MAX = 32  # "$25", a sign, 17 digits and 7 zeros, and two line ends
 
 
 cdef object _status = None  # the function in resp_encode.py
@@ -204,7 +205,7 @@ cdef bytes _double_text(object number):
     cdef char[24] header
     if 1 <= value <= min(1e15, <double>PY_SSIZE_T_MAX) and value == <Py_ssize_t>value:
         return header[1 : _put_header(header, c':', <Py_ssize_t>value) - header - 2]
-    return PyNumber_Remainder(b"%.17g", number)
+    return shortest_text(number)
 
 
 cdef Py_ssize_t _encoded_bytes(object reply, bint resp3, int depth=0) except -2:

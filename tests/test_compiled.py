@@ -152,6 +152,7 @@ def test_replies(replies: list[Any], resp3: bool) -> None:
 @given(st.lists(REPLIES, max_size=20), st.lists(st.integers(0, 5), max_size=8), st.booleans())
 @example([b"a", [None] * 16_380, b"b"], [1, 1, 1], True)
 @example([b"a", 1j], [1, 1], True)
+@example([-1.2345678901234567e23, 0.1, float("nan")], [1, 2], False)
 def test_replies_of_several_clients(replies: list[Any], counts: list[int], resp3: bool) -> None:
     check("encode_shares", replies, counts, resp3)
     check("encode_separately", replies, resp3)

@@ -1,4 +1,4 @@
-"""Encodes RESP replies: values of `commands/replies.py` become bytes for RESP2 or RESP3, exactly as in Redis 7.0.
+"""Encodes RESP replies: values of `commands/replies.py` become bytes for RESP2 or RESP3, exactly as in Redis.
 
     encode                 one reply of any length
     encode_together        many replies, as one piece of bytes
@@ -16,12 +16,12 @@ frequent types, because a call of their writers would cost more than the encodin
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from itertools import chain, islice
 from typing import Any, Final
 
+from raftkv.commands.numbers import shortest_text
 from raftkv.commands.replies import (
     OK,
     BigNumber,
@@ -324,10 +324,8 @@ def _write_big_number(out: ReplyBuffer, reply: BigNumber, resp3: bool) -> None:
 
 
 def double_text(number: float) -> bytes:
-    """A double with 17 significant digits, as in Redis 7.0. So 0.1 is ``0.10000000000000001``."""
-    if math.isnan(number):
-        return b"nan"  # without a sign, although the number has a sign bit
-    return b"%.17g" % number
+    """The shortest text of a double, as in Redis 7.2 and later. NaN has no sign."""
+    return shortest_text(float(number))
 
 
 @lru_cache(maxsize=64)

@@ -699,8 +699,7 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "scores",
-        "have 17 digits, as in 0.10000000000000001; there they have the shortest text, 0.1. GEOPOS, ZSCAN and scripts"
-        " have the shortest text, for which Redis takes more digits about once in 300 numbers",
+        "have the shortest text, for which Redis takes more digits about once in 300 numbers. Redis 7.0 has 17 digits",
         "it is the same number",
     ),
     KeyDifference(

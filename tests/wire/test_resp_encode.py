@@ -168,13 +168,11 @@ def test_redis_encodes_the_same(redis_exchange: Exchange, command: bytes, reply:
     assert answer == encode(reply, resp3)
 
 
-@pytest.mark.redis
 @pytest.mark.parametrize(
-    "text", ["0.1", "3", "1e20", "1e21", "1e300", "5e-324", "inf", "-inf", "17179869184.5", "1e-5"]
+    "text", [b"0.1", b"3", b"1e+20", b"1e+21", b"1e+300", b"5e-324", b"inf", b"-inf", b"17179869184.5", b"0.00001"]
 )
-def test_redis_writes_doubles_the_same(redis_exchange: Exchange, text: str) -> None:
-    answer = redis_exchange(f"DEL z\nZADD z {text} m\nZSCORE z m\n".encode())
-    assert answer.endswith(b":1\r\n" + encode(float(text), resp3=False))
+def test_doubles_have_the_text_of_redis_8(text: bytes) -> None:
+    assert encode(float(text), resp3=False) == encode(text, resp3=False)
 
 
 def test_pairs_are_flat_in_resp2_and_nested_in_resp3() -> None:
