@@ -26,6 +26,7 @@ import msgspec
 from raftkv import old_names
 from raftkv.errors import ConfigError, Unavailable, YourFault
 from raftkv.settings import (
+    AUTO_ID,
     BY_NAME,
     FRAME_SLACK_BYTES,
     ID_MAX,
@@ -39,9 +40,10 @@ from raftkv.storage import text_files
 FILE_VARIABLE = "RAFTKV_CONFIG"  # names the settings file, if no flag does
 PURE_VARIABLE = "RAFTKV_PURE"  # turns off the compiled functions (compiled.py)
 HIDDEN = "(hidden)"  # stands for a value that may be a secret
-# If a service has the name raftkv, Kubernetes sets variables such as RAFTKV_SERVICE_HOST and RAFTKV_PORT_7001_TCP. They
-# are no settings. As unknown settings they would stop every member.
+# For a Service whose name begins with raftkv, Kubernetes sets variables such as RAFTKV_SERVICE_HOST, and
+# RAFTKV_HTTP_PORT=tcp://10.0.0.1:9001. They are no settings. As unknown or wrong settings they would stop every member.
 _FOREIGN = re.compile(r"RAFTKV_PORT$|.*_SERVICE_(HOST|PORT)|.*_PORT_\d+_(TCP|UDP|SCTP)")
+_SERVICE_LINKS = ("tcp://", "udp://", "sctp://")
 _HARD_SPACES = re.compile(r"""("(?:[^"\\\n]|\\.)*"|'[^'\n]*'|#[^\n]*)|\u00a0""")
 """No-break spaces, which look like ordinary ones. In texts and comments they stay."""
 
@@ -69,6 +71,8 @@ class _Given:
     old_name: str = ""
 
     def value(self) -> object:
+        if self.setting.name == "node.id" and str(self.raw).lower() == "auto":
+            return AUTO_ID
         try:
             raw = _read_text(self.setting, self.raw) if isinstance(self.raw, str) else self.raw
             if self.setting.unit == "path" and isinstance(raw, str):
@@ -230,7 +234,8 @@ def _from_file(path: Path | str | None) -> Iterator[_Given]:
 
 def _from_variables(env: Mapping[str, str]) -> Iterator[_Given]:
     for name, text in env.items():
-        if name.startswith("RAFTKV_") and name not in (FILE_VARIABLE, PURE_VARIABLE) and not _FOREIGN.match(name):
+        is_foreign = _FOREIGN.match(name) or (name.endswith("_PORT") and text.startswith(_SERVICE_LINKS))
+        if name.startswith("RAFTKV_") and name not in (FILE_VARIABLE, PURE_VARIABLE) and not is_foreign:
             yield _given(name, _BY_VARIABLE, f"variable {name}", text)
 
 
@@ -318,6 +323,10 @@ def _broken(settings: Settings) -> Iterator[tuple[tuple[str, ...], str]]:
 
 def _broken_members(settings: Settings) -> Iterator[tuple[tuple[str, ...], str]]:
     members, own_id, own = settings.cluster.members, settings.node.id, settings.peer
+    if own_id == AUTO_ID:
+        if list(members) != [AUTO_ID] or not settings.cluster.join:
+            yield ("node.id",), "needs the addresses of the members in cluster.join, and no cluster.members"
+        members, own_id = {1: own.address}, 1  # the other checks hold for any number
     for member_id, address in members.items():
         reason = _address_fault(address)
         if not 1 <= member_id <= ID_MAX:

@@ -173,6 +173,7 @@ class Removed(Fatal):
             " data directory is unchanged, except for the new file REMOVED. To use this machine again, start a member"
             " with a new number and an empty data directory, and let it join"
         )
+        self.member_id, self.cluster_id = member_id, cluster_id
 
 
 class StateDiffers(Fatal):

@@ -20,6 +20,9 @@ import msgspec
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 ID_MAX = 2**31 - 1
+AUTO_ID = 0
+"""Stands for `node.id = "auto"` until the member has its number."""
+
 ADDRESS_LENGTH_MAX = 260
 """Enough for host:port with the longest host name."""
 
@@ -88,7 +91,9 @@ class NodeSettings:
 
     id: int = _setting(
         1,
-        "Number of this member in cluster.members. It belongs to the data directory, and never changes.",
+        "Number of this member in cluster.members. It belongs to the data directory, and never changes. auto: keep the"
+        " number of the directory. If that is empty or damaged, join the members in cluster.join under a new number, in"
+        " the place of the member that had this peer address.",
         ge=1,
         le=ID_MAX,
         alias="id",
@@ -393,8 +398,8 @@ class ClusterSettings:
     )
     join: str = _setting(
         "",
-        "Client addresses (host:port,...) of a running cluster that this new member is to join. Not needed for later"
-        " starts.",
+        "Peer or client addresses (host:port,...) of a running cluster that this new member is to join. Client"
+        " addresses need the clients' password. Later starts need this setting only with node.id = auto.",
         alias="join",
     )
     wait: bool = _setting(
@@ -406,7 +411,8 @@ class ClusterSettings:
     rebuild: bool = _setting(
         False,
         "Set the data of this member aside, and fetch all data from the other members before it votes again. For a"
-        " member with damaged data. Needs cluster.join. Only for one start: each start with it does this again.",
+        " member with damaged data. Needs cluster.join. Only for one start: each start with it does this again. With"
+        " node.id = auto, it also brings back a member that was removed.",
         alias="rebuild",
     )
     learner: bool = _setting(
@@ -1036,6 +1042,8 @@ class Setting:
         if kind is str:
             return "text" if limits.pattern is None else PATTERN_MEANINGS[limits.pattern]
         if kind is int:
+            if self.name == "node.id":
+                return f"auto, or a whole number from 1 to {ID_MAX}"
             most = "" if limits.le is None else f" to {limits.le}"
             return f"a whole number from {limits.ge}{most}" if most else f"a whole number, {limits.ge} or more"
         return f"a table of {self.unit}"

@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.config import load, overridden, with_values
 from raftkv.errors import ConfigError
-from raftkv.settings import BY_NAME, SETTINGS, Setting, Settings, join_address, split_address
+from raftkv.settings import AUTO_ID, BY_NAME, SETTINGS, Setting, Settings, join_address, split_address
 
 THREE = "1=a:8001,2=b:8001,3=c:8001"
 ROOT = Path(__file__).parent.parent
@@ -117,6 +117,8 @@ def test_machine_options_keep_the_types_of_the_file(tmp_path: Path) -> None:
     "name",
     [
         "RAFTKV_PORT",
+        "RAFTKV_METRICS_PORT",
+        "RAFTKV_HTTP_PORT",
         "RAFTKV_PORT_7001_TCP_ADDR",
         "RAFTKV_SERVICE_HOST",
         "RAFTKV_CLIENT_SERVICE_PORT",
@@ -126,6 +128,13 @@ def test_machine_options_keep_the_types_of_the_file(tmp_path: Path) -> None:
 )
 def test_variables_that_are_no_settings(name: str) -> None:
     assert load(None, {name: "tcp://10.0.0.1:7001"}, {}) == Settings(cluster=load(None, {}, {}).cluster)
+
+
+def test_an_automatic_number_needs_members_to_join() -> None:
+    assert load(None, {"RAFTKV_NODE_ID": "auto"}, {"join": "db:8001"}).node.id == AUTO_ID
+    for flags in ({}, {"join": "db:8001", "members": "1=db:8001"}, {"id": "0", "join": "db:8001"}):
+        with pytest.raises(ConfigError, match=r"node\.id"):
+            load(None, {}, {"id": "auto"} | flags)
 
 
 # ---- every way to be wrong ----
@@ -142,7 +151,7 @@ WRONG_FILES = {
     "number for a truth": ("[client]\ndirty_reads = 1", "client.dirty_reads", "must be yes or no"),
     "number for text": ("[client]\nhost = 1", "client.host", "must be some text"),
     "empty text": ('[node]\ndata_dir = ""', "node.data_dir", "must be some text"),
-    "out of range": ("[node]\nid = 0", "node.id", "must be a whole number from 1 to 2147483647"),
+    "out of range": ("[node]\nid = 0", "node.id", "must be auto, or a whole number from 1 to 2147483647"),
     "not one of the words": ('[storage]\nfsync = "no"', "storage.fsync", "must be always or off"),
     "bad name": ('[cluster]\nname = "a b"', "cluster.name", "1 to 64"),
     "list for a table": ("[cluster]\nmembers = ['a:1']", "cluster.members", "must be a table of id = host:port"),

@@ -1,4 +1,5 @@
-"""``raftkv recover``: two repairs of a cluster that cannot start. Each changes the data directory of a stopped member.
+"""``raftkv recover``: two repairs of a cluster that cannot start. Each changes the data directory of a member that is
+stopped, or that knows no leader (`datadir/hold.py`).
 
 --members         the majority of the members is lost: a survivor becomes the cluster (`datadir/recovery.py`)
 --without-entry   members crash at an entry of the log: skip this entry (`datadir/skip_entry.py`)
@@ -10,6 +11,7 @@ data directory says what was done.
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Iterable
 from contextlib import closing
 from datetime import UTC, datetime
@@ -18,6 +20,7 @@ from pathlib import Path
 import typer
 
 from raftkv.cli.restore import members_table
+from raftkv.datadir.hold import held
 from raftkv.datadir.recovery import FirstMembers, Recovery, RecoveryPlan
 from raftkv.datadir.skip_entry import SkipOperation
 from raftkv.datadir.skipped_entries import FILE
@@ -29,31 +32,41 @@ NOT_KNOWN_TO_BE_COMMITTED = """
 This member does not know whether the entry was ever committed. Skip it only if members crashed at it: their logs name
 this index and term."""
 
+STOP_THE_OTHERS = (
+    "Stop all other members, and never start them again with their old data: they could go on as the old cluster."
+)
+
 
 def recover_majority(directory: Path, members: str, founders: str, cluster_name: str, yes: bool) -> None:
     """Make the member in `directory` the cluster, together with the other survivors in `members`."""
     began = FirstMembers(cluster_name, members_table(founders)) if founders else None
-    with closing(Recovery(str(directory), members_table(members), began)) as recovery:
+    table = members_table(members)
+    with held(Files(), str(directory), time.sleep), closing(Recovery(str(directory), table, began)) as recovery:
         plan = recovery.plan
-        typer.echo(_warning(plan, directory))
-        _ask(yes)
-        recovery.execute()
-        now = datetime.now(UTC)
-        report = _report(plan, now)
-        typer.echo(report)
-        typer.echo(_keep(directory, f"RECOVERED-{now:%Y%m%dT%H%M%SZ}.txt", report))
-        Files().give_to_owner(str(directory))
+        typer.echo(f"{what_is_recovered(plan, directory)}\n{STOP_THE_OTHERS}")
+        ask(yes)
+        execute(recovery, directory, _next_steps(plan))
+
+
+def execute(recovery: Recovery, directory: Path, next_steps: str = "") -> None:
+    """Recover, and write down what was done."""
+    recovery.execute()
+    now = datetime.now(UTC)
+    report = _report(recovery.plan, now) + next_steps
+    typer.echo(report)
+    typer.echo(_keep(directory, f"RECOVERED-{now:%Y%m%dT%H%M%SZ}.txt", report))
+    Files().give_to_owner(str(directory))
 
 
 def skip_entry(directory: Path, index: int, yes: bool) -> None:
     """Let the member in `directory` skip the log entry at `index`."""
-    with closing(SkipOperation(str(directory), index)) as skipping:
+    with held(Files(), str(directory), time.sleep), closing(SkipOperation(str(directory), index)) as skipping:
         entry, owner, others = skipping.entry, skipping.owner, skipping.others
         if skipping.is_skipped:
             typer.echo(f"Member {owner.member_id} skips entry {index} already. Nothing was changed.")
             return
         typer.echo(_what_is_skipped(skipping))
-        _ask(yes)
+        ask(yes)
         try:
             skipping.execute(f"raftkv recover, {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC")
         except OSError as error:
@@ -79,7 +92,7 @@ LOST: these commands, even if they were acknowledged. Later commands that need t
 KEPT: everything else. The entry stays in the log.{doubt}"""
 
 
-def _ask(yes: bool) -> None:
+def ask(yes: bool) -> None:
     if yes:
         return
     if not _is_terminal():
@@ -103,27 +116,32 @@ def _is_terminal() -> bool:
     return sys.stdin.isatty()
 
 
-def _warning(plan: RecoveryPlan, directory: Path) -> str:
+def what_is_recovered(plan: RecoveryPlan, directory: Path) -> str:
     doubtful = " (entries {} to {} may never have been acknowledged)".format(*plan.doubtful) if plan.doubtful else ""
     return f"""\
 Member {plan.owner.member_id} of cluster {plan.owner.cluster_id} will become the cluster, with the data in {directory}.
   members until now   {_listed(plan.before.members)}
   members afterwards  {_listed(plan.after.members)}; never again: {_listed(plan.after.removed)}
 LOST: every acknowledged write that this member does not have.
-KEPT: everything that this member has, up to entry {plan.index - 1}{doubtful}.
-Stop all other members, and never start them again with their old data: they could go on as the old cluster."""
+KEPT: everything that this member has, up to entry {plan.index - 1}{doubtful}."""
 
 
 def _report(plan: RecoveryPlan, now: datetime) -> str:
-    before, others = plan.before, plan.after.learners
-    report = f"""\
+    before = plan.before
+    return f"""\
 Recovered on {now:%Y-%m-%d %H:%M:%S} UTC: member {plan.owner.member_id} of cluster {plan.owner.cluster_id}
   appended     entry {plan.index} of term {plan.term}: members {_addresses(plan.after)}
   committed    up to {plan.index}; before, up to {plan.commit} was known to be
   before       voters {_listed(before.voters)}; outgoing {_listed(before.outgoing)}; learners {_listed(before.learners)}
   never again  {_listed(plan.after.removed)}
-Start this member with the same settings as before. Do not change cluster.members either: it says how the cluster began,
-not who belongs to it now. The member leads at once. Others join it with new numbers:
+"""
+
+
+def _next_steps(plan: RecoveryPlan) -> str:
+    others = plan.after.learners
+    report = """\
+Start this member with the same settings as before, unless it runs. Do not change cluster.members either: it says how
+the cluster began, not who belongs to it now. The member leads at once. Others join it with new numbers:
   raftkv serve --id NEW --data DIR --join HOST:PORT
 """
     if others:

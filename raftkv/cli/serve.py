@@ -88,6 +88,14 @@ def _option(name: str, flags: list[str], doc: str) -> inspect.Parameter:
     return inspect.Parameter(name.replace("-", "_"), inspect.Parameter.KEYWORD_ONLY, default=None, annotation=kind)
 
 
+def end_at_signals() -> None:
+    """Until the server itself handles these signals, no file is open that matters. An exception would not do: some code
+    that runs during imports ignores all exceptions, and the member would go on."""
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: os._exit(0))
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the settings are being read right now
+
+
 def serve(config: ConfigOption = None, **texts: str | None) -> None:
     """Run one member of a cluster, until SIGTERM or Ctrl-C.
 
@@ -100,11 +108,7 @@ def serve(config: ConfigOption = None, **texts: str | None) -> None:
       RAFTKV_LOG_LEVEL=debug raftkv serve --config conf/node1.toml
     """
     require_linux()
-    # Until the server itself handles these signals, no file is open that matters. An exception would not do: some code
-    # that runs during imports ignores all exceptions, and the member would go on.
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: os._exit(0))
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the settings are being read right now
+    end_at_signals()
     flags = {name.replace("_", "-"): text for name, text in texts.items() if text is not None}
     read = partial(load, config, dict(os.environ), flags)
     settings = read()

@@ -24,6 +24,7 @@ from raftkv.datadir.origin import cluster_id
 from raftkv.errors import NotDone, StorageFailed, YourFault
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import HardState
+from raftkv.storage.directory import LOCK, DirectoryLock
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta, Write
 from raftkv.storage.snapshot_format import SnapshotFile
@@ -131,6 +132,8 @@ def check_empty(files: Files, data_dir: str) -> None:
         found = content(files, data_dir)
     except NotADirectoryError as error:
         raise YourFault(f"{data_dir} is a file: name a directory that does not exist, or is empty") from error
+    if LOCK in files.list(data_dir) and not found:
+        DirectoryLock(files, data_dir).release()  # a member may wait there for its cluster
     if found:
         raise YourFault(
             f"{data_dir} is not empty ({found[0]}). A member can only be restored into a new or empty directory. Move"

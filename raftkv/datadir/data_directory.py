@@ -13,10 +13,11 @@ from __future__ import annotations
 
 import msgspec
 
+from raftkv.datadir import hold
 from raftkv.datadir.origin import FILE
 from raftkv.errors import Removed, StateDiffers
 from raftkv.settings import Settings
-from raftkv.storage.directory import IDENTITY, load_identity
+from raftkv.storage.directory import IDENTITY, LOCK, load_identity
 from raftkv.storage.files import HOW_TO_REBUILD, Files, storage_corrupt
 from raftkv.storage.snapshots import snapshot_paths
 
@@ -109,10 +110,25 @@ def set_aside(files: Files, data_dir: str, now_ms: int) -> str | None:
     return kept
 
 
+def set_aside_once(files: Files, data_dir: str) -> str:
+    """Move the data into a directory within `data_dir`, in the place of what was moved there last. Returns its path.
+    The lock stays where it is. Raises OSError."""
+    kept = f"{data_dir}/{SET_ASIDE}last"
+    files.remove_directory(kept)
+    files.make_directory(kept)
+    # After a crash in between, the directory is damaged, and still knows its cluster.
+    for name in sorted(content(files, data_dir), key=lambda name: (name != IDENTITY, name == FILE)):
+        files.rename(f"{data_dir}/{name}", f"{kept}/{name}")
+    files.fsync_directory(kept)
+    files.fsync_directory(data_dir)
+    return kept
+
+
 def content(files: Files, data_dir: str) -> list[str]:
-    """Return the names of all files in a data directory, except for those that were set aside, and for the directory
-    that each new disk has."""
-    return [name for name in files.list(data_dir) if name != "lost+found" and not name.startswith(SET_ASIDE)]
+    """Return the names of all files in a data directory, except for those that were set aside, for locks, and for the
+    directory that each new disk has."""
+    others = ("lost+found", LOCK, hold.FILE)
+    return [name for name in files.list(data_dir) if name not in others and not name.startswith(SET_ASIDE)]
 
 
 def mark_state_wrong(files: Files, data_dir: str, reason: str) -> None:

@@ -7,7 +7,7 @@ not say who is a member today; that is in the log.
 The id is a hash of the cluster's name and its first members. Members that were started with other lists, or under
 another name, get another id and refuse each other in the handshake. A data directory refuses to serve a cluster with
 another id. A member that begins a cluster alone has nobody to agree with, so its cluster gets a random id
-(`server/embed.py`).
+(`server/planning.py`).
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from collections.abc import Mapping
 import msgspec
 
 from raftkv.errors import StorageCorrupt
+from raftkv.raft.membership import Membership
 from raftkv.settings import Settings
 from raftkv.storage.files import Files
 
@@ -36,6 +37,14 @@ class ClusterOrigin(msgspec.Struct, frozen=True):
     If this member was one of the first members and has lost its data, it gets no vote from being a first member.
     Otherwise the only founder of a cluster that has grown would elect itself, and would acknowledge writes that no
     other member has."""
+
+    history: str = ""
+    """`SystemState.history` in hex, for the time when log and snapshots cannot be read. Only with `node.id = auto`."""
+
+
+def first_membership(members: Mapping[int, str], *, began_empty: int | None) -> Membership:
+    """Return the voters at the beginning of the log. A member that began empty is never one of them."""
+    return Membership.founding({member: address for member, address in members.items() if member != began_empty})
 
 
 def origin_from_settings(settings: Settings) -> ClusterOrigin:
@@ -63,6 +72,13 @@ def store_if_new(files: Files, data_dir: str, origin: ClusterOrigin) -> None:
     settings say."""
     if FILE not in files.list(data_dir):
         store(files, data_dir, origin)
+
+
+def note_history(files: Files, data_dir: str, history: str) -> None:
+    """Add the history to the file CLUSTER. Raises OSError and StorageCorrupt."""
+    found = load(files, data_dir)
+    if found is not None and found.history != history:
+        store(files, data_dir, msgspec.structs.replace(found, history=history))
 
 
 def choose_origin(settings: Settings, found: ClusterOrigin | None) -> ClusterOrigin | None:

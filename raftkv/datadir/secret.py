@@ -118,11 +118,12 @@ def _load(files: Files, path: str) -> Secret:
 
     try:
         permissions, text = files.permissions(path), text_files.read(path, files).strip()
+        is_mounted = files.is_read_only(path)  # as a container's secrets are. `file_modes.py` warns of their mode
     except PermissionError as error:
         raise wrong("the user of this member may not read it: chown it to this user") from error
     except OSError as error:
         raise wrong(f"cannot be read: {error.strerror}; raftkv secret FILE makes a secret") from error
-    if permissions & FORBIDDEN_PERMISSIONS:
+    if permissions & FORBIDDEN_PERMISSIONS and not is_mounted:
         raise wrong(f"other users can read or change it (mode {permissions:o}): chmod 600, and make a new secret")
     if not LENGTH_MIN <= len(text) <= LENGTH_MAX:
         raise wrong(

@@ -11,6 +11,7 @@ from raftkv.frontend.access import DENIED, NO_TLS, ONLY_TLS, is_denied, is_open
 from raftkv.frontend.connection import ClientConnection
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.parts.limits import clients_max, is_reserved
+from raftkv.frontend.parts.users import Account
 from raftkv.frontend.tls_handshakes import Newcomer, SpeaksPlain, TlsHandshakes
 from raftkv.net.event_loop import EVENTS
 from raftkv.net.tls import TlsSocket, why_failed
@@ -18,6 +19,7 @@ from raftkv.settings import DEFAULTS
 from raftkv.wire.resp_encode import encode
 
 TOO_MANY_CLIENTS: Final = Error("ERR max number of clients reached")
+MEMBER_RULES: Final = b"on +hello +raft.status +raft.node"
 
 
 class ClientPort:
@@ -67,6 +69,14 @@ class ClientPort:
             self._welcome(sock, address, "")
         else:
             self._refuse(sock, address, refusal)
+
+    def accept_member(self, sock: socket.socket | TlsSocket, address: str) -> None:
+        """Serve a connection of the peer port, on which a member has proven itself (`runtime/peers/commands.py`)."""
+        account = Account(b"member")
+        account.use(MEMBER_RULES, self._frontend.commands.lookup)
+        client = self._welcome(sock, address, "")
+        client.log_in(account)
+        client.read_at_once()
 
     def _refusal(self, sock: socket.socket | TlsSocket, address: str) -> Error | None:
         """Why the client at `address` is not served. None: it is."""

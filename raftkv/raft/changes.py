@@ -16,6 +16,9 @@ committed. Otherwise it would never learn of its removal, and would ask for vote
 The leader makes a `joining` learner a voter once the learner has caught up. As in the thesis (4.2.1), this is measured
 in rounds. A round begins with the leader's last index, and ends when the learner has that entry. If a round takes no
 longer than an election timeout, a majority that includes the learner will not keep clients waiting.
+
+A learner with the address of another member replaces this member: one change gives the learner its vote, and removes
+the other one. The leader waits for that until the other one is silent, so it never drops a member that is connected.
 """
 
 from __future__ import annotations
@@ -70,7 +73,16 @@ def _promote_learners(state: RaftState) -> None:
     ready = [peer for peer in state.membership.joining if peer != state.id and _has_caught_up(state, peer)]
     is_free = state.leads_and_is_ready and state.membership_is_committed and not state.membership.is_joint
     if ready and is_free and state.transferring is None:
-        propose(state, _promoted(state.membership, ready))
+        silent = set(reads.silent_members(state))
+        ready = [peer for peer in ready if _replaced_by(state.membership, [peer]) <= silent]
+        if ready:
+            propose(state, _promoted(state.membership, ready))
+
+
+def _replaced_by(membership: Membership, learners: list[int]) -> set[int]:
+    addresses = membership.addresses
+    taken = {addresses[learner] for learner in learners if learner in addresses}
+    return {member for member, address in addresses.items() if address in taken} - set(learners)
 
 
 def _has_caught_up(state: RaftState, peer: int) -> bool:
@@ -87,9 +99,10 @@ def _has_caught_up(state: RaftState, peer: int) -> bool:
 
 
 def _promoted(membership: Membership, ready: list[int]) -> Membership:
+    replaced = _replaced_by(membership, ready)
     return msgspec.structs.replace(
         membership,
-        voters=tuple(sorted({*membership.voters, *ready})),
-        learners=tuple(peer for peer in membership.learners if peer not in ready),
-        joining=tuple(peer for peer in membership.joining if peer not in ready),
+        voters=tuple(sorted({*membership.voters, *ready} - replaced)),
+        learners=tuple(peer for peer in membership.learners if peer not in {*ready, *replaced}),
+        joining=tuple(peer for peer in membership.joining if peer not in {*ready, *replaced}),
     )

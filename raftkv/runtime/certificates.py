@@ -21,6 +21,7 @@ from raftkv.runtime import clock
 from raftkv.settings import BY_NAME, Settings, TlsSettings
 from raftkv.storage.files import Files
 from raftkv.storage.text_files import plain_path
+from raftkv.wire.peer import ANYBODY
 
 LOOK_INTERVAL_MS: Final = 60_000
 """How often to look whether the files have changed."""
@@ -222,10 +223,12 @@ def _validity(context: ssl.SSLContext, settings: TlsSettings) -> tuple[str, str]
 
 def check_names(certificate: Mapping[str, Any] | None, member_id: int, settings: Settings) -> None:
     """Raises ProtocolError if this is no certificate of the member. Clients may have certificates of the same
-    CA, so a good signature is not enough."""
+    CA, so a good signature is not enough. `member_id` may be ANYBODY."""
     names = [name.lower() for kind, name in (certificate or {}).get("subjectAltName", ()) if kind == "DNS"]
     wanted = f"member-{member_id}.{settings.cluster.name}".lower()
     allowed = [each.strip().lower() for each in settings.tls.member_names.split(",") if each.strip()]
+    if member_id == ANYBODY:
+        allowed.append(f"member-[1-9]*.{settings.cluster.name}".lower())
     if wanted not in names and not any(fnmatchcase(name, pattern) for name in names for pattern in allowed):
         raise ProtocolError(f"its certificate has neither the name {wanted} nor one of tls.member_names: {names}")
 

@@ -40,6 +40,11 @@ class SetupRequest(msgspec.Struct, eq=False):
 class SetupRequests:
     """Takes the requests of clients to the task `run` of a subclass."""
 
+    problem = "this member belongs to no cluster yet"
+    """What /readyz says as long as that is true."""
+
+    has_unusable_data = False
+
     def __init__(self, settings: Settings, log: Any) -> None:
         self._settings, self._log = settings, log
         self._send, self._requests = trio.open_memory_channel[SetupRequest](REQUESTS_MAX)
@@ -100,8 +105,8 @@ class ClusterSetup(SetupRequests):
         """Return the cluster of the first member that answers. Raises what the last one raises."""
         for address in addresses[:-1]:
             with suppress(Exception):
-                return await cluster_id_at(self._settings, address)
-        return await cluster_id_at(self._settings, addresses[-1])
+                return await cluster_id_at(self._settings, address, self._log)
+        return await cluster_id_at(self._settings, addresses[-1], self._log)
 
 
 NOWHERE: Final = ClusterOrigin("", {})
@@ -112,11 +117,12 @@ JOIN_S_MAX: Final = 3.0
 
 
 class UnassignedMember(SetupRequests):
-    """For a member without a cluster. `decided`: the request that has given it one, and this cluster."""
+    """For a member without a cluster. `decided`: the request that has given it one, if any, and this cluster."""
 
     def __init__(self, settings: Settings, log: Any) -> None:
         super().__init__(settings, log)
-        self.decided: tuple[SetupRequest, ClusterOrigin] | None = None
+        self.decided: tuple[SetupRequest | None, ClusterOrigin] | None = None
+        self._deciding = trio.Lock()
 
     def on_init(self) -> SetupRequest:
         return self.take(SetupRequest([]))
@@ -125,16 +131,27 @@ class UnassignedMember(SetupRequests):
         """Return when this member has got its cluster."""
         async for request in self._requests:
             try:
-                began = await self._begin(request)
-                await trio.to_thread.run_sync(origin.store, Files(), self._settings.node.data_dir, began)
+                await self._decide(request, await self._begin(request))
             except (OSError, RaftkvError) as error:
                 request.reply = Error(f"ERR {error}")
-            else:
-                self._log.info("founded" if not request.addresses else "joining", cluster_id=began.cluster_id)
-                self.decided = request, began
-                for _ in range(self._requests.statistics().current_buffer_used):
-                    self._requests.receive_nowait().reply = DECIDED
+            finally:
+                if self.decided is not None and self.decided[0] is not request:
+                    request.reply = DECIDED
+            if self.decided is not None:
                 return
+
+    async def _decide(self, request: SetupRequest | None, began: ClusterOrigin) -> None:
+        """Give this member its cluster, unless another task was first. Raises OSError."""
+        async with self._deciding:
+            if self.decided is None:
+                await trio.to_thread.run_sync(self._store, began)
+                self._log.info("joining" if began.began_empty else "founded", cluster_id=began.cluster_id)
+                self.decided = request, began
+        for _ in range(self._requests.statistics().current_buffer_used):
+            self._requests.receive_nowait().reply = DECIDED
+
+    def _store(self, began: ClusterOrigin) -> None:
+        origin.store(Files(), self._settings.node.data_dir, began)
 
     async def _begin(self, request: SetupRequest) -> ClusterOrigin:
         settings = self._settings

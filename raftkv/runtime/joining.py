@@ -1,4 +1,4 @@
-"""Joining an existing cluster (`cluster.join`, RAFT.CLUSTER JOIN), through the client port of any of its members.
+"""Joining an existing cluster (`cluster.join`, RAFT.CLUSTER JOIN), through either port of any of its members.
 
 1. Before it serves, the new member asks which cluster this is, and how it began (`ask_to_join`). Then it can take the
    log from its first entry on, or a snapshot.
@@ -10,8 +10,8 @@ A member that restarts does neither: its own data says where it belongs.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -22,6 +22,7 @@ from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, ConfigError, NotDone, Unavailable, YourFault
 from raftkv.net.dialling import time_limit
 from raftkv.runtime.certificates import context_for_asking
+from raftkv.runtime.peers.commands import PeerClient, connect_to_peer, is_peer_port
 from raftkv.settings import Settings
 from raftkv.wire.arguments import Argument
 
@@ -67,7 +68,7 @@ async def ask_to_join(settings: Settings, addresses: Sequence[str], patience_s: 
         while True:
             for address in addresses:
                 try:
-                    began = await cluster_at(settings, address)
+                    began = await cluster_at(settings, address, log)
                 except Exception as error:  # another server may say anything: that must not end this member
                     if str(error) != str(last):
                         log.warning("joining_delayed", by=address, reason=str(error))
@@ -82,15 +83,15 @@ async def ask_to_join(settings: Settings, addresses: Sequence[str], patience_s: 
 
 
 def _no_answer(addresses: Sequence[str]) -> NotDone:
-    return NotDone(f"no answer from {' or '.join(addresses)}. Name the client port of a member that runs")
+    return NotDone(f"no answer from {' or '.join(addresses)}. Name a member that runs")
 
 
-async def cluster_at(settings: Settings, address: str) -> ClusterOrigin:
+async def cluster_at(settings: Settings, address: str, log: Any) -> ClusterOrigin:
     """The cluster of the member at `address`, for this member to join without data.
 
     Raises RaftkvError. Among these is YourFault if this member's number has a vote in that cluster, or is in use there.
     """
-    fields = await status_of(settings, address)
+    fields = await status_of(settings, address, log)
     _check_nobody_else_is(settings.node.id, fields)
     own_id, cluster_id = settings.node.id, fields[b"cluster_id"].decode()
     if own_id in fields[b"voters"]:
@@ -101,8 +102,13 @@ async def cluster_at(settings: Settings, address: str) -> ClusterOrigin:
             " member, give it a number that was never used there (node.id). If it is the same member and has lost its"
             " data, start it with cluster.rebuild"
         )
-    founders = {int(member_id): peer.decode() for member_id, peer in fields[b"founders"].items()}
-    return ClusterOrigin(cluster_id, founders, began_empty=own_id)
+    return origin_in(fields, own_id)
+
+
+def origin_in(status: dict[bytes, Any], own_id: int) -> ClusterOrigin:
+    """How the cluster with this RAFT.STATUS began, for a member that joins it."""
+    founders = {int(member_id): peer.decode() for member_id, peer in status[b"founders"].items()}
+    return ClusterOrigin(status[b"cluster_id"].decode(), founders, began_empty=own_id)
 
 
 def _check_nobody_else_is(own_id: int, fields: dict[bytes, Any], own_address: str = "") -> None:
@@ -119,17 +125,23 @@ def _check_nobody_else_is(own_id: int, fields: dict[bytes, Any], own_address: st
             )
 
 
-def _connected(settings: Settings, address: str) -> AbstractAsyncContextManager[Client]:
-    """Log in to another member, as this member's settings say."""
-    password, user = settings.client.requirepass or None, settings.client.user
-    return connect([address], password=password, user=user, tls=context_for_asking(settings))
+@asynccontextmanager
+async def connected(settings: Settings, address: str, log: Any) -> AsyncIterator[Client | PeerClient]:
+    """Log in to another member, at its peer port or its client port. Raises RaftkvError."""
+    if await is_peer_port(address):
+        async with connect_to_peer(settings, address, log) as peer:
+            yield peer
+    else:
+        password, user = settings.client.requirepass or None, settings.client.user
+        async with connect([address], password=password, user=user, tls=context_for_asking(settings)) as client:
+            yield client
 
 
-async def status_of(settings: Settings, address: str) -> dict[bytes, Any]:
+async def status_of(settings: Settings, address: str, log: Any) -> dict[bytes, Any]:
     """RAFT.STATUS of the cluster at `address`. Raises RaftkvError."""
     try:
         with time_limit(ANSWER_S_MAX, "no answer"):
-            async with _connected(settings, address) as client:
+            async with connected(settings, address, log) as client:
                 fields: dict[bytes, Any] = await client.call("RAFT.STATUS")
     except trio.TooSlowError as error:
         raise _no_answer([address]) from error
@@ -138,18 +150,18 @@ async def status_of(settings: Settings, address: str) -> dict[bytes, Any]:
     return fields
 
 
-async def cluster_id_at(settings: Settings, address: str) -> str:
+async def cluster_id_at(settings: Settings, address: str, log: Any) -> str:
     """Raises RaftkvError."""
-    return str((await status_of(settings, address))[b"cluster_id"].decode())
+    return str((await status_of(settings, address, log))[b"cluster_id"].decode())
 
 
-async def check_same_cluster(settings: Settings, addresses: Sequence[str], cluster_id: str) -> None:
+async def check_same_cluster(settings: Settings, addresses: Sequence[str], cluster_id: str, log: Any) -> None:
     """Raise CommandError if a member at `addresses` belongs to another cluster than `cluster_id`. Members that do not
     answer do not count: this member may be the first one that starts."""
     for address in addresses:
         other_id = cluster_id
         with suppress(Exception):  # another server may say anything
-            other_id = await cluster_id_at(settings, address)
+            other_id = await cluster_id_at(settings, address, log)
         if other_id != cluster_id:
             raise CommandError(
                 f"ERR the member at {address} belongs to another cluster. This one has begun a cluster of its own,"
@@ -193,7 +205,7 @@ async def _ask(
     while True:
         for address in addresses:
             try:
-                async with _connected(settings, address) as client:
+                async with connected(settings, address, log) as client:
                     status = await client.call("RAFT.STATUS")
                     _check_nobody_else_is(own_id, status, own_address)
                     check(status)
@@ -212,10 +224,15 @@ async def _ask(
 
 def _check_cluster(cluster_id: str, machine: str, status: dict[bytes, Any]) -> None:
     """Raises NotDone for a member of another cluster. This may be a member that has lost its data, and must not stop
-    others. Raises CommandError for another machine: a member with it would execute nothing of the log, and could
-    still lead."""
+    others. Also raises as `check_machine`."""
     if status[b"cluster_id"].decode() != cluster_id:
         raise NotDone("it belongs to another cluster, or to none")
+    check_machine(machine, status)
+
+
+def check_machine(machine: str, status: dict[bytes, Any]) -> None:
+    """Raises CommandError if the cluster has another machine. A member with this one would execute nothing of the log,
+    and could still lead."""
     other = status[b"machine"].decode()
     if other != machine:
         raise CommandError(

@@ -49,17 +49,17 @@ class MemberLogger(logging.LoggerAdapter[logging.Logger]):
 
     def __init__(self, logger: logging.Logger, member_id: int) -> None:
         super().__init__(logger)
-        self._member_id = member_id
+        self.member_id = member_id
         self.recent = RecentEvents()
         """For the dashboard, whatever the level of the log is."""
 
     def log(self, level: int, msg: object, *args: object, **fields: Any) -> None:
-        self.recent.add(str(msg), {"member": self._member_id, **fields})
+        self.recent.add(str(msg), {"member": self.member_id, **fields})
         super().log(level, msg, *args, **fields)
 
     def process(self, event: str, fields: MutableMapping[str, Any]) -> tuple[Event, dict[str, Any]]:
         exc_info = fields.pop("exc_info", None)
-        return Event(event, {"member": self._member_id, **fields}), {"exc_info": exc_info, "stacklevel": 2}
+        return Event(event, {"member": self.member_id, **fields}), {"exc_info": exc_info, "stacklevel": 2}
 
 
 def library_log(member_id: int) -> MemberLogger:

@@ -18,7 +18,7 @@ from __future__ import annotations
 import resource
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import trio
@@ -30,6 +30,7 @@ from raftkv.runtime.memory import PROGRAM
 from raftkv.server.collector import Collector
 from raftkv.server.embed import run_server
 from raftkv.server.file_modes import exposed_settings_file
+from raftkv.server.handle import EmbeddedServer
 from raftkv.server.machine_loading import make_machine
 from raftkv.server.settings_reloading import reload
 from raftkv.settings import Settings
@@ -39,21 +40,27 @@ SWITCH_INTERVAL_S = 0.0005
 CPython's default of 5 ms is several times as long as the sync itself."""
 
 
-def run(settings: Settings, load: Callable[[], Settings] | None = None, file: str = "") -> int:
+Task = Callable[[EmbeddedServer, Any], Awaitable[None]]
+"""Gets the member and its log. It must not raise."""
+
+
+def run(
+    settings: Settings, load: Callable[[], Settings] | None = None, file: str = "", beside: Task | None = None
+) -> int:
     """Serve one member until it is told to stop. Returns the exit code of the process. SIGHUP calls `load` to read the
-    settings again. `file`: the path of the settings file, if there is one."""
+    settings again. `file`: the path of the settings file, if there is one. `beside`: runs as long as the member."""
     log = open_log(settings.log, settings.node.id)
     for reason in exposed_settings_file(file):
         log.warning("file_exposed", reason=reason)
     try:
-        trio.run(_serve, settings, load or (lambda: settings), log, strict_exception_groups=True)
+        trio.run(_serve, settings, load or (lambda: settings), log, beside, strict_exception_groups=True)
     except (ConfigError, Fatal, OSError) as error:
         return _exit_code(error, log)
     log.info("stopped", reason="as asked")
     return 0
 
 
-async def _serve(settings: Settings, load: Callable[[], Settings], log: Any) -> None:
+async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, beside: Task | None) -> None:
     _tune_process()
     collector = Collector(freezes=settings.machine.class_ == "redis")
     PROGRAM.measure()
@@ -63,6 +70,8 @@ async def _serve(settings: Settings, load: Callable[[], Settings], log: Any) -> 
         async with run_server(
             settings, lambda: collector.begin(make_machine(settings)), log=log, make_event_loop=EventLoop
         ) as server:
+            if beside is not None:
+                trio.lowlevel.spawn_system_task(beside, server, log)
             used = settings
             async for number in signals:
                 if number != signal.SIGHUP:

@@ -27,38 +27,21 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Literal
 
-import msgspec
 import trio
 
 from raftkv import config
-from raftkv.datadir import data_directory, origin
-from raftkv.datadir.secret import find as find_secret
-from raftkv.errors import CommandError, ConfigError
+from raftkv.errors import ConfigError
 from raftkv.machine.interface import StateMachine
 from raftkv.net.event_loop import EventLoop, SharedEventLoop
 from raftkv.net.listeners import Listeners
-from raftkv.runtime import audit
 from raftkv.runtime import clock as clock
-from raftkv.runtime.certificates import Certificates
-from raftkv.runtime.cluster_setup import NOWHERE
-from raftkv.runtime.joining import (
-    PATIENCE_S,
-    addresses_in,
-    ask_to_be_demoted,
-    ask_to_join,
-    blamed_on_settings,
-    peer_address,
-)
 from raftkv.runtime.logs import library_log
-from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.server.file_modes import exposed_files
 from raftkv.server.handle import EmbeddedServer
-from raftkv.server.incarnation import MemberPlan
 from raftkv.server.machine_loading import make_machine, ready
+from raftkv.server.planning import first_plan
 from raftkv.server.supervisor import Supervisor
 from raftkv.settings import Settings, split_address
-from raftkv.storage.directory import DirectoryLock
-from raftkv.storage.files import Files
 from raftkv.web.loading import health_checks
 
 SOURCE = "open_server"
@@ -71,7 +54,7 @@ async def open_server(
     machine: MachineLike = "redis",
     *,
     data: str | os.PathLike[str] | None = None,
-    id: int | None = None,  # noqa: A002 (the name of the setting's flag)
+    id: int | Literal["auto"] | None = None,  # noqa: A002 (the name of the setting's flag)
     port: int | None = None,
     peer_port: int | None = None,
     members: Mapping[int, str] | None = None,
@@ -83,7 +66,7 @@ async def open_server(
     machine: a StateMachine class, or another function that makes a state machine; or a name that `machine.class`
         accepts, such as "redis"; or a state machine itself, which then cannot be restarted.
     data: the member's directory. It is created if it is missing.
-    id: the member's number.
+    id: the member's number, or "auto" (see `node.id`).
     port: the port for Redis clients. 0, the default, takes any free port: see `server.port`.
     peer_port: the port for the other members. The default is the port of this member's address in `members`.
     members: the peer addresses of all members, this one included. Without it, the member is alone. For several members
@@ -168,7 +151,7 @@ async def run_server(
     ports = await Listeners.listen(settings)
     try:
         with health_checks(ports.http(), "this member is looking for its cluster", log):
-            plan = await _plan(settings, ports, log)
+            plan = await first_plan(settings, ports, log)
         server = EmbeddedServer(Supervisor(plan, ports, make, make_event_loop), ports)
         error: BaseException | None = None
         try:
@@ -188,67 +171,6 @@ async def run_server(
             raise error
     finally:
         ports.close()
-
-
-async def _begin_anew(settings: Settings, files: Files, log: Any) -> None:
-    """Start again with an empty directory after damage. The member gives up its vote first: without its data, it does
-    not know for whom it has voted, or which entries it has promised to keep. `joining.ask_to_be_added` makes it
-    a voter again when it has all data. If this member ends before, its next start goes on (`JOINING`)."""
-    if not settings.cluster.join:
-        raise ConfigError("cluster", "rebuild", True, "needs cluster.join: the client addresses of other members")
-    data_dir = settings.node.data_dir
-    if data_directory.has_data(files, data_dir):
-        DirectoryLock(files, data_dir).release()  # raises Unavailable if the member runs, on other ports
-        data_directory.begin_joining(files, settings)
-    with blamed_on_settings(settings):
-        try:
-            await ask_to_be_demoted(settings, addresses_in(settings.cluster.join), log)
-        except CommandError:  # perhaps a wrong address, which the next start must not use
-            data_directory.end_joining(files, data_dir)
-            raise
-    kept = data_directory.set_aside(files, data_dir, clock.wall_ms())
-    data_directory.begin_joining(files, settings)
-    to_do = "leave out cluster.rebuild at the next start, or this member will fetch all data again"
-    log.warning("data_set_aside", data_dir=data_dir, kept_as=kept, to_do=to_do)
-
-
-async def _plan(settings: Settings, ports: Listeners, log: Any) -> MemberPlan:
-    files = Files()
-    data_directory.check_not_removed(files, settings.node.data_dir)
-    secret = find_secret(settings, clock.new_secret, log, files)
-    certificates = Certificates(settings, log)
-    if settings.audit.file:
-        audit.check_writable(settings.audit.file, settings.node.data_dir)
-    if settings.cluster.rebuild:
-        await _begin_anew(settings, files, log)
-    if not settings.cluster.join and (join := data_directory.members_to_join(files, settings.node.data_dir)):
-        cluster = dataclasses.replace(settings.cluster, join=join, wait=False)  # the last start began to join
-        settings = dataclasses.replace(settings, cluster=cluster)
-    stored = origin.load(files, settings.node.data_dir)
-    began = origin.choose_origin(settings, stored)
-    has_data = data_directory.has_data(files, settings.node.data_dir)
-    if settings.cluster.wait and not has_data:
-        began = NOWHERE
-    elif began is not None and list(began.members) == [settings.node.id] and not (stored or has_data):
-        # A new cluster of one member gets an id of its own. If this member had begun a cluster before, and has lost its
-        # data, the members that have joined it since must not take the new cluster for theirs.
-        began = msgspec.structs.replace(began, cluster_id=clock.new_cluster_id())
-    if began is None:
-        with blamed_on_settings(settings):
-            began = await ask_to_join(settings, addresses_in(settings.cluster.join), PATIENCE_S, log)
-        data_directory.begin_joining(files, settings)
-    client = dataclasses.replace(settings.client, port=ports.client_port)
-    identity = MemberIdentity(
-        cluster_id="",
-        member_id=settings.node.id,
-        instance=clock.new_instance(),
-        members={},
-        peer_address=peer_address(settings),
-        client_address=client.address,
-        secret=secret,
-    )
-    settings = dataclasses.replace(settings, client=client)
-    return MemberPlan(settings, identity, clock.new_random(), certificates, log).begun(began)
 
 
 @contextlib.contextmanager

@@ -17,7 +17,8 @@ _SETS_PASSWORD: Final = re.compile(rb"""^[^#\n]*requirepass["']?\s*=\s*(?!(""|''
 
 def exposed_files(settings: Settings) -> Iterator[str]:
     """Yield a warning for each exposed file that the settings name."""
-    for path in (settings.client.users_file, settings.tls.key_file or settings.tls.cert_file, settings.audit.file):
+    key_file = settings.tls.key_file or settings.tls.cert_file
+    for path in (settings.client.users_file, key_file, settings.audit.file, settings.peer.secret_file):
         yield from _exposed(path, is_secret=True)
     yield from _exposed(settings.node.data_dir, is_secret=False)  # the files in it have modes of their own
 
@@ -30,9 +31,10 @@ def exposed_settings_file(path: str) -> Iterator[str]:
 
 def _exposed(path: str, *, is_secret: bool) -> Iterator[str]:
     try:
-        mode = Files().permissions(path)
+        mode, is_mounted = Files().permissions(path), Files().is_read_only(path)
     except OSError:
         return  # whoever needs the file says that it is missing
     if mode & _OTHERS_WRITE or (is_secret and mode & _OTHERS_READ):
         verb = "change" if mode & _OTHERS_WRITE else "read"
-        yield f"all users of this machine can {verb} {path} (mode {mode:o}). What to do: chmod o= {path}"
+        to_do = "mount it with the mode 0440 (defaultMode)" if is_mounted else f"chmod o= {path}"
+        yield f"all users of this machine can {verb} {path} (mode {mode:o}). What to do: {to_do}"

@@ -20,7 +20,8 @@ import msgspec
 import trio
 
 from raftkv import compiled
-from raftkv.datadir import data_directory, origin
+from raftkv.datadir import data_directory, hold, origin
+from raftkv.datadir.auto_id import Stored
 from raftkv.datadir.skip_entry import describe_entry_at
 from raftkv.datadir.skipped_entries import SkippedEntries, how_to_skip
 from raftkv.errors import NotVoter, Removed, StateDiffers
@@ -46,6 +47,7 @@ from raftkv.net.listeners import Listeners, accept_clients
 from raftkv.net.rate_limit import RateLimit
 from raftkv.raft.state import Role
 from raftkv.runtime import clock as clock
+from raftkv.runtime.auto_joining import AutoJoiner, ask_for_vote, keep_place
 from raftkv.runtime.backups import BackupWriter
 from raftkv.runtime.bootstrap_log import BootstrapLog
 from raftkv.runtime.certificates import Certificates
@@ -82,6 +84,10 @@ STOP_GRACE_MS = 3000
 """How long a stopping member waits for the replies to commands that are in flight."""
 
 
+class Held(Exception):
+    """Ends an incarnation because a command wants its data directory (`datadir/hold.py`)."""
+
+
 class MemberPlan(msgspec.Struct, frozen=True):
     """The plan that all incarnations of a member share."""
 
@@ -90,6 +96,11 @@ class MemberPlan(msgspec.Struct, frozen=True):
     random: Random
     certificates: Certificates
     log: Any
+    is_auto: bool = False
+    """Whether `node.id` is auto. `settings` have the present number."""
+
+    unusable: Stored | None = None
+    """With `is_auto`: the data in the directory, if this member has taken a new number instead."""
 
     @property
     def waits(self) -> bool:
@@ -229,6 +240,8 @@ class Incarnation:
             certificates=plan.certificates,
             log=plan.log,
         )
+        if plan.is_auto and plan.waits:
+            self.frontend.cluster_setup = AutoJoiner(plan.settings, plan.unusable, machine.name, plan.log)
         self.client_port = ClientPort(self.frontend)
         if isinstance(store, Wal):
             self.frontend.shared.use_directory(plan.settings.node.data_dir, self._jobs.submit)
@@ -256,6 +269,7 @@ class Incarnation:
         self._counter_log = CounterLog(self.replica, plan.log)
         self._voters = self.replica.node.membership.voters
         self._difference: StateDifference | None = None
+        self._is_held, self._hold_due_ms = False, 0
         self._must_end = trio.Event()
         self.role_changed = trio.Event()
         """Set, and replaced by a new event, when role, term or leader have changed."""
@@ -287,7 +301,7 @@ class Incarnation:
     async def run(self, ports: Listeners) -> None:
         """Serve until cancelled. A member without a cluster serves until it knows which cluster it belongs to: see
         `decided`."""
-        plan = self._plan
+        plan, node = self._plan, self.replica.node
         plan.log.info(
             "waiting" if plan.waits else "serving",
             clients=plan.settings.client.address,
@@ -314,6 +328,7 @@ class Incarnation:
             plan.certificates,
             plan.random,
             plan.log,
+            self.client_port.accept_member,
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.event_loop.run, self._driver)
@@ -335,8 +350,11 @@ class Incarnation:
             if self._wants_to_be_added():
                 self.frontend.is_joining = True
                 nursery.start_soon(self._ask_to_be_added)
-            elif plan.settings.cluster.join and self.replica.node.members == {plan.identity.member_id}:
+            elif plan.settings.cluster.join and not plan.is_auto and node.members == {plan.identity.member_id}:
                 nursery.start_soon(self._check_cluster)
+            if plan.is_auto and not plan.waits:
+                history = self.replica.machine_view.history
+                nursery.start_soon(keep_place, plan.settings, node, plan.identity.cluster_id, history, plan.log)
             nursery.start_soon(self._end_when_needed)
             await self.frontend.cluster_setup.run()
             nursery.cancel_scope.cancel()
@@ -351,7 +369,7 @@ class Incarnation:
         log.info("snapshot_installed", index=info.meta.index, bytes=info.size_bytes, took_ms=clock.now_ms() - began_ms)
 
     @property
-    def decided(self) -> tuple[SetupRequest, origin.ClusterOrigin] | None:
+    def decided(self) -> tuple[SetupRequest | None, origin.ClusterOrigin] | None:
         """Which command has told a waiting member its cluster, and which cluster this is."""
         cluster_setup = self.frontend.cluster_setup
         return cluster_setup.decided if isinstance(cluster_setup, UnassignedMember) else None
@@ -361,21 +379,25 @@ class Incarnation:
         ask for nothing, because an operator may have taken their vote away."""
         settings, own_id = self._plan.settings, self._plan.identity.member_id
         is_new = bool(settings.cluster.join) and own_id not in self.replica.node.membership.members
-        return is_new or bool(data_directory.members_to_join(Files(), settings.node.data_dir))
+        was_joining = bool(data_directory.members_to_join(Files(), settings.node.data_dir))
+        return (is_new or was_joining) and not self._plan.waits
 
     async def _ask_to_be_added(self) -> None:
         plan, settings = self._plan, self._plan.settings
         addresses, machine = addresses_in(settings.cluster.join), self._machine.name
         with blamed_on_settings(settings):
-            await ask_to_be_added(settings, addresses, plan.identity.cluster_id, machine, plan.log)
+            if plan.is_auto:
+                await ask_for_vote(settings, plan.identity.cluster_id, machine, plan.log)
+            else:
+                await ask_to_be_added(settings, addresses, plan.identity.cluster_id, machine, plan.log)
         self.frontend.is_joining = False
         await trio.to_thread.run_sync(data_directory.end_joining, Files(), settings.node.data_dir)
 
     async def _check_cluster(self) -> None:
         """This member is alone, although its settings name other members."""
-        settings = self._plan.settings
+        plan, settings = self._plan, self._plan.settings
         with blamed_on_settings(settings):
-            await check_same_cluster(settings, addresses_in(settings.cluster.join), self._plan.identity.cluster_id)
+            await check_same_cluster(settings, addresses_in(settings.cluster.join), plan.identity.cluster_id, plan.log)
 
     async def drain(self) -> None:
         """Accept no new clients, hand over the leadership, and wait up to STOP_GRACE_MS for the replies that are in
@@ -501,7 +523,10 @@ class Incarnation:
         self._bootstrap_log.on_tick()
         self._counter_log.on_tick(self.frontend.now_ms())
         node = self.replica.node
-        if node.is_removed or node.unelected_leader is not None or self._difference is not None:
+        if node.leader_id is None and node.now_ms >= self._hold_due_ms:
+            self._hold_due_ms = node.now_ms + IDLE_TICK_INTERVAL_MS
+            self._is_held = self._is_held or hold.is_held(Files(), self._plan.settings.node.data_dir)
+        if node.is_removed or node.unelected_leader is not None or self._difference is not None or self._is_held:
             self._must_end.set()
 
     def on_event(self, event: Event) -> None:
@@ -532,8 +557,10 @@ class Incarnation:
         self.frontend.on_event(event)
 
     async def _end_when_needed(self) -> None:
-        """End this incarnation when the member was removed, or when its data must not be used."""
+        """End this incarnation when the member was removed, when its data must not be used, or for a command."""
         await self._must_end.wait()
+        if self._is_held:
+            raise Held
         if self._difference is not None:
             raise self._quarantine(self._differs(self._difference))
         if self.replica.node.unelected_leader is not None:

@@ -9,6 +9,7 @@ commands were executed.
 No other incarnation follows in four cases:
 
 - A `Fatal` error ended the incarnation. The data on disk is unknown or wrong, and the next incarnation would trust it.
+  With `node.id = "auto"`, the next one does not use damaged or wrong data, and joins under a new number instead.
 - A setting is wrong. The cluster may say so only after the start, for example if it has removed this member's number.
 - The member failed while it started.
 - The member failed too often (`supervision.restarts_max`). A state machine that raises at one entry of the log will
@@ -18,34 +19,46 @@ No other incarnation follows in four cases:
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from typing import Final
 
 import msgspec
 import trio
 
 from raftkv import config
-from raftkv.datadir import data_directory
+from raftkv.datadir import data_directory, hold
 from raftkv.datadir.skipped_entries import how_to_skip
-from raftkv.errors import ConfigError, Fatal, MachineTooOld, MemberFailed, RaftkvError, Removed
+from raftkv.errors import (
+    ConfigError,
+    Fatal,
+    MachineTooOld,
+    MemberFailed,
+    RaftkvError,
+    Removed,
+    StateDiffers,
+    StorageCorrupt,
+)
 from raftkv.frontend.connection import ClientConnection
 from raftkv.machine.interface import StateMachine
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import Listeners
 from raftkv.runtime import clock as clock
 from raftkv.runtime.cluster_setup import SetupRequest
-from raftkv.server.incarnation import Incarnation, MemberPlan, open_stores
+from raftkv.server.incarnation import Held, Incarnation, MemberPlan, open_stores
+from raftkv.server.planning import auto_plan
 from raftkv.settings import SupervisionSettings
+from raftkv.storage.directory import DirectoryLock
 from raftkv.storage.files import Files
 from raftkv.web.loading import health_checks
 
 NORMAL: Final = "normal"
 
 
-def mark_removed(plan: MemberPlan) -> None:
+def mark_removed(plan: MemberPlan, removed: Removed) -> None:
     """Leave a file that keeps a removed member from starting again."""
-    data_dir, identity = plan.settings.node.data_dir, plan.identity
-    removal = data_directory.Removal(identity.member_id, identity.cluster_id, clock.wall_ms())
+    data_dir = plan.settings.node.data_dir
+    removal = data_directory.Removal(removed.member_id, removed.cluster_id, clock.wall_ms())
     try:
         data_directory.mark_removed(Files(), data_dir, removal)
     except OSError as error:
@@ -96,9 +109,8 @@ class Supervisor:
         """Set, and replaced by a new event, when an incarnation has begun or ended."""
 
         self.restarts = 0
-        self.member_id = plan.identity.member_id
         self.stop_reason = NORMAL
-        self._entering: tuple[SetupRequest, list[ClientConnection]] | None = None
+        self._entering: tuple[SetupRequest | None, list[ClientConnection]] | None = None
         """The request and the clients that the first incarnation in a cluster takes over from the incarnation that
         waited for a cluster."""
 
@@ -108,6 +120,10 @@ class Supervisor:
         self._make_machine = make_machine
         self._make_event_loop = make_event_loop
         self._policy = RestartPolicy(plan.settings.supervision)
+
+    @property
+    def member_id(self) -> int:
+        return self._plan.identity.member_id
 
     @property
     def waits(self) -> bool:
@@ -125,7 +141,10 @@ class Supervisor:
         try:
             while True:
                 try:
-                    await self._live()
+                    if hold.is_held(Files(), self._plan.settings.node.data_dir):
+                        raise Held
+                    with self._locking():
+                        await self._live()
                 except Exception as error:
                     await self._after(_worst(error))
         finally:
@@ -143,6 +162,27 @@ class Supervisor:
         self.stop_reason = reason
         if reason != NORMAL:
             self._plan.log.error("stopping", reason=reason)
+
+    @contextmanager
+    def _locking(self) -> Iterator[None]:
+        """A member with `node.id = "auto"` needs its directory also while it has no log, which would lock it."""
+        plan = self._plan
+        with ExitStack() as stack:
+            if plan.is_auto and plan.waits:
+                Files().make_directory(plan.settings.node.data_dir)
+                lock = DirectoryLock(Files(), plan.settings.node.data_dir)
+                stack.callback(lock.release)
+                lock.write_process_id(dsync=False)
+            yield
+
+    async def _wait_while_held(self) -> None:
+        plan = self._plan
+        plan.log.warning("directory_held", reason="a command works on the data directory")
+        with health_checks(self._ports.http(), "a command works on the data of this member", plan.log):
+            while hold.is_held(Files(), plan.settings.node.data_dir):  # noqa: ASYNC110 (another process ends it)
+                await trio.sleep(hold.LOOK_S)
+        if plan.is_auto:
+            self._plan = auto_plan(plan)
 
     async def _live(self) -> None:
         plan, ports = self._plan, self._ports
@@ -186,7 +226,8 @@ class Supervisor:
             (request, clients), self._entering = self._entering, None
             for client in clients:
                 member.client_port.adopt(client)
-            member.frontend.cluster_setup.take(request)
+            if request is not None:
+                member.frontend.cluster_setup.take(request)
 
     def _change_to(self, member: Incarnation | None) -> None:
         self.member = member
@@ -197,8 +238,14 @@ class Supervisor:
         """Wait until the next incarnation may begin. Raises `failure` if there must not be another one."""
         member_id, log = self._plan.identity.member_id, self._plan.log
         was_started = self.started.is_set()
+        if isinstance(failure, Held):
+            await self._wait_while_held()
+            return
         if isinstance(failure, Removed):
-            await trio.to_thread.run_sync(mark_removed, self._plan)
+            await trio.to_thread.run_sync(mark_removed, self._plan, failure)
+        if self._plan.is_auto and not self.waits and isinstance(failure, Removed | StateDiffers | StorageCorrupt):
+            self._plan = auto_plan(self._plan, str(failure))
+            return
         if isinstance(failure, Fatal | ConfigError) or (isinstance(failure, RaftkvError) and not was_started):
             raise failure
         log.error("member_failed", reason=repr(failure), applied=self._applied, exc_info=failure)

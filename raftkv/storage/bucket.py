@@ -61,7 +61,9 @@ class Bucket:
                 retry_config={"max_retries": 3},
             )
         except exceptions.BaseError as error:
-            raise YourFault(f"the variables AWS_... do not fit together: {_reason(error)}") from None
+            raise YourFault(
+                f"the variables AWS_... do not fit together, or this system has no CA certificates: {_reason(error)}"
+            ) from None
 
     def _key(self, path: str) -> str:
         return path.removeprefix(f"s3://{self._name}").strip("/")

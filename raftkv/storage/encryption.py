@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.storage import text_files
-from raftkv.storage.files import Append
+from raftkv.storage.files import Append, Files
 
 MAGIC: Final = b"age-encryption.org/"
 """An encrypted file begins with this."""
@@ -46,7 +46,8 @@ def public_keys(text: str) -> list[Key]:
 
 def secret_keys(path: str) -> list[Key]:
     """Return the keys in a file as age-keygen writes it. Raises YourFault and OSError."""
-    library, words = _library(), re.findall(rb"(?m)^[ \t]*(AGE-SECRET-KEY-1\w+)", text_files.read(path))
+    text = text_files.plain(Files().read_stream(path))
+    library, words = _library(), re.findall(rb"(?m)^[ \t]*(AGE-SECRET-KEY-1\w+)", text)
     try:
         if words:
             return [library.x25519.Identity.from_str(word.decode()) for word in words]

@@ -15,6 +15,7 @@ import fcntl
 import mmap
 import os
 import re
+import shutil
 import stat
 import sys
 import threading
@@ -113,6 +114,10 @@ class Files:
     def permissions(self, path: str) -> int:
         """The nine permission bits, as chmod sets them."""
         return os.stat(path).st_mode & 0o777
+
+    def is_read_only(self, path: str) -> bool:
+        """Whether the file system of `path` is mounted read-only."""
+        return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
 
     def written_ms(self, path: str) -> int:
         """Return when a file was written, as a Unix time by this machine's clock."""
@@ -292,6 +297,11 @@ class Files:
     def unlink(self, path: str) -> None:
         os.unlink(path)
 
+    def remove_directory(self, directory: str) -> None:
+        """Delete a directory with everything in it, if it is there."""
+        with contextlib.suppress(FileNotFoundError):
+            shutil.rmtree(directory)
+
     def fsync_directory(self, directory: str) -> None:
         """Make the names in a directory durable: created, renamed and removed files.
 
@@ -325,6 +335,11 @@ class Files:
     def read_whole(self, path: str) -> bytes:
         with self.closing(self.open_read(path)) as fd:
             return self.pread(fd, self.size(fd), 0)
+
+    def read_stream(self, path: str) -> bytes:
+        """Like `read_whole`, but also for a pipe, such as /dev/stdin."""
+        with open(path, "rb") as file:
+            return file.read()
 
     def read_json(self, directory: str, name: str, kind: type[T]) -> T | None:
         """Return the content of a small file, or None if there is none. Raises OSError, and ValueError for damage."""

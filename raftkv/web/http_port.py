@@ -257,7 +257,7 @@ def problem_of(frontend: Frontend) -> str:
     if frontend.is_stopping:
         return "this member is stopping"
     if not frontend.cluster_id:
-        return "this member belongs to no cluster yet"
+        return frontend.cluster_setup.problem
     if status.leader_id is None:
         return "this member knows no leader"
     if not status.has_caught_up:

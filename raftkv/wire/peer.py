@@ -66,6 +66,10 @@ NONCE_BYTES: Final = 32
 Nonce = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
 
 
+ANYBODY: Final = 0
+"""As `Knock.peer_id`: the caller does not want a link, but to send commands (`runtime/peers/commands.py`)."""
+
+
 class Knock(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=24):
     """The first message on a connection: member `member_id`, which has opened it, wants to speak with `peer_id`."""
 

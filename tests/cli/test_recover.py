@@ -108,7 +108,7 @@ def test_the_member_can_use_what_root_has_changed(
     result = CliRunner().invoke(app, ["recover", str(directory), *what, "--yes"])
     assert result.exit_code == 0, result.output
     owner = directory.stat()
-    assert given == dict.fromkeys(directory.rglob("*"), (owner.st_uid, owner.st_gid))
+    assert given == dict.fromkeys([*directory.rglob("*"), directory / "HOLD"], (owner.st_uid, owner.st_gid))
 
 
 def test_members_are_needed(directory: Path) -> None:

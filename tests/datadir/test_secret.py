@@ -12,6 +12,7 @@ from raftkv.config import with_values
 from raftkv.datadir import secret
 from raftkv.errors import ConfigError
 from raftkv.runtime.clock import new_secret
+from raftkv.server.file_modes import exposed_files
 from raftkv.settings import Settings
 from raftkv.storage.files import Files
 
@@ -144,3 +145,15 @@ def test_files_that_are_refused(tmp_path: Path, text: str, mode: int, reason: st
     path.chmod(0o640)
     path.write_text("x" * 32)
     assert find(peer__secret_file=str(path)) is not None
+
+
+@pytest.mark.parametrize(("mode", "warnings"), [(0o644, 1), (0o660, 0)])
+def test_a_mounted_secret_may_have_any_mode(tmp_path, monkeypatch, mode, warnings) -> None:
+    """Nobody can change its mode where it is mounted."""
+    path = tmp_path / "secret"
+    path.write_text("x" * 40)
+    path.chmod(mode)
+    monkeypatch.setattr(Files, "is_read_only", lambda _self, _path: True)
+    settings = with_values({"peer.secret_file": str(path), "node.data_dir": str(tmp_path / "none")}, "test")
+    assert secret.named_by(settings) is not None
+    assert ["0440" in warning for warning in exposed_files(settings)] == [True] * warnings

@@ -222,7 +222,7 @@ async def test_a_number_that_another_process_uses_is_not_given_away(
             _, cluster_id = (await (await connect(one))("RAFT.CLUSTER INIT")).split()
             assert await (await connect(two))(f"RAFT.CLUSTER JOIN {address}") == "+OK\r\n"
             with pytest.raises(CommandError, match="another process runs as member 2"):
-                await joining.cluster_at(settings, address)
+                await joining.cluster_at(settings, address, library_log(2))
             with pytest.raises(CommandError, match="another process runs as member 2"):
                 await joining.ask_to_be_added(settings, [address], cluster_id, "redis", library_log(2))
             assert one.members[2] == peers[2]
@@ -284,7 +284,7 @@ def test_a_member_that_has_moved_joins_with_its_new_address() -> None:
 async def test_a_refusal_is_said_although_another_member_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     """Once, the last error counted. A member that had lost its data was not told that it needs --rebuild."""
 
-    async def cluster_at(_settings: Settings, address: str) -> ClusterOrigin:
+    async def cluster_at(_settings: Settings, address: str, _log: object) -> ClusterOrigin:
         raise YourFault("start it with cluster.rebuild") if address == "first" else NotDone("no answer")
 
     monkeypatch.setattr(joining, "cluster_at", cluster_at)

@@ -44,6 +44,7 @@ def status_of(frontend: Frontend) -> Reply:
         b"quorum": status.quorum,
         b"cluster_id": frontend.cluster_id,
         b"history": frontend.replica.machine_view.history().hex().encode(),
+        b"unusable_data": int(frontend.cluster_setup.has_unusable_data),
         b"founders": {b"%d" % member: address for member, address in sorted(frontend.founders.items())},
         b"voters": list(status.membership.voters),
         b"outgoing": list(status.membership.outgoing),

@@ -272,6 +272,9 @@ def _parse_add(request: Request, member_id: int, args: list[bytes]) -> _Membersh
         addresses = {**present.addresses, member_id: address}
         if member_id in present.voters:
             return msgspec.structs.replace(present, addresses=addresses)
+        # A learner at this address is gone (`_change_membership`), and nobody needs its vote meanwhile.
+        for gone in [each for each in present.learners if each != member_id and present.addresses.get(each) == address]:
+            present = _remove(present, gone)
         return msgspec.structs.replace(
             present,
             learners=_with(present.learners, member_id),

@@ -21,27 +21,36 @@ a few of them are in the handshake at a time, the oldest is closed first, and th
 from __future__ import annotations
 
 import random
+import socket
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from typing import Any, Final
 
 import trio
 
 from raftkv.datadir.skipped_entries import SkippedEntries
 from raftkv.errors import Fatal, ProtocolError
-from raftkv.net.dialling import open_tcp_stream, time_limit
+from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
-from raftkv.runtime.certificates import Certificates, check_names
+from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.peers.complaints import Complaints
 from raftkv.runtime.peers.connection_policy import CONNECTED_ALREADY, ConnectionPolicy
 from raftkv.runtime.peers.handshake import Handshake, receive, send
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Link, Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
-from raftkv.runtime.peers.streams import ByteStream, begins_with_tls, encrypted, take_socket, wait_for_busy
-from raftkv.settings import Settings, split_address
-from raftkv.wire.peer import PROTOCOL_VERSION, Hello, HelloReply, Knock, Purpose
+from raftkv.runtime.peers.streams import (
+    PROBE,
+    PROBE_REPLY,
+    ByteStream,
+    encrypted,
+    first_bytes,
+    take_socket,
+    wait_for_busy,
+)
+from raftkv.settings import Settings, join_address
+from raftkv.wire.peer import ANYBODY, PROTOCOL_VERSION, Hello, HelloReply, Knock, Purpose
 
 UNAUTHENTICATED_MAX: Final = 64
 """The number of connections that may be in the handshake at once. A member needs only milliseconds for its handshake.
@@ -75,8 +84,10 @@ class Peers:
         certificates: Certificates,
         jitter: random.Random,
         log: Any,
+        accept_commands: Callable[[socket.socket | TlsSocket, str], None],
     ) -> None:
-        """`history`: returns the `SystemState.history` of this member."""
+        """`history`: returns the `SystemState.history` of this member. `accept_commands`: takes a connection for
+        commands (`commands.py`), and the caller's address."""
         self._settings = settings.peer
         self._busy_ms_max = settings.raft.stall_ms_max
         self._identity = identity
@@ -94,11 +105,8 @@ class Peers:
         self._one_at_a_time = trio.CapacityLimiter(1)
         """Unauthenticated callers can begin TLS handshakes, and must not take all processors."""
 
-        self._handshake = Handshake(
-            identity.secret,
-            settings.peer.trust_network,
-            lambda stream, member_id: check_names(stream.sock.certificate, member_id, settings),
-        )
+        self._handshake = Handshake(identity.secret, settings)
+        self._accept_commands = accept_commands
         self._unauthenticated = Complaints(log, counts_repeats=True)
         self._complaints = Complaints(log)
         self._unproven: dict[trio.SocketStream, trio.CancelScope] = {}
@@ -196,8 +204,13 @@ class Peers:
     async def _dial(self, peer_id: int, address: str, purpose: Purpose = Purpose.LINK) -> tuple[ByteStream, HelloReply]:
         """Return a connection to a member that has proven its identity and has let this one in. Raises Removed, or any
         exception of the network."""
-        with self._handshake_limit():
-            stream = await self._connect(peer_id, address)
+
+        def on_no_tls(error: Exception) -> None:
+            self._complaints.say(peer_id, "peer_without_tls", _reason(error), address=address)
+
+        with self._handshake.time_limit():
+            own_id, contexts = self._identity.member_id, self._certificates.contexts
+            stream = await self._handshake.connect(address, own_id, peer_id, contexts, on_no_tls)
             try:
                 hello = self._policy.hello(purpose)
                 with self._one_handshake(peer_id, purpose):
@@ -208,9 +221,6 @@ class Peers:
                 take_socket(stream).close()
                 raise
         return stream, reply
-
-    def _handshake_limit(self) -> AbstractContextManager[None]:
-        return time_limit(self._settings.handshake_timeout_ms / 1000, "no handshake (peer.handshake_timeout_ms)")
 
     @contextmanager
     def _one_handshake(self, peer_id: int, purpose: int) -> Iterator[None]:
@@ -230,37 +240,23 @@ class Peers:
         finally:
             self._handshaking.remove(peer_id)
 
-    async def _connect(self, peer_id: int, address: str) -> ByteStream:
-        """Return a connection on which both ends have proven themselves."""
-        contexts = self._certificates.contexts
-        if self._tls != "off" and contexts is not None:
-            plain = await open_tcp_stream(*split_address(address))
-            try:
-                return await self._proven(await encrypted(plain, contexts.dialling, server_side=False), peer_id)
-            except (OSError, ProtocolError, trio.BrokenResourceError) as error:
-                if self._tls == "required":
-                    raise
-                self._complaints.say(peer_id, "peer_without_tls", _reason(error), address=address)
-        return await self._proven(await open_tcp_stream(*split_address(address)), peer_id)
-
-    async def _proven(self, stream: ByteStream, peer_id: int) -> ByteStream:
-        try:
-            await self._handshake.as_dialler(stream, self._identity.member_id, peer_id)
-        except BaseException:
-            take_socket(stream).close()
-            raise
-        return stream
-
     # ---- accepting
 
     async def _accept(self, plain: trio.SocketStream) -> None:
         """Do the handshake with a new connection. An exception in here must never harm another connection."""
         caller: int | None = None
         try:
-            with self._handshake_limit():
+            with self._handshake.time_limit():
                 with self._among_unauthenticated(plain):
-                    stream = await self._encrypted_if_wanted(plain)
+                    first = await first_bytes(plain)
+                    if first == PROBE:
+                        await plain.receive_some()
+                        return await plain.send_all(PROBE_REPLY)
+                    address = join_address(*plain.socket.getpeername()[:2])
+                    stream = await self._encrypted_if_wanted(plain, wants_tls=first.startswith(HANDSHAKE_BYTE))
                     knock = await self._handshake.as_listener(stream)
+                if knock.peer_id == ANYBODY:
+                    return self._accept_commands(take_socket(stream), address)
                 caller = knock.member_id
                 hello = await self._answer_hello(stream, knock)
             if hello.purpose == Purpose.LIVENESS:
@@ -275,9 +271,9 @@ class Peers:
             elif str(error) != CONNECTED_ALREADY:
                 self._complaints.say(caller, "peer_refused", _reason(error))
 
-    async def _encrypted_if_wanted(self, stream: trio.SocketStream) -> ByteStream:
-        """The member that dials decides about TLS, and its first byte shows this."""
-        contexts, wants_tls = self._certificates.contexts, await begins_with_tls(stream)
+    async def _encrypted_if_wanted(self, stream: trio.SocketStream, *, wants_tls: bool) -> ByteStream:
+        """The member that dials decides about TLS."""
+        contexts = self._certificates.contexts
         if wants_tls and self._tls != "off" and contexts is not None:
             return await encrypted(stream, contexts.listening, server_side=True, limiter=self._one_at_a_time)
         if wants_tls:

@@ -19,14 +19,18 @@ proof is needed. Both ends send the same messages all the same.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Final, TypeVar
 
 import trio
 
 from raftkv.datadir.secret import Secret
 from raftkv.errors import ProtocolError
+from raftkv.net.dialling import open_tcp_stream, time_limit
 from raftkv.runtime import clock
-from raftkv.runtime.peers.streams import ByteStream, TlsStream
+from raftkv.runtime.certificates import Contexts, check_names
+from raftkv.runtime.peers.streams import ByteStream, TlsStream, encrypted, take_socket
+from raftkv.settings import Settings, split_address
 from raftkv.wire.peer import (
     HEADER_BYTES,
     NONCE_BYTES,
@@ -50,18 +54,39 @@ T = TypeVar("T", bound=PeerMessage)
 
 
 class Handshake:
-    """secret: None if this member has none.
+    """`secret`: None if this member has none."""
 
-    trusts_network: whether a connection without TLS needs no proof.
-    check_certificate: raises ProtocolError if the certificate on a stream does not belong to the member with this id.
-    """
-
-    def __init__(
-        self, secret: Secret | None, trusts_network: bool, check_certificate: Callable[[TlsStream, int], None]
-    ) -> None:
+    def __init__(self, secret: Secret | None, settings: Settings) -> None:
         self._secret = secret
-        self._trusts_network = trusts_network
-        self._check_certificate = check_certificate
+        self._settings = settings
+
+    def time_limit(self) -> AbstractContextManager[None]:
+        limit_s = self._settings.peer.handshake_timeout_ms / 1000
+        return time_limit(limit_s, "no handshake (peer.handshake_timeout_ms)")
+
+    async def connect(
+        self, address: str, own_id: int, peer_id: int, contexts: Contexts | None, on_no_tls: Callable[[Exception], None]
+    ) -> ByteStream:
+        """Return a connection on which both ends have proven themselves. `on_no_tls` is told why an optional TLS has
+        failed. Raises ProtocolError, OSError, and the exceptions of trio."""
+        tls = self._settings.tls.members
+        if tls != "off" and contexts is not None:
+            plain = await open_tcp_stream(*split_address(address))
+            try:
+                return await self._proven(await encrypted(plain, contexts.dialling, server_side=False), own_id, peer_id)
+            except (OSError, ProtocolError, trio.BrokenResourceError) as error:
+                if tls == "required":
+                    raise
+                on_no_tls(error)
+        return await self._proven(await open_tcp_stream(*split_address(address)), own_id, peer_id)
+
+    async def _proven(self, stream: ByteStream, own_id: int, peer_id: int) -> ByteStream:
+        try:
+            await self.as_dialler(stream, own_id, peer_id)
+        except BaseException:
+            take_socket(stream).close()
+            raise
+        return stream
 
     async def as_dialler(self, stream: ByteStream, own_id: int, peer_id: int) -> None:
         """Return when the other end has proven itself. Raises ProtocolError, and the exceptions of trio."""
@@ -88,8 +113,8 @@ class Handshake:
 
     def _check(self, stream: ByteStream, peer_id: int, proof: Proof, text: bytes) -> None:
         if isinstance(stream, TlsStream):
-            self._check_certificate(stream, peer_id)
-        elif not self._trusts_network and not (self._secret and self._secret.is_proof(proof.proof, text)):
+            check_names(stream.sock.certificate, peer_id, self._settings)
+        elif not self._settings.peer.trust_network and not (self._secret and self._secret.is_proof(proof.proof, text)):
             what = "another secret" if proof.proof else "no secret"
             raise ProtocolError(f"has {what} (peer.secret_file)")
 

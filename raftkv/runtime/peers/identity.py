@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from raftkv.datadir.origin import first_membership
 from raftkv.datadir.secret import Secret
 from raftkv.raft.membership import Membership
 from raftkv.wire.peer import PROTOCOL_VERSION, PROTOCOL_VERSION_OLDEST, Hello
@@ -32,10 +33,7 @@ class MemberIdentity(msgspec.Struct, frozen=True):
     @property
     def founders(self) -> Membership:
         """Return the voters at the beginning of the log, as far as this member knows them."""
-        members = dict(self.members)
-        if self.began_empty:
-            members.pop(self.member_id, None)
-        return Membership.founding(members)
+        return first_membership(self.members, began_empty=self.member_id if self.began_empty else None)
 
     def hello(self) -> Hello:
         return Hello(

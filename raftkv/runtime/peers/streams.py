@@ -15,11 +15,15 @@ import trio
 
 from raftkv.errors import ProtocolError
 from raftkv.net.listeners import TCP_USER_TIMEOUT
-from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket, why_failed
+from raftkv.net.tls import TlsSocket, why_failed
 
 KEEPALIVE_S: Final = 6
 """The time after which the kernel ends a connection if the other machine does not answer. It does the same if the other
 member reads nothing for so long. But a busy member reads nothing, too. So `wait_for_busy` gives links more time."""
+
+PROBE: Final = b"PING which-port\r\n"
+PROBE_REPLY: Final = b"+PEER\r\n"
+"""`cluster.join` takes both kinds of addresses. A client port answers this probe as a command, and a peer port so."""
 
 
 class ByteStream(Protocol):
@@ -86,9 +90,9 @@ async def encrypted(
     return TlsStream(sock)
 
 
-async def begins_with_tls(stream: trio.SocketStream) -> bool:
-    """Wait for the first byte, and leave it there."""
-    return await stream.socket.recv(1, socket.MSG_PEEK) == HANDSHAKE_BYTE
+async def first_bytes(stream: trio.SocketStream) -> bytes:
+    """Wait for the first bytes, and leave them there."""
+    return await stream.socket.recv(len(PROBE), socket.MSG_PEEK)
 
 
 def wait_for_busy(sock: socket.socket | TlsSocket, busy_ms_max: int) -> None:

@@ -1,0 +1,169 @@
+"""How a member with `node.id = "auto"` finds its place in the cluster, and keeps it. `datadir/auto_id.py` has the
+rules.
+
+Only a leader's view counts, because it has every committed change of the members. Nothing here gives up: without a
+leader, the member waits for ever.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final
+
+import trio
+
+from raftkv.datadir import auto_id, data_directory, origin
+from raftkv.datadir.auto_id import ClusterView, Stored
+from raftkv.datadir.origin import ClusterOrigin
+from raftkv.errors import ConfigError, Fatal, NotDone, RaftkvError, Removed
+from raftkv.raft.node import Node
+from raftkv.runtime.cluster_setup import SetupRequest, UnassignedMember
+from raftkv.runtime.joining import (
+    addresses_in,
+    ask_to_be_added,
+    blamed_on_settings,
+    check_machine,
+    cluster_id_at,
+    connected,
+    origin_in,
+    peer_address,
+    status_of,
+)
+from raftkv.settings import Settings
+from raftkv.storage.files import Files
+
+RETRY_S: Final = 1.0
+LOOK_S: Final = 2.0
+"""A member without a leader asks after this time whether it still belongs to the cluster. A leader that was deposed
+before this member was added has stepped down by then."""
+
+Status = dict[bytes, Any]
+
+
+def addresses_in_status(status: Status) -> dict[int, str]:
+    """The peer addresses of the other members, from RAFT.STATUS."""
+    return {peer[b"id"]: peer[b"address"].decode() for peer in status[b"peers"]}
+
+
+async def find_leader(settings: Settings, address: str, log: Any) -> tuple[str, Status]:
+    """Return the address and the RAFT.STATUS of the leader of the member at `address`. Raises RaftkvError."""
+    status = await status_of(settings, address, log)
+    if status[b"role"] != b"leader" and (address := addresses_in_status(status).get(status[b"leader"], "")):
+        status = await status_of(settings, address, log)
+    if status[b"role"] != b"leader":
+        raise NotDone(f"cluster {status[b'cluster_id'].decode()} has no leader")
+    return address, status
+
+
+def _view_of(address: str, status: Status) -> ClusterView:
+    addresses = {status[b"id"]: address, **addresses_in_status(status)}
+    return ClusterView(status[b"cluster_id"].decode(), status.get(b"history", b"").decode(), addresses)
+
+
+class AutoJoiner(UnassignedMember):
+    """For a member with a new number. `stored`: the data in its directory, which it cannot use."""
+
+    def __init__(self, settings: Settings, stored: Stored | None, machine: str, log: Any) -> None:
+        super().__init__(settings, log)
+        self._stored = stored
+        self._machine = machine
+        self._reasons: dict[str, str] = {}
+        """Address -> why the last attempt there has failed."""
+
+        self.problem = "this member looks for a leader in cluster.join"
+        if stored is not None:
+            self.has_unusable_data = True
+            self.problem += f", because it cannot use its data: {stored.problem}"
+
+    async def run(self) -> None:
+        """Return when a leader has accepted this member, or a command has given it a cluster. Raises Removed, and
+        ConfigError for another state machine."""
+        async with trio.open_nursery() as nursery:
+
+            async def first(work: Callable[[], Awaitable[None]]) -> None:
+                await work()
+                nursery.cancel_scope.cancel()
+
+            nursery.start_soon(first, super().run)
+            nursery.start_soon(first, self._look_for_leader)
+
+    async def _look_for_leader(self) -> None:
+        while True:
+            for address in addresses_in(self._settings.cluster.join):
+                try:
+                    began = await self._ask_for_place(address)
+                except (ConfigError, Fatal):
+                    raise
+                except Exception as error:  # another server may say anything
+                    if self._reasons.get(address) != str(error):
+                        self._log.info("joining_delayed", by=address, reason=str(error))
+                    self._reasons[address] = str(error)
+                else:
+                    return await self._decide(None, began)
+            await trio.sleep(RETRY_S)
+
+    async def _ask_for_place(self, address: str) -> ClusterOrigin:
+        settings, own_address = self._settings, peer_address(self._settings)
+        address, status = await find_leader(settings, address, self._log)
+        view = _view_of(address, status)
+        auto_id.check_may_join(self._stored, own_address, view, is_forced=settings.cluster.rebuild)
+        with blamed_on_settings(settings):
+            check_machine(self._machine, status)
+        if view.addresses.get(settings.node.id, own_address) != own_address:
+            raise NotDone(f"another member has the number {settings.node.id}. Restart this one")
+        async with connected(settings, address, self._log) as leader:
+            await leader.call("RAFT.NODE", "ADD", settings.node.id, own_address, "LEARNER")
+        return origin_in(status, settings.node.id)
+
+    async def _begin(self, request: SetupRequest) -> ClusterOrigin:
+        """A command must neither give up data, nor begin a second cluster."""
+        if self._stored is not None:
+            raise NotDone(f"this member has data of cluster {self._stored.cluster_id}: empty its data directory first")
+        for address in [] if request.addresses else addresses_in(self._settings.cluster.join):
+            other_id = ""
+            with suppress(Exception):
+                other_id = await cluster_id_at(self._settings, address, self._log)
+            if other_id:
+                raise NotDone(f"the member at {address} belongs to cluster {other_id}, so no other one was begun")
+        return await super()._begin(request)
+
+    def _store(self, began: ClusterOrigin) -> None:
+        files, data_dir = Files(), self._settings.node.data_dir
+        if self._stored is not None:
+            kept = data_directory.set_aside_once(files, data_dir)
+            self._log.warning("data_set_aside", data_dir=data_dir, kept_as=kept, reason=self._stored.problem)
+        data_directory.end_joining(files, data_dir)
+        if began.began_empty:
+            data_directory.begin_joining(files, self._settings)
+        super()._store(began)
+
+
+async def ask_for_vote(settings: Settings, cluster_id: str, machine: str, log: Any) -> None:
+    """Like `ask_to_be_added`, but a refusal is not final: the old member at this address may still be alive."""
+    while True:
+        try:
+            return await ask_to_be_added(settings, addresses_in(settings.cluster.join), cluster_id, machine, log)
+        except RaftkvError as error:
+            log.warning("joining_delayed", reason=str(error))
+            await trio.sleep(LOOK_S)
+
+
+async def keep_place(settings: Settings, node: Node, cluster_id: str, history: Callable[[], bytes], log: Any) -> None:
+    """Run until cancelled. Raises Removed if the cluster has gone on without this member. Nobody tells it so if all
+    members that it knows were replaced meanwhile."""
+    is_noted = had_no_leader = False
+    while True:
+        if history() and not is_noted:
+            with suppress(OSError):
+                await trio.to_thread.run_sync(origin.note_history, Files(), settings.node.data_dir, history().hex())
+                is_noted = True
+        for address in addresses_in(settings.cluster.join) if had_no_leader and node.leader_id is None else ():
+            view = None
+            with suppress(Exception):  # another server may say anything
+                view = _view_of(*await find_leader(settings, address, log))
+            is_ours = view is not None and auto_id.is_same_cluster(cluster_id, history().hex(), view)
+            if view is not None and is_ours and node.id not in view.addresses:
+                raise Removed(node.id, cluster_id)
+        had_no_leader = node.leader_id is None
+        await trio.sleep(LOOK_S)
