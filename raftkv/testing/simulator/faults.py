@@ -18,6 +18,7 @@ from raftkv.raft.membership import Membership, decode_membership
 from raftkv.raft.messages import EntryKind
 from raftkv.raft.state import FORGOTTEN
 from raftkv.testing.failure import RuleBroken
+from raftkv.testing.simulator.auto_members import AutoMembers
 from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.invariants.base import ObservedCluster
 from raftkv.testing.simulator.member import SimulatedMember
@@ -85,6 +86,7 @@ class Faults:
     _network: Network
     _events: EventRecorder
     _observed: ObservedCluster
+    _auto: AutoMembers
 
     def __post_init__(self) -> None:
         self._members = self._observed.members
@@ -122,7 +124,7 @@ class Faults:
     # ---- choosing members and durations
 
     def _any(self) -> SimulatedMember:
-        return self._members[self._random.choice(sorted(self._members))]
+        return self._members[self._random.choice([n for n in sorted(self._members) if not self._members[n].is_gone])]
 
     def _leader(self) -> SimulatedMember:
         """Return a member that believes it leads (there may be several), or any member when there is none."""
@@ -301,6 +303,12 @@ class Faults:
     def _has_data(self, member: SimulatedMember, index: int) -> bool:
         is_blank = member.replica is not None and member.replica.node.is_blank
         return member.disk.hard_state.commit >= index and member.disk.hard_state.vote != FORGOTTEN and not is_blank
+
+    def empty_disk(self) -> None:
+        self._auto.empty_disk()
+
+    def remove_member(self) -> None:
+        self._auto.remove_member()
 
     def fill_disk(self) -> None:
         """Leave no room for entries on one member's disk, for a while."""

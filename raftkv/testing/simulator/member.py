@@ -109,7 +109,7 @@ class SimulatedMember:
         self.replica: Replica | None = None
         self.log: list[Entry] = []
         """All entries that this member has now, in memory, on disk or as part of its snapshot."""
-        self.paused = False
+        self.paused = self.is_gone = False
         self.has_room = True
         self._busy_until_us = 0
         self.awake_ms = 0
@@ -179,8 +179,8 @@ class SimulatedMember:
     # ---- process
 
     def start(self) -> None:
-        """Start the process with what its disk has. Does nothing when the process runs."""
-        if self.replica is not None:
+        """Start the process with what its disk has. Does nothing when the process runs, or has ended for ever."""
+        if self.replica is not None or self.is_gone:
             return
         self._events.record("start", self.id)
         self.incarnation += 1
@@ -227,6 +227,10 @@ class SimulatedMember:
         self.open_requests, self.open_waits = {}, {}
         for connection in broken:
             connection()
+
+    def end_for_ever(self) -> None:
+        self.crash()
+        self.is_gone = True
 
     def lose_data(self) -> None:
         """End the process, and delete everything that it has stored."""

@@ -31,6 +31,7 @@ class Endpoint(Protocol):
     """The methods of a member that the network uses."""
 
     id: int
+    is_gone: bool
 
     @property
     def is_up(self) -> bool: ...
@@ -89,6 +90,11 @@ class Network:
             for b in members:
                 if a < b:
                     self._schedule.after(self._delay_us(), self._connect, (a, b))
+
+    def on_added(self, member: int) -> None:
+        """`member` is new in the mapping that `attach` has got."""
+        for other in sorted(self._members.keys() - {member}):
+            self._schedule.after(self._random.randint(1000, 500_000), self._connect, _pair(member, other))
 
     # ---- cuts
 
@@ -156,9 +162,9 @@ class Network:
 
     def _connect(self, pair: tuple[int, int]) -> None:
         """Make a new link. The member with the lower id connects. A paused process does not complete the handshake."""
-        if pair in self._links:
-            return
         caller, acceptor = (self._members[member] for member in pair)
+        if pair in self._links or caller.is_gone or acceptor.is_gone:
+            return
         if not (caller.is_responsive and acceptor.is_responsive) or self._is_cut(pair):
             self._schedule.after(self._random.randint(10_000, 80_000), self._connect, pair)
             return
@@ -222,6 +228,8 @@ class Network:
 
     def _send_datagram(self, sender: int, receiver: int, message: PeerMessage) -> None:
         scenario, random = self._scenario, self._random
+        if receiver not in self._members:  # it was added, and has not started yet
+            return
         copies = 1
         if self.rough:
             if (sender, receiver) in self._cut or random.random() < scenario.loss:

@@ -119,9 +119,23 @@ SNAPSHOT_FAULTS = {"fail_job": 4}
 OPERATORS = {"change_members": 4, "transfer_leader": 3, "take_snapshot": 2}
 """Not faults, but what an operator may do at the same time."""
 
+AUTO_FAULTS = {"empty_disk": 16, "remove_member": 2}
+"""For members with `node.id = "auto"` (`auto_members.py`). They change the members themselves, so not with spares or
+"change_members"."""
+
+AUTO_SEEDS_FROM = 1_000_000
+
 
 def draw_scenario(seed: int) -> Scenario:
     """Return the scenario that `seed` stands for."""
+    scenario = _draw_scenario(seed)
+    if seed < AUTO_SEEDS_FROM or seed % 4:
+        return scenario
+    faults = {name: weight for name, weight in scenario.faults.items() if name != "change_members"} | AUTO_FAULTS
+    return msgspec.structs.replace(scenario, spares=0, faults=faults, duration_ms=max(scenario.duration_ms, 5000))
+
+
+def _draw_scenario(seed: int) -> Scenario:
     random = Random(f"scenario/{seed}")
     choice, chance = random.choice, random.random
     datagrams = chance() < 0.4

@@ -20,6 +20,7 @@ from raftkv.machine.register import RegisterMachine
 from raftkv.raft.membership import Membership
 from raftkv.redis.machine import RedisMachine
 from raftkv.testing.failure import RuleBroken, SimulationFailed
+from raftkv.testing.simulator.auto_members import AutoMembers
 from raftkv.testing.simulator.clients import Clients
 from raftkv.testing.simulator.clock import EPOCH_MS, Clock
 from raftkv.testing.simulator.event_recorder import EventRecorder
@@ -30,7 +31,7 @@ from raftkv.testing.simulator.invariants.base import ObservedCluster
 from raftkv.testing.simulator.linearizability import check_history
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.network import Network
-from raftkv.testing.simulator.scenario import Scenario, draw_scenario
+from raftkv.testing.simulator.scenario import AUTO_FAULTS, Scenario, draw_scenario
 from raftkv.testing.simulator.schedule import Schedule
 from raftkv.testing.simulator.session_clients import SessionClients
 from raftkv.testing.simulator.transaction_clients import TransactionClients
@@ -69,29 +70,39 @@ class Simulation:
         ids = range(1, scenario.members + 1)
         founders = Membership.founding({member_id: f"member{member_id}:1" for member_id in ids})
         self.observed = ObservedCluster(founders, scenario, self.schedule)
-        observers = [self.observed, *(kind(self.observed) for kind in ALL_INVARIANTS)]
-        self.members = {
-            member_id: SimulatedMember(
-                member_id,
-                founders,
-                schedule=self.schedule,
-                random=self.random,
-                scenario=scenario,
-                network=self.network,
-                clock=self._draw_clock(),
-                new_machine=new_machine or MACHINES[scenario.machine],
-                observers=observers,
-                committed=self.observed.committed,
-                events=self.events,
-            )
-            for member_id in range(1, scenario.members + scenario.spares + 1)
-        }
+        self.auto = AutoMembers(self.observed, self.random, self._add_member)
+        self._observers = [self.observed, *(kind(self.observed) for kind in ALL_INVARIANTS), self.auto]
+        self._new_machine = new_machine or MACHINES[scenario.machine]
+        all_ids = range(1, scenario.members + scenario.spares + 1)
+        self.members = {member_id: self._make_member(member_id, founders) for member_id in all_ids}
         self.observed.members = self.members
         self.clients = Clients(self.schedule, self.random, scenario, self.members, self.events)
         self.session_clients = SessionClients(self.clients)
         self.transaction_clients = TransactionClients(self.clients)
         self.waiting_clients = JobClients(self.clients)
-        self.faults = Faults(self.schedule, self.random, scenario, self.network, self.events, self.observed)
+        self.faults = Faults(self.schedule, self.random, scenario, self.network, self.events, self.observed, self.auto)
+
+    def _make_member(self, member_id: int, founders: Membership) -> SimulatedMember:
+        return SimulatedMember(
+            member_id,
+            founders,
+            schedule=self.schedule,
+            random=self.random,
+            scenario=self.scenario,
+            network=self.network,
+            clock=self._draw_clock(),
+            new_machine=self._new_machine,
+            observers=self._observers,
+            committed=self.observed.committed,
+            events=self.events,
+        )
+
+    def _add_member(self, member_id: int, founders: Membership) -> SimulatedMember:
+        member = self.members[member_id] = self._make_member(member_id, founders)
+        member.on_event = self.members[1].on_event
+        member.start()
+        self.network.on_added(member_id)
+        return member
 
     def _draw_clock(self) -> Clock:
         drift, spread_ms = self.scenario.drift_ppm_max, self.scenario.wall_spread_ms
@@ -156,6 +167,7 @@ class Simulation:
     def start(self) -> None:
         """Start all members."""
         self.network.attach(self.members)
+        self.auto.start()
         for member in self.members.values():
             member.start()
 
@@ -176,6 +188,8 @@ class Simulation:
     def converge(self) -> None:
         """After the faults: wait until the cluster has recovered, then write and read through every member."""
         within_ms = self.scenario.converge_ms_max
+        if AUTO_FAULTS.keys() & self.scenario.faults.keys():
+            self.run_until(self.auto.are_settled, within_ms, "replacing the members without data")
         self.run_until(self.has_recovered, within_ms, "the recovery of the cluster")
         written_ms = 0
         for member in self.present_members():
