@@ -43,8 +43,10 @@ SEEDS ?= 2000
 SEQUENCES ?= 100
 AGAINST ?= redis-server
 INPUTS ?= 20000
+IMAGE ?= raftkv
+DOCKER ?= docker
 
-.PHONY: help env run quick test test-long test-pure test-deep coverage applications differential hostile sanitize try-pythons try-lowest lint verify fix package bench sim sim-long clean
+.PHONY: help env run quick test test-long test-pure test-deep test-kubernetes image coverage applications differential hostile sanitize try-pythons try-lowest lint verify fix package bench sim sim-long clean
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 21
@@ -80,6 +82,12 @@ test-deep: ## try today's seeds in the simulator and against Redis 7, Redis 8 an
 	for part in sim-long "differential AGAINST="{redis-server,redis8,valkey} applications; do \
 		$(MAKE) --no-print-directory $$part SEED=$$seed || failed+=$$'\n'"failed: make $$part SEED=$$seed"; \
 	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
+
+# MinIO is installed first, because the node's network has no way out.
+test-kubernetes: env ## as root: start a Kubernetes without Docker, and scale, break and recover the chart's pods
+	@"$(VENV)/bin/python" -c 'from tests.support.server_programs import minio_program; minio_program()'
+	@tests/kubernetes/lab up && trap 'tests/kubernetes/lab down' EXIT && tests/kubernetes/lab image . raftkv:test && \
+		tests/kubernetes/lab run "$(VENV)/bin/python" -m tests.kubernetes $(ARGS)
 
 # A failed test must not hide the report.
 coverage: env ## run all tests, or some, and list the lines and branches of raftkv that no test reaches
@@ -138,6 +146,9 @@ package: ## make a wheel and a source package in dist/
 	@ls "$(DIST)"/raftkv-*
 	@! compgen -G "$(DIST)/raftkv-*-none-any.whl" >/dev/null || \
 		echo "warning: this wheel is slower, because nothing could be compiled. Install gcc and python3-dev" >&2
+
+image: ## build the container image: make image IMAGE=registry.example.com/raftkv
+	$(DOCKER) build --tag "$(IMAGE):$$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)" --file deploy/Dockerfile .
 
 bench: env ## measure raftkv beside redis-server, etcd and PySyncObj, if they are installed
 	@.ci/make-env "$(PYTHON)" "$(VENV)" bench

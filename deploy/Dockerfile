@@ -1,17 +1,19 @@
-# The image of one member:    docker build -t raftkv -f deploy/Dockerfile .
-# A cluster of three members: deploy/compose.yaml
+# The image of one member:    make image
+# A cluster of three members: deploy/helm, or deploy/compose.yaml
 
 # This image has a C compiler, which makes raftkv faster.
 FROM python:3.12 AS build
 COPY . /source
-RUN pip wheel --no-cache-dir --wheel-dir /wheels "/source[s3,age]"
+RUN pip wheel --no-cache-dir --wheel-dir /wheels "/source[s3,age,kubernetes]"
 
 FROM python:3.12-slim
 RUN --mount=type=bind,from=build,source=/wheels,target=/wheels \
-    pip install --no-cache-dir --no-index --find-links /wheels "raftkv[s3,age]" \
-    && useradd --system --uid 999 --home-dir /data raftkv \
+    pip install --no-cache-dir --no-index --find-links /wheels "raftkv[s3,age,kubernetes]" \
+    && groupadd --system --gid 999 raftkv \
+    && useradd --system --uid 999 --gid 999 --home-dir /data raftkv \
     && install -d -o raftkv -g raftkv /data /secret
-USER raftkv
+# Kubernetes needs the number to know that this is not root.
+USER 999:999
 WORKDIR /data
 VOLUME /data
 

@@ -26,8 +26,8 @@ from raftkv.cli.options import (
     MemberId,
     Password,
     SettingsFile,
-    StoppedDirectory,
     Until,
+    Yes,
 )
 
 HERE = ":7001"
@@ -42,7 +42,7 @@ class Program(TyperGroup):
     def list_commands(self, ctx: Any) -> list[str]:
         """typer would list the commands with subcommands behind all others."""
         names = super().list_commands(ctx)
-        for name, next_name in (("member", "password"), ("wal", "help")):
+        for name, next_name in (("member", "password"), ("wal", "help"), ("kubernetes", "help")):
             names.remove(name)
             names.insert(names.index(next_name), name)
         return names
@@ -56,7 +56,7 @@ app = typer.Typer(
     context_settings={
         "help_option_names": ["-h", "--help"],
         "max_content_width": 100,
-        "default_map": {**NOT_GIVEN, "member": NOT_GIVEN, "wal": NOT_GIVEN},
+        "default_map": {**NOT_GIVEN, "member": NOT_GIVEN, "wal": NOT_GIVEN, "kubernetes": NOT_GIVEN},
     },
     pretty_exceptions_enable=False,  # the pretty traceback shows local variables, and one of them may be the password
 )
@@ -622,7 +622,7 @@ def export(
 
 @app.command()
 def recover(
-    directory: StoppedDirectory,
+    directory: DataDirectory,
     members: Annotated[
         str, typer.Option(metavar="1=HOST:PORT,...", help="Peer addresses of the members that survived.")
     ] = "",
@@ -640,7 +640,7 @@ def recover(
         str,
         typer.Option(envvar="RAFTKV_CLUSTER_NAME", metavar="TEXT", help="With --founders: cluster.name."),
     ] = "raftkv",
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the change.")] = False,
+    yes: Yes = False,
 ) -> None:
     """Repair a cluster that cannot start. This can lose acknowledged writes.
 
@@ -649,6 +649,8 @@ def recover(
     one whose newest entry has the highest term, and then the highest number. Let the others join it with new numbers.
 
     --without-entry: each member crashes when it applies a certain log entry. Skip that entry, on every member.
+
+    The member in DIR may run, if it knows no leader. It then waits for this command, and goes on by itself.
 
     \b
     Examples, with all members stopped:
@@ -717,6 +719,73 @@ def wal_verify(directory: DataDirectory) -> None:
     from raftkv.cli.wal import verify_log
 
     raise typer.Exit(0 if verify_log(directory) else 1)
+
+
+# ---- in a pod
+
+kubernetes = typer.Typer(help="Commands for the pods of the Helm chart.", no_args_is_help=True)
+app.add_typer(kubernetes, name="kubernetes")
+
+
+@kubernetes.command("begin", cls=WithoutGuess)
+def kubernetes_begin(
+    this_member: Annotated[bool, typer.Option("--this-member", help="Go on with the data of this pod.")] = False,
+    source: Annotated[str, typer.Option("--from", metavar="SOURCE", help="Restore this archive or backup.")] = "",
+    empty: Annotated[bool, typer.Option("--empty", help="Begin without data.")] = False,
+    until: Until = "",
+    key_file: KeyFile = None,
+    yes: Yes = False,
+) -> None:
+    """Go on after most volumes are lost. This can lose acknowledged writes.
+
+    Run it in one pod. The others join this one by themselves, and set their old data aside.
+
+    \b
+    Examples:
+      kubectl exec -it db-2 -- raftkv kubernetes begin --this-member
+      kubectl exec -it db-1 -- raftkv kubernetes begin --from s3://backups/shop
+    """
+    from raftkv.cli.kubernetes import begin
+
+    if this_member + bool(source) + empty != 1:
+        raise typer.BadParameter("give one of --this-member, --from SOURCE and --empty")
+    if (until or key_file) and not source:
+        raise typer.BadParameter("--until and --key-file need --from SOURCE")
+    if this_member:
+        begin.from_this_member(yes)
+    else:
+        begin.anew(source, until, key_file, yes)
+
+
+@kubernetes.command("secrets")
+def kubernetes_secrets(
+    directory: Annotated[Path, typer.Argument(metavar="DIR", help="Where the Secret is mounted.")],
+    password: Annotated[bool, typer.Option("--password", help="It needs a password.")] = False,
+    certificate: Annotated[str, typer.Option(metavar="NAME,...", help="It needs a certificate for these names.")] = "",
+) -> None:
+    """Fill the chart's Secret, once. The init container runs this."""
+    from raftkv.cli.kubernetes.secrets import fill_secret
+
+    fill_secret(directory, password, certificate)
+
+
+@kubernetes.command("start")
+def kubernetes_start() -> None:
+    """Run the member of this pod. The container runs this."""
+    from raftkv.cli.serve import end_at_signals
+
+    end_at_signals()
+    from raftkv.cli.kubernetes.start import start
+
+    raise typer.Exit(start())
+
+
+@kubernetes.command("stop")
+def kubernetes_stop() -> None:
+    """Wait until the others can do without this pod. The preStop hook runs this."""
+    from raftkv.cli.kubernetes.stop import stop
+
+    stop()
 
 
 # ---- manuals

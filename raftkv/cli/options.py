@@ -28,9 +28,6 @@ MemberId = Annotated[int, typer.Argument(metavar="ID", min=1, help="Number of th
 DataDirectory = Annotated[
     Path, typer.Argument(metavar="DIR", exists=True, file_okay=False, help="Data directory of the member.")
 ]
-StoppedDirectory = Annotated[
-    Path, typer.Argument(metavar="DIR", exists=True, file_okay=False, help="Data directory of a stopped member.")
-]
 Until = Annotated[
     str,
     typer.Option(
@@ -42,6 +39,7 @@ KeyFile = Annotated[
     Path | None,
     typer.Option(metavar="FILE", exists=True, dir_okay=False, help="The secret key of age, for encrypted files."),
 ]
+Yes = Annotated[bool, typer.Option("--yes", help="Do not ask before the change.")]
 MachineClass = Annotated[str, typer.Option(metavar="MODULE:CLASS", help="Your own state machine, if you have one.")]
 SettingsFile = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Settings of a member, if your state machine has options.")

@@ -19,11 +19,12 @@ class S3Server:
     """It has the bucket `backups`. While it runs, this process has the variables that name it, and its keys. Without
     keys, the library would ask a cloud's metadata address."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, host="127.0.0.1"):
+        self._host = host
         self.directory, (self.port, self._console_port) = Path(directory), free_ports(2)
         self.files = self.directory / "backups"
         self.files.mkdir(parents=True)
-        self.endpoint = f"http://127.0.0.1:{self.port}"
+        self.endpoint = f"http://{host}:{self.port}"
 
     def __enter__(self):
         self._before = {name: os.environ.pop(name) for name in list(os.environ) if name.startswith("AWS_")}
@@ -40,7 +41,7 @@ class S3Server:
     def start(self):
         settings = {"ROOT_USER": KEY, "ROOT_PASSWORD": SECRET, "UPDATE": "off", "BROWSER": "off"}
         settings |= {"PROMETHEUS_AUTH_TYPE": "public", "CI_CD": "on"}  # the last one allows the system's disk
-        addresses = ("--address", f"127.0.0.1:{self.port}", "--console-address", f"127.0.0.1:{self._console_port}")
+        addresses = ("--address", f"{self._host}:{self.port}", "--console-address", f"127.0.0.1:{self._console_port}")
         self.process = subprocess.Popen(
             [
                 minio_program(),

@@ -35,14 +35,23 @@ def server_program(against: str, cache: Path) -> str:
 
 
 def minio_program() -> str:
-    """Return the S3 server. Raises SystemExit with advice if there is none."""
-    prefix = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "raftkv", "minio")
-    if found := shutil.which("minio") or shutil.which(prefix / "bin" / "minio"):
+    """Return the S3 server."""
+    return _installed("minio", "minio-server")
+
+
+def helm_program() -> str:
+    return _installed("helm", "kubernetes-helm=4")
+
+
+def _installed(name: str, package: str) -> str:
+    """Return a program on PATH, or one from conda-forge. Raises SystemExit with advice if there is none."""
+    prefix = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "raftkv", name)
+    if found := shutil.which(name) or shutil.which(prefix / "bin" / name):
         return str(found)
     if shutil.which("micromamba") is None:
-        raise SystemExit("minio is not on PATH, and there is no micromamba to install it. Install one of them.")
-    _install("minio-server", prefix)
-    return str(prefix / "bin" / "minio")
+        raise SystemExit(f"{name} is not on PATH, and there is no micromamba to install it. Install one of them.")
+    _install(package, prefix)
+    return str(prefix / "bin" / name)
 
 
 def _install(package: str, prefix: Path) -> None:

@@ -1,0 +1,110 @@
+# Alerts for raftkv. `promtool test rules alerts_test.yml` shows when each of them fires.
+# The names of the first four are those that operators know from etcd.
+groups:
+  - name: raftkv
+    rules:
+      - alert: RaftkvMembersDown
+        expr: up{job="raftkv"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: "The cluster works without it, but it survives the loss of fewer further members."
+
+      - alert: RaftkvInsufficientMembers
+        expr: sum by (job) (up{job="raftkv"}) < max by (job) (raftkv_quorum)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Too few members are up: writes and reads wait"
+          description: "Start the missing members. If their data is lost, see docs/troubleshooting.md, \"When a majority is lost\"."
+
+      - alert: RaftkvNoLeader
+        expr: max by (job) (raftkv_is_leader) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No member leads: writes and reads wait"
+
+      - alert: RaftkvLeaderChangesOften
+        expr: max by (job) (changes(raftkv_term[15m])) >= 4
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader has changed {{ $value }} times in 15 minutes"
+          description: "Look for slow disks (raftkv_disk_sync_duration_seconds), overloaded machines, or a bad network."
+
+      - alert: RaftkvFollowerBehind
+        expr: raftkv_follower_lag_entries > 10000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.member }} is {{ $value }} entries behind"
+
+      - alert: RaftkvSlowDisk
+        expr: histogram_quantile(0.99, sum by (instance, le) (rate(raftkv_disk_sync_duration_seconds_bucket[5m]))) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} needs {{ $value | humanizeDuration }} for a write"
+
+      - alert: RaftkvWrongClock
+        expr: max by (job, member) (abs(raftkv_clock_offset_seconds)) > 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of member {{ $labels.member }} is wrong by {{ $value | humanizeDuration }}"
+          description: "Set it right, with NTP. Until then, this member does not lead."
+
+      - alert: RaftkvDiskFillingUp
+        expr: raftkv_disk_free_bytes < 3 * raftkv_disk_reserve_bytes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of free disk left"
+
+      - alert: RaftkvDiskFull
+        expr: raftkv_disk_is_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes, because a disk is full"
+
+      - alert: RaftkvMemoryFull
+        expr: raftkv_memory_used_bytes > 0.95 * raftkv_memory_limit_bytes and raftkv_memory_limit_bytes > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has nearly reached its memory limit"
+
+      - alert: RaftkvSnapshotFailed
+        expr: raftkv_snapshot_failed == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write snapshots, so its log grows"
+
+      - alert: RaftkvBackupTooOld
+        expr: min by (job) (raftkv_backup_safe_age_seconds) > 600
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The writes of the last {{ $value | humanizeDuration }} are in no backup"
+          description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."
+
+      - alert: RaftkvCertificateEnds
+        expr: raftkv_tls_certificate_days_left < 14
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} ends soon, and then nobody can connect with TLS"
+
+      - alert: RaftkvStateDiffers
+        expr: raftkv_state_differs == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Member {{ $labels.member }} has other data than the majority"
+          description: "Start it with --rebuild yes --join HOST:PORT, and test its memory."
+
+      - alert: RaftkvInternalErrors
+        expr: increase(raftkv_internal_errors_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} had unexpected exceptions: please report them, with the log"

@@ -1,0 +1,43 @@
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "raftkv.metadata" . | nindent 2 }}
+spec:
+  ports:
+    - {name: redis, port: 6379, targetPort: redis}
+    - {name: http, port: 9001, targetPort: http}
+  selector:
+    {{- include "raftkv.selector" . | nindent 4 }}
+---
+# Gives each pod its name. Members must find each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-members
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "raftkv.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  ports:
+    - {name: peer, port: 8001, targetPort: peer}
+  selector:
+    {{- include "raftkv.selector" . | nindent 4 }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "raftkv.metadata" . | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "raftkv.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 6379}, {port: 9001}]
+    - ports: [{port: 8001}]
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "raftkv.selector" . | nindent 14 }}

@@ -1,0 +1,56 @@
+# docs/kubernetes.md explains how to install, scale, back up and recover.
+
+# Three survive the loss of one, and five the loss of two. More members give no more room.
+replicas: 3
+
+image:
+  # Required. `make image` builds the image.
+  repository: ""
+  # Empty: the chart's version.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# maxmemory is half of the memory limit. The rest is for snapshots, scripts and clients.
+resources:
+  requests: {cpu: 100m, memory: 1Gi}
+  limits: {memory: 1Gi}
+
+storage:
+  # Six times the data, and 2 GB more.
+  size: 8Gi
+  # Empty: the default class.
+  className: ""
+
+# A Secret with the key "password". Empty: the pods make a password.
+existingSecret: ""
+
+tls:
+  # Members always use TLS with each other. For clients: optional or required.
+  clients: optional
+  # A Secret with tls.crt, tls.key and ca.crt, as cert-manager makes it. Empty: the pods make a certificate.
+  existingSecret: ""
+
+backup:
+  # The archive, such as s3://backups/shop. Empty: there is none.
+  url: ""
+  # A Secret with variables such as AWS_ACCESS_KEY_ID. Empty: the role of the service account is used.
+  existingSecret: ""
+  # Public keys of age. Empty: the archive is not encrypted.
+  encryptTo: ""
+
+# A PodMonitor, and a PrometheusRule with alerts. Both need the Prometheus operator. The alerts bring the metrics along.
+metrics: false
+alerts: false
+
+# Any setting of conf/raftkv.toml, such as {redis.eviction_policy: allkeys-lru}.
+settings: {}
+
+# Labels for all objects, such as the one that your Prometheus selects.
+labels: {}
+serviceAccountAnnotations: {}
+
+# False lets pods share a node. Use that only to try raftkv.
+onePodPerNode: true
+nodeSelector: {}
+tolerations: []

@@ -1,0 +1,84 @@
+"""This pod, and the questions that it asks the others. A pod's name is in its peer address, such as
+db-2.db-members.default.svc:8001."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from http.client import HTTPException
+from typing import Final
+
+import trio
+
+from raftkv import config
+from raftkv.cli.kubernetes.api import Api, open_directly
+from raftkv.datadir import auto_id
+from raftkv.datadir.auto_id import Stored
+from raftkv.errors import RaftkvError, YourFault
+from raftkv.net.dialling import time_limit
+from raftkv.runtime.auto_joining import Status
+from raftkv.runtime.joining import ANSWER_S_MAX
+from raftkv.runtime.logs import open_log
+from raftkv.runtime.peers.commands import connect_to_peer
+from raftkv.settings import AUTO_ID, join_address, split_address
+from raftkv.storage.files import Files
+from raftkv.wire.arguments import Argument
+
+_ADDRESS: Final = re.compile(r"(?P<name>[^.]+)-(?P<ordinal>\d+)(?P<rest>\..+)")
+
+
+class Pod:
+    def __init__(self) -> None:
+        """Raises YourFault outside a pod of the chart."""
+        self.settings = settings = config.load(None, os.environ, {})
+        self.address, self.data_dir = settings.peer.advertise, settings.node.data_dir
+        parts = _ADDRESS.fullmatch(self.address)
+        if parts is None or settings.node.id != AUTO_ID:
+            raise YourFault("this command works only in a pod of the Helm chart. Run it with kubectl exec")
+        self.set_name, self.ordinal, self._rest = parts["name"], int(parts["ordinal"]), parts["rest"]
+        self.api = Api(self.set_name)
+        self.log = open_log(settings.log, AUTO_ID)
+
+    def stored(self) -> Stored | None:
+        return auto_id.examine(Files(), self.data_dir)
+
+    def name_of(self, ordinal: int) -> str:
+        return f"{self.set_name}-{ordinal}"
+
+    def is_above(self, address: str, replicas: int) -> bool:
+        """Whether `address` is that of a pod that was scaled away. With no replicas, all pods are only stopped."""
+        parts = _ADDRESS.fullmatch(address)
+        is_ours = parts is not None and (parts["name"], parts["rest"]) == (self.set_name, self._rest)
+        return parts is not None and is_ours and 0 < replicas < int(parts["ordinal"])
+
+    async def statuses(self, ordinals: Iterable[int]) -> dict[int, Status]:
+        """Ordinal -> RAFT.STATUS, of those pods that answer."""
+        found: dict[int, Status] = {}
+
+        async def ask(ordinal: int) -> None:
+            with suppress(RaftkvError, trio.TooSlowError), time_limit(ANSWER_S_MAX, "no answer"):
+                async with connect_to_peer(self.settings, self._address_of(ordinal), self.log) as member:
+                    found[ordinal] = await member.call("RAFT.STATUS")
+
+        async with trio.open_nursery() as nursery:
+            for ordinal in ordinals:
+                nursery.start_soon(ask, ordinal)
+        return found
+
+    def _address_of(self, ordinal: int) -> str:
+        if ordinal == self.ordinal:  # needs no name server
+            return join_address("localhost", self.settings.peer.port)
+        return self.name_of(ordinal) + self._rest
+
+    async def call(self, *args: Argument) -> None:
+        """Send a command to the member of this pod. Raises RaftkvError."""
+        async with connect_to_peer(self.settings, self._address_of(self.ordinal), self.log) as member:
+            await member.call(*args)
+
+    def is_ready(self, peer_address: str) -> bool:
+        address = join_address(split_address(peer_address)[0], self.settings.http.port)
+        with suppress(OSError, HTTPException), open_directly(f"http://{address}/readyz"):
+            return True
+        return False

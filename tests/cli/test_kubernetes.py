@@ -1,0 +1,182 @@
+"""When a pod begins a cluster, and when it may stop. The API server and the other pods are stand-ins here;
+`make test-kubernetes` has real ones."""
+
+from __future__ import annotations
+
+import base64
+import os
+
+import pytest
+import trio
+
+from raftkv import config
+from raftkv.cli.kubernetes import api, secrets, start, stop
+from raftkv.cli.kubernetes import pod as pods
+from raftkv.datadir import data_directory
+from raftkv.errors import NotDone, YourFault
+from raftkv.runtime.certificates import make_contexts
+from raftkv.runtime.logs import library_log
+from raftkv.storage.files import Files
+
+pytestmark = pytest.mark.slow
+
+EMPTY = {b"cluster_id": b"", b"unusable_data": 0}
+
+
+class Api(api.Api):
+    def __init__(self):
+        super().__init__("db")
+        self.objects, self.scale, self.error = {"configmaps": {}, "secrets": {}}, 3, None
+
+    def _ask(self, _group, path, patch=None):
+        if self.error:
+            raise self.error
+        if path.endswith("/scale"):
+            return {"spec": {"replicas": self.scale} if self.scale else {}}
+        data = self.objects[path.partition("/")[0]]
+        data |= patch["data"] if patch else {}
+        return {"metadata": {"resourceVersion": "1"}, "data": dict(data)}
+
+
+class Pod(pods.Pod):
+    def __init__(self):
+        super().__init__()
+        self.api, self.answers, self.ready, self.sent = Api(), {2: EMPTY, 3: EMPTY}, set(), []
+
+    async def statuses(self, ordinals):
+        return {ordinal: self.answers[ordinal] for ordinal in ordinals if ordinal in self.answers}
+
+    async def call(self, *args):
+        self.sent.append(args)
+
+    def is_ready(self, peer_address):
+        return peer_address in self.ready
+
+
+def address(ordinal):
+    return f"db-{ordinal}.db-members.default.svc:8001"
+
+
+@pytest.fixture
+def make_pod(tmp_path, monkeypatch):
+    monkeypatch.setattr(pods, "open_log", lambda *_: library_log(0))
+
+    def make(ordinal=1):
+        variables = {"NODE_ID": "auto", "CLUSTER_JOIN": address(1), "PEER_ADVERTISE": address(ordinal)}
+        for name, value in (variables | {"NODE_DATA_DIR": tmp_path / "data", "TLS_CERT_FILE": tmp_path}).items():
+            monkeypatch.setenv(f"RAFTKV_{name}", str(value))
+        return Pod()
+
+    return make
+
+
+def prepare(pod):
+    return trio.run(start._try_to_prepare, pod)
+
+
+def test_the_commands_work_only_in_a_pod(monkeypatch):
+    monkeypatch.setattr(os, "environ", {})
+    with pytest.raises(YourFault, match="only in a pod"):
+        pods.Pod()
+
+
+def test_pod_1_begins_the_cluster_and_then_needs_no_api_server(make_pod):
+    pod = make_pod()
+    prepare(pod)
+    began = pod.stored()
+    assert pod.api.record().cluster_id == began.cluster_id != ""
+    pod.api.error = NotDone("away")
+    prepare(pod)
+    assert pod.stored() == began
+
+
+@pytest.mark.parametrize("reason", ["pod 2", "noted", "data", "damaged data", "archive"])
+def test_no_second_cluster_begins(make_pod, monkeypatch, reason):
+    monkeypatch.setenv("RAFTKV_BACKUP_DIRECTORY", "archive")
+    monkeypatch.setattr(start, "archives_in", lambda *_: ["one"] if reason == "archive" else [])
+    pod = make_pod(2 if reason == "pod 2" else 1)
+    if reason == "noted":
+        pod.api.note_cluster("old")
+    pod.answers[3] = EMPTY | {"data": {b"cluster_id": b"old"}, "damaged data": {b"unusable_data": 1}}.get(reason, {})
+    prepare(pod)
+    assert pod.stored() is None
+
+
+def test_pod_1_waits_for_a_pod_that_may_have_data(make_pod):
+    pod = make_pod()
+    del pod.answers[3]
+    with pytest.raises(NotDone, match="no answer from db-3"):
+        prepare(pod)
+    assert pod.stored() is None
+
+
+@pytest.mark.parametrize("what", ["cluster", "member"])
+def test_a_volume_that_was_given_up_does_not_serve_again(make_pod, what):
+    pod = make_pod()
+    prepare(pod)
+    old = pod.stored()
+    pod.api.note_new_beginning(*(("new", []) if what == "cluster" else (old.cluster_id, [str(old.member_id)])))
+    prepare(pod)
+    assert pod.stored() is None
+    assert "IDENTITY" in os.listdir(f"{pod.data_dir}/rebuilt-last")
+
+
+@pytest.mark.parametrize(("replicas", "comes_back"), [(3, True), (2, False)])
+def test_only_pods_up_to_replicas_come_back(make_pod, replicas, comes_back):
+    prepare(make_pod())
+    pod = make_pod(3)
+    data_directory.mark_removed(Files(), pod.data_dir, data_directory.Removal(1, "old", 0))
+    pod.api.scale = replicas
+    assert prepare(pod) == comes_back
+
+
+@pytest.mark.parametrize(("replicas", "removed"), [(3, [4]), (5, []), (0, [])])
+def test_the_leader_removes_silent_members_only_if_they_were_scaled_away(make_pod, replicas, removed):
+    pod = make_pod()
+    pod.api.scale = replicas
+    peers = [{"id": at, "address": address(at), "connected": at in (2, 5)} for at in (2, 3, 4, 5)]
+    trio.run(start._remove_lost_pods, pod, [*peers, {"id": 9, "address": "other-9.example.com:8001", "connected": 0}])
+    assert pod.sent == [("RAFT.NODE", "REMOVE", member) for member in removed]
+
+
+@pytest.mark.parametrize(
+    ("voters", "ready", "replicas", "outcome"),
+    [
+        (3, (1, 2), 3, "stops"),
+        (3, (2,), 3, "waits"),
+        (5, (1, 2, 4), 5, "stops"),
+        (3, (2,), 0, "stops"),
+        (3, (1, 2), 2, "leaves"),
+        (3, (2,), api.Gone("deleted"), "stops"),
+        (3, (2,), NotDone("away"), "waits"),
+        (3, (1, 2), NotDone("away"), "stops"),
+    ],
+)
+async def test_pod_3_stops_only_when_the_others_do_not_need_it(
+    make_pod, autojump_clock, voters, ready, replicas, outcome
+):
+    pod, members = make_pod(3), range(1, voters + 1)
+    pod.api.scale, pod.api.error = (3, replicas) if isinstance(replicas, Exception) else (replicas, None)
+    pod.ready = set(map(address, ready))
+    peers = [{b"id": at, b"address": address(at).encode()} for at in members if at != 3]
+    status = {b"id": 3, b"cluster_id": b"c", b"leader": 2, b"voters": [*members], b"quorum": voters // 2 + 1}
+    pod.answers[3] = status | {b"peers": peers}
+    with trio.move_on_after(60) as waiting:
+        await stop._wait(pod)
+    assert ("waits" if waiting.cancelled_caught else "leaves" if pod.sent else "stops") == outcome
+
+
+def test_the_secret_is_filled_once_with_a_certificate_that_members_can_use(tmp_path, monkeypatch):
+    server = Api()
+    monkeypatch.setattr(secrets, "Api", lambda _name: server)
+    secrets.fill_secret(tmp_path, True, "*.db-members.default.svc,db")
+    first = dict(server.objects["secrets"])
+    secrets.fill_secret(tmp_path, True, "db")
+    assert server.objects["secrets"] == first
+    for name, text in first.items():
+        (tmp_path / name).write_bytes(base64.b64decode(text))
+    server.error = NotDone("away")
+    secrets.fill_secret(tmp_path, True, "db")
+    files = {"cert_file": "tls.crt", "key_file": "tls.key", "ca_cert_file": "ca.crt"}
+    values = {f"tls.{name}": str(tmp_path / file) for name, file in files.items()} | {"tls.members": "required"}
+    assert make_contexts(config.with_values(values, "test").tls) is not None
