@@ -12,6 +12,9 @@ While values are only added, this is RAM. (The program's own blocks do not count
 that the log explains.) The newest entries of the log are kept in a few large blocks, and their size is known. Counted
 like other blocks, they would still seem to be there when they are gone.
 
+A few large values among many small ones hardly change the number of blocks. So a member that stays full gives the free
+memory of the C allocator back to the system. Then RAM falls by what was deleted.
+
 If Python uses another allocator (PYTHONMALLOC=malloc), nobody counts blocks. Then the machine's estimate of the size of
 all data takes their place: it also falls when data are deleted.
 
@@ -21,6 +24,7 @@ RAM is near the limit or above it.
 
 from __future__ import annotations
 
+import ctypes
 import os
 import resource
 import sys
@@ -29,6 +33,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Final
 
+from raftkv.runtime.clock import computed_ms
 from raftkv.storage.files import Files
 
 PAGE_BYTES: Final = resource.getpagesize()
@@ -43,6 +48,12 @@ HIGHER: Final = 1.01
 
 NEARLY_FULL: Final = 0.95
 """Blocks are counted when this part of the limit is in RAM."""
+
+TRIM_INTERVAL_MS: Final = 500
+"""Free memory is given back after so long a time of being full, and at most so often. It may take a hundredth of the
+time."""
+
+_malloc_trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)  # only glibc has it, and needs it
 
 
 def _told_by_system(path: str) -> bytes:
@@ -129,7 +140,7 @@ class MemoryGauge:
         self._extra_bytes = 0
         """How much RAM has grown since then, without the growth of the log."""
 
-        self._looked_ms = 0
+        self._looked_ms = self._next_trim_ms = 0
         self._limit_bytes = 0
         self.excess_bytes = 0
         """How much more than the limit was used when `look` last measured. Negative: less than the limit."""
@@ -165,6 +176,10 @@ class MemoryGauge:
         if not is_due and not (limit_bytes and resident_bytes() > self._resident_bytes + GROWTH_BYTES):
             return False
         self._limit_bytes, self._looked_ms = limit_bytes, now_ms
+        if _malloc_trim and now_ms >= self._next_trim_ms and self.full_for_ms(now_ms) >= TRIM_INTERVAL_MS:
+            began_ms = computed_ms()
+            _malloc_trim(ctypes.c_size_t(0))
+            self._next_trim_ms = now_ms + max(TRIM_INTERVAL_MS, 100 * (computed_ms() - began_ms))
         resident = used = self._resident_bytes = resident_bytes()
         if 0 < limit_bytes * NEARLY_FULL < resident or resident > self._height_bytes * HIGHER:
             used = self.used_bytes()

@@ -62,6 +62,30 @@ def test_freed_memory_does_not_count_even_if_the_process_keeps_it() -> None:
     assert none < 0.1
 
 
+LARGE_AMONG_SMALL = """
+import os
+from raftkv.runtime.memory import MemoryGauge, resident_bytes
+bytes(os.urandom(1_000_000))  # From here on, glibc has such values in its heap.
+gauge = MemoryGauge()
+limit = resident_bytes() + 40_000_000
+small = [os.urandom(20) for _ in range(30_000)]
+large = [os.urandom(500_000) for _ in range(200)]
+gauge.look(limit, 1000)
+was_full = gauge.is_full
+del large[:-1]
+for now_ms in range(1100, 3000, 100):
+    gauge.look(limit, now_ms)
+print(was_full, gauge.is_full)
+"""
+
+
+@pytest.mark.slow
+def test_deleting_a_few_large_values_among_many_small_ones_makes_room() -> None:
+    """The number of blocks hardly falls, and the allocator keeps the memory."""
+    printed = subprocess.run([sys.executable, "-c", LARGE_AMONG_SMALL], capture_output=True, text=True, check=True)
+    assert printed.stdout.split() == ["True", "False"]
+
+
 @pytest.mark.slow
 def test_freed_memory_does_not_count_with_another_allocator() -> None:
     """Python then counts no blocks. The estimate of all data tells how much was freed."""
