@@ -89,7 +89,8 @@ def test_the_list_of_commands_is_complete_and_in_order() -> None:
     names = [line.split()[0] for line in output.partition("Commands:")[2].splitlines() if line.strip()]
     assert names == [
         *("serve", "dev", "status", "transfer", "member", "password"),
-        *("backup", "restore", "history", "import", "export", "recover", "secret", "wal", "help", "settings"),
+        *("backup", "restore", "history", "import", "export", "recover", "secret", "wal", "kubernetes"),
+        *("help", "settings"),
     ]
     assert "..." not in output.partition("Commands:")[2]  # a description that is cut off
 

@@ -75,7 +75,7 @@ def prepare(pod):
 
 
 def test_the_commands_work_only_in_a_pod(monkeypatch):
-    monkeypatch.setattr(os, "environ", {})
+    monkeypatch.delenv("RAFTKV_PEER_ADVERTISE", raising=False)
     with pytest.raises(YourFault, match="only in a pod"):
         pods.Pod()
 

@@ -347,6 +347,7 @@ def test_status_of_the_leader(three: Cluster) -> None:
         b"effects_run": 0,
         b"effects_failed": 0,
         b"effects_dropped": 0,
+        b"unusable_data": 0,
         b"events": [],
     }
     late = {b"match": 3, b"lag": 1, b"connected": 0, b"last_heard_ms": None}

@@ -487,9 +487,9 @@ def test_a_script_cannot_copy_the_consumers_of_a_group_without_end(client: Machi
     client.machine.handle_write(
         context(99), [[b"XGROUP", b"CREATECONSUMER", b"s", b"g", b"%d" % number] for number in range(20_000)]
     )
-    script = b"for i = 1, 300 do redis.call('COPY', 's', 't', 'REPLACE'); redis.call('XACK', 's', 'g', '1-1') end"
+    script = b"for i = 1, 3000 do redis.call('COPY', 's', 't', 'REPLACE'); redis.call('XACK', 's', 'g', '1-1') end"
     reply: Any = client.call(b"EVAL", script, b"0")
-    assert "its commands are too much work" in reply.text
+    assert "script-steps-max" in reply.text
 
 
 @pytest.mark.slow

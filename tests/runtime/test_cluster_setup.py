@@ -267,7 +267,7 @@ async def test_a_member_that_asks_in_vain_says_so_once(monkeypatch: pytest.Monke
         raise NotDone("no answer")
 
     monkeypatch.setattr(joining, "RETRY_S", 0)
-    monkeypatch.setattr(joining, "_connected", connected)
+    monkeypatch.setattr(joining, "connected", connected)
     log = SimpleNamespace(warning=lambda event, **_: logged.append(event))
     with trio.CancelScope() as scope:
         await joining.ask_to_be_demoted(Settings(), ["127.0.0.1:1"], log)

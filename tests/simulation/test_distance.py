@@ -83,14 +83,15 @@ def test_a_request_takes_hardly_longer_than_it_must(members: int, at: int, kind:
 
 
 def test_a_read_at_a_follower_takes_one_round_trip_beside_writes() -> None:
-    """The follower must hear of each commit, although further entries are in flight."""
+    """The follower must hear of each commit, although further entries are in flight. A question that is due goes with
+    the next read, which comes about a millisecond later."""
     simulation = far_apart()
     for after_ms in range(0, 450, 15):
         simulation.schedule.after(after_ms * 1000, ask, simulation, simulation.members[LEADER], Kind.WRITE, SET)
     operations = arrive(simulation, FOLLOWER, Kind.READ, GET)
     wait(simulation, *operations)
     longest_us = max(each.returned_us - each.invoked_us for each in operations[200:350])
-    assert longest_us <= 1000 * (INTERVAL_MS_MIN + TRIP_MS + SYNC_MS)
+    assert longest_us <= 1000 * (INTERVAL_MS_MIN + 1 + TRIP_MS + SYNC_MS)
 
 
 def test_rounds_that_are_confirmed_too_early_are_found(monkeypatch: pytest.MonkeyPatch) -> None:

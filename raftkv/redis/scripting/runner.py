@@ -85,7 +85,7 @@ class Script:
     older: Callable[[], Program] | None = None
 
 
-class _StepBudget(Budget, kw_only=True, gc=False):
+class _StepBudget(Budget, kw_only=True, gc=True):
     """Takes a step of the script for each cost unit of its commands. As in each budget, the first command may do as
     much work as its data needs."""
 
