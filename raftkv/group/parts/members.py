@@ -62,6 +62,8 @@ class _MembershipChange(msgspec.Struct, eq=False):
     address: str = ""
     """The address that the member gets, with RAFT.NODE ADD."""
     begun: bool = False
+    awaits_holder: bool = False
+    """Whether the leader listens for the member that has the address. That may take longer than a request may wait."""
     position: tuple[int, int] | None = None
     """How far the member had caught up at the last look. It moved last at `moved_ms`."""
     moved_ms: int = 0
@@ -114,7 +116,7 @@ class Members(Part):
         return bool(self.changes)
 
     def _change_membership(self, change: _MembershipChange, goal: Goal, node: Node) -> Reply | None:
-        present = node.membership
+        present, change.awaits_holder = node.membership, False
         if node.role is not Role.LEADER:
             return CHANGE_UNKNOWN if change.begun else LEADERSHIP_LOST
         if not _is_settled(node) or not node.leads_and_is_ready:
@@ -130,6 +132,7 @@ class Members(Part):
                 if holder == node.id or node.progress[holder].heard_ms > since_ms:
                     return Error(f"ERR {change.address} is the address of member {holder}, which is alive")
             if node.now_ms - since_ms < node.settings.election_timeout_ms_max:
+                change.awaits_holder = True
                 return None
         try:
             wanted = goal(present)
@@ -172,7 +175,8 @@ class Members(Part):
     def on_tick(self, tick: Tick) -> None:
         """Answer late commands that have not begun, for instance because this leader has no quorum.
         They are certainly not executed."""
-        late = [each for each in self.changes if not each.begun and each.request.since_ms < tick.timed_out_ms]
+        waiting = (each for each in self.changes if not each.begun and not each.awaits_holder)
+        late = [each for each in waiting if each.request.since_ms < tick.timed_out_ms]
         self.changes = [each for each in self.changes if each not in late]
         for each in late:
             each.request.responder.on_not_done(LEADERSHIP_LOST)
