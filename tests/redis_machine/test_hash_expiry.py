@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import tracemalloc
 from random import Random
 from typing import Any
@@ -334,6 +335,7 @@ def memory_after(*lines: str) -> int:
     try:
         for index, line in enumerate(lines, 1):
             client.machine.handle_write(context(index), [words(line.format(f"key:{n:012}")) for n in range(5000)])
+        gc.collect()  # also empties the lists of free objects
         return tracemalloc.get_traced_memory()[0]
     finally:
         tracemalloc.stop()

@@ -538,9 +538,10 @@ def test_sort_with_many_long_patterns_is_refused() -> None:
 def test_a_script_cannot_sort_long_elements_without_end(order: str) -> None:
     """Once, a script of 60 bytes stopped all members for half an hour, with a list of one element of 60 MB."""
     client = MachineClient()
+    client.call(*configure_command({"script_steps_max": 1_000_000}))
     client.call(b"RPUSH", b"l", b"x" * 1_000_000, b"1")
     reply = client.call(b"EVAL", f"for i = 1, 300 do redis.call('SORT', 'l', {order}) end".encode(), b"0")
-    assert "its commands are too much work" in reply.text
+    assert "script-steps-max" in reply.text
 
 
 def test_sort_does_not_copy_a_long_element_for_thousands_of_patterns() -> None:
@@ -553,18 +554,20 @@ def test_sort_does_not_copy_a_long_element_for_thousands_of_patterns() -> None:
 @pytest.mark.parametrize("call", ["'DUMP', 'z'", "'ZUNIONSTORE', 'stored', 1, 'z'"])
 def test_a_script_cannot_copy_or_compare_long_members_without_end(call: str) -> None:
     client = MachineClient()
+    client.call(*configure_command({"script_steps_max": 1_000_000}))
     client.call(b"ZADD", b"z", b"1", b"x" * 1_000_000 + b"a", b"1", b"x" * 1_000_000 + b"b")
     reply = client.call(b"EVAL", f"for i = 1, 150 do redis.call({call}) end".encode(), b"0")
-    assert "its commands are too much work" in reply.text
+    assert "script-steps-max" in reply.text
 
 
 @pytest.mark.parametrize("call", ["'SSCAN', 's', 0, 'MATCH'", "'KEYS'", "'SCAN', 0, 'MATCH'"])
 def test_a_script_cannot_search_long_names_without_end(call: str) -> None:
     client = MachineClient()
+    client.call(*configure_command({"script_steps_max": 1_000_000}))
     client.call(b"SADD", b"s", b"x" * 1_000_000)
     client.call(b"SET", b"x" * 1_000_000, b"1")
     reply = client.call(b"EVAL", f"for i = 1, 100 do redis.call({call}, '*x?y*') end".encode(), b"0")
-    assert "its commands are too much work" in reply.text
+    assert "script-steps-max" in reply.text
 
 
 def test_the_bytes_of_an_element_of_a_hyperloglog_count_as_work() -> None:
@@ -617,7 +620,7 @@ def test_a_script_cannot_search_for_living_keys_again_and_again(
     client.advance(1000)
     assert client.call(b"EVAL", b"return redis.call('RANDOMKEY')", b"0") == (b"left" if is_one_left else None)
     reply = client.call(b"EVAL", b"while true do redis.call('RANDOMKEY') end", b"0")
-    assert "its commands are too much work" in reply.text
+    assert "script-steps-max" in reply.text
 
 
 def test_a_pipeline_of_randomkey_is_cut_while_keys_are_overdue(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -73,9 +73,16 @@ class AutoMembers(Observer):
         self._removed: dict[str, int] = {}
         """Address -> the member there that an operator removes."""
 
+        self._with_data: set[int] = set()
+        """The members that have caught up once. A first member that has not is like one that has lost its data."""
+
     def start(self) -> None:
         for number, address in self._observed.founders.addresses.items():
             self._processes[address] = _Process(address, number, member=self._observed.members[number])
+
+    def after_step(self, member: SimulatedMember) -> None:
+        if member.replica is not None and not member.replica.node.is_blank:
+            self._with_data.add(member.id)
 
     # ---- faults
 
@@ -107,7 +114,7 @@ class AutoMembers(Observer):
 
     def _choose(self) -> _Process | None:
         old = self._processes[self._random.choice(sorted(self._processes))]
-        keeping = {each.number for each in self._processes.values() if each is not old and each.member is not None}
+        keeping = {each.number for each in self._processes.values() if each is not old} & self._with_data
         first = self._observed.memberships.index(self._committed())
         is_enough = all(self._observed.is_quorum_of(each, keeping) for each in self._observed.memberships[first:])
         return old if is_enough and self._observed.committed else None
