@@ -237,7 +237,7 @@ def test_a_server_that_waits_stops_when_it_is_told_to(tmp_path: Path) -> None:
         [member] = cluster
         with (
             member.client() as client,
-            pytest.raises(ReplyError, match=r"none of these members .*: no answer from 127\.0\.0\.1:1\."),
+            pytest.raises(ReplyError, match=r"none of these members .* 127\.0\.0\.1:1: Connection refused"),
         ):
             client("RAFT.CLUSTER", "JOIN", "127.0.0.1:1")
         assert member.terminate() == 0
