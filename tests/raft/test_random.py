@@ -88,7 +88,8 @@ def test_the_checkers_find_each_bug_of_changes(
     mutant: mutants.Mutant, properties: frozenset[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mutant(monkeypatch)
-    for seed in SEEDS_FOR_MUTANTS:
+    first = 1209 if mutant is mutants.skips_the_joint_step else 0  # if it does not find it, the test only takes longer
+    for seed in sorted(SEEDS_FOR_MUTANTS, key=lambda seed: seed != first):
         try:
             Schedule(seed, 1 + seed % 4, changing=True).run(STEPS)
         except Violation as violation:
