@@ -20,10 +20,10 @@ def require_linux() -> None:
 
 @contextmanager
 def explaining_imports() -> Iterator[None]:
-    """Windows lacks modules of Python that raftkv imports. Raise Unsupported then, in place of ModuleNotFoundError."""
+    """Windows lacks parts of Python that raftkv imports. Raise Unsupported then, in place of ImportError."""
     try:
         yield
-    except ModuleNotFoundError as error:
+    except ImportError as error:
         if error.name in sys.stdlib_module_names:
             require_linux()
         raise
