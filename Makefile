@@ -67,8 +67,8 @@ test: env ## run all but the long tests; or any that you name: make test ARGS="t
 
 # Some long tests assert how long real members let a client wait. So they run alone, after those that compute.
 # The exit code 5 means that ARGS has left no test.
-test-long: env ## run the long tests: mutants, random runs, killed members, hostile clients
-	@$(PYTEST) $(PARALLEL) $(CORES) -m "long and not processes" $(ARGS); first=$$?; \
+test-long: env ## run the long tests: random runs, killed members, hostile clients
+	@$(PYTEST) $(PARALLEL) $(CORES) -m "long and not (processes or deep)" $(ARGS); first=$$?; \
 		$(PYTEST) -m "long and processes" $(ARGS); [[ $$first$$? =~ ^(00|05|50)$$ ]]
 
 test-pure: env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled.py)
@@ -77,9 +77,9 @@ test-pure: env ## run all tables of cases, the parsers and the fast path without
 
 # The zeros keep the seeds of two days apart. A part that fails must not hide the others.
 test-deep: SEED = $(shell date -u +%Y%m%d)00000
-test-deep: ## try today's seeds in the simulator and against Redis 7, Redis 8 and Valkey 9, and run the applications
+test-deep: ## run the deep tests and the applications; try today's seeds in the simulator and against three servers
 	@seed=$(SEED) failed=; echo "to repeat this run: make test-deep SEED=$$seed"; \
-	for part in sim-long "differential AGAINST="{redis-server,redis8,valkey} applications; do \
+	for part in "test ARGS=-mdeep" sim-long "differential AGAINST="{redis-server,redis8,valkey} applications; do \
 		$(MAKE) --no-print-directory $$part SEED=$$seed || failed+=$$'\n'"failed: make $$part SEED=$$seed"; \
 	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
 

@@ -9,7 +9,7 @@ from raftkv.testing.simulator.scenario import draw_scenario
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import MUTANTS, Kind, Mutant, by_lease, losing_data_far_apart
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.deep]
 
 SEEDS = (*range(1, 61), *range(201, 441))
 """The first seeds find nearly all bugs. One seed in fifty finds the rarest bug. Any change of the order of random

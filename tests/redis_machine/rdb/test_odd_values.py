@@ -61,6 +61,7 @@ def write(machine: RedisMachine, index: int, command: list[bytes]) -> Reply:
     return reply
 
 
+@pytest.mark.deep
 def test_odd_values_do_no_harm() -> None:
     chance, accepted = Random(1), Counter[str]()
     originals = [*OLD_FORMS.values(), *map(stream, (15, 19, 21))]
