@@ -139,6 +139,10 @@ def test_the_channels_for_fields() -> None:
     ]
 
 
+def test_a_field_that_is_set_twice_in_the_past_is_deleted_twice() -> None:
+    assert heard("hT", "HSETEX h EX 0 FIELDS 2 f 1 f 2")[-1] == b"__subkeyevent@0__:hdel 1:h|1:f,1:f"
+
+
 @pytest.mark.parametrize("more", ["", "; HSET h stays 1"])
 def test_expired_fields_are_named(more: str) -> None:
     assert heard("hT", f"HSETEX h PX 100 FIELDS 2 y 1 x 2{more}", "GET a") == [

@@ -81,8 +81,11 @@ def _expire_fields(
     fields: list[bytes],
     deadline_ms: int,
     conditions: set[bytes] | None = None,
+    *,
+    are_set: bool = False,
 ) -> list[Reply]:
-    """Give fields a deadline, or delete them if it has passed. Return what has happened to each."""
+    """Give fields a deadline, or delete them if it has passed. Return what has happened to each. `are_set`: the command
+    has just set them. Then Redis names a repeated field again when it is deleted."""
     is_over = deadline_ms <= db.keyspace.log_time_ms
     members, results = target.members, list[Reply]()
     for field in fields:
@@ -100,7 +103,7 @@ def _expire_fields(
         db.note_deadlines(name)
         _changed(db, name, target, b"hexpire", _with_result(_DONE, fields, results))
     elif _DELETED in results:
-        _changed(db, name, target, b"hdel", _with_result(_DELETED, fields, results))
+        _changed(db, name, target, b"hdel", fields if are_set else _with_result(_DELETED, fields, results))
     return results
 
 
@@ -193,7 +196,7 @@ def hsetex(db: Database, argv: list[bytes]) -> Reply:
     target.set_all(args, thresholds)
     _changed(db, name, target, b"hset", fields)
     if deadline_ms is not None:
-        _expire_fields(db, name, db.with_deadlines(name, target), fields, deadline_ms)
+        _expire_fields(db, name, db.with_deadlines(name, target), fields, deadline_ms, are_set=True)
     elif target.deadlines and b"KEEPTTL" not in options:
         for field in fields:
             target.persist(field)
