@@ -41,11 +41,12 @@ def pytest_collection_finish() -> None:
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, Any]:
     """Show the last lines of all members' logs when a test fails. In CI, nobody can look at the files."""
     report = yield
-    directory = getattr(item, "funcargs", {}).get("tmp_path")
-    if report.failed and directory is not None:
-        for log in sorted(directory.rglob("log.txt")):
+    if report.failed:
+        fixtures = getattr(item, "funcargs", {})
+        logs = [member.log for member in fixtures.get("shared_members", ())]
+        for log in [*logs, *sorted(fixtures["tmp_path"].rglob("log.txt") if "tmp_path" in fixtures else ())]:
             lines = log.read_text("utf-8", "replace").splitlines()[-SHOWN_LINES:]
-            report.sections.append((str(log.relative_to(directory)), "\n".join(line[:300] for line in lines)))
+            report.sections.append(("/".join(log.parts[-3:]), "\n".join(line[:300] for line in lines)))
     return report
 
 

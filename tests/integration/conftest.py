@@ -28,6 +28,11 @@ def cluster(shared_members: Cluster) -> Cluster:
     with shared_members.wait_leader().client() as client:
         for command in ("FLUSHALL", "SCRIPT FLUSH", "FUNCTION FLUSH"):
             client(*command.split())
+    # Otherwise a member that restarts would execute the long scripts of earlier files again, for half a minute.
+    shared_members.wait_equal()
+    for member in shared_members:
+        with member.client() as client:
+            client("SAVE")
     return shared_members
 
 
