@@ -19,6 +19,8 @@ from typing import Annotated, Any, Final, Literal, TypeVar, cast, get_origin
 import msgspec
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
+FIRST_GROUP: Final = 1
+GROUPS_MAX: Final = 1000
 ID_MAX = 2**31 - 1
 AUTO_ID = 0
 """Stands for `node.id = "auto"` until the member has its number."""
@@ -401,6 +403,14 @@ class ClusterSettings:
         "Peer or client addresses (host:port,...) of a running cluster that this new member is to join. Client"
         " addresses need the clients' password. Later starts need this setting only with node.id = auto.",
         alias="join",
+    )
+    group: int = _setting(
+        FIRST_GROUP,
+        "The group of this member. Each group has a log and databases of its own. A new member of another group than"
+        " 1 needs cluster.join, and the first one begins this group.",
+        ge=FIRST_GROUP,
+        le=GROUPS_MAX,
+        alias="group",
     )
     wait: bool = _setting(
         False,

@@ -51,10 +51,10 @@ LAYERS = {
 }
 INTERFACE = "replica request status events views"
 GROUP_MODULES = {
-    "frontend": INTERFACE,
+    "frontend": f"{INTERFACE} system.groups",
     "web": "",
     "server": "replica events settings",
-    "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state",
+    "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state sharding.groups",
     "cli": "snapshots.slices system.commands",
     "migration": "snapshots.slices",
     "replay": "callbacks log_time state snapshots.slices system.commands system.machine",
@@ -69,14 +69,14 @@ DRIVING = (
 LINKING = "on_link_up on_link_down on_message on_synced"
 REPLICA_NAMES = {
     "frontend": "submit waiting keys machine_view status commands applied leads leader_id memory_is_full snapshots"
-    " trigger_election",
-    "web": "status snapshots",
+    " trigger_election groups",
+    "web": "status snapshots groups",
     "server": f"{LINKING} on_wall_clock apply close applied leads leader_id machine_view meter node snapshots"
-    " trigger_election",
+    " trigger_election groups",
     "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings submit applied leads leader_id"
-    " meter node machine system_machine state admission backups eviction health users",
+    " meter node machine system_machine state admission backups eviction health users groups",
     "testing": f"{DRIVING} {LINKING} submit waiting keys applied leader_id trigger_election node machine system_machine"
-    " state",
+    " state groups",
 }
 """Folder -> what it may use of a `Replica`. Other folders use nothing."""
 

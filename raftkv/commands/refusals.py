@@ -7,6 +7,7 @@ those of Redis, because clients compare them.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 from raftkv import old_names
@@ -63,3 +64,12 @@ def wrong_words(container: str, subcommand: bytes) -> Error:
     """The error for a subcommand with arguments that it does not take, such as an unknown option."""
     name = printable(subcommand)
     return Error(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.")
+
+
+def across_groups(groups: Iterable[int]) -> Error:
+    """The reply to a command or transaction that uses databases of these groups."""
+    *others, last = sorted(set(groups))
+    return Error(
+        f"ERR this uses databases of the groups {', '.join(map(str, others))} and {last} at once, and was not carried"
+        " out. Keep databases that are used together in one group"
+    )

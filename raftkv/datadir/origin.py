@@ -19,7 +19,7 @@ import msgspec
 
 from raftkv.errors import StorageCorrupt
 from raftkv.raft.membership import Membership
-from raftkv.settings import Settings
+from raftkv.settings import FIRST_GROUP, Settings
 from raftkv.storage.files import Files
 
 FILE = "CLUSTER"
@@ -40,6 +40,10 @@ class ClusterOrigin(msgspec.Struct, frozen=True):
 
     history: str = ""
     """`SystemState.history` in hex, for the time when log and snapshots cannot be read. Only with `node.id = auto`."""
+
+    group: int = FIRST_GROUP
+    first_cluster_id: str = ""
+    """In another group than 1, all other fields are about this group, and this is the `cluster_id` of group 1."""
 
 
 def first_membership(members: Mapping[int, str], *, began_empty: int | None) -> Membership:

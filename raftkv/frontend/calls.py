@@ -74,7 +74,7 @@ class EmbeddedCall:
         self.fail(NotLeader(leader_id))
 
     def on_not_done(self, error: Error) -> None:
-        self.fail((NoLeaderFound if error is NO_LEADER else NotDone)(error.text))
+        self.fail((NoLeaderFound if error.text.startswith(NO_LEADER.text) else NotDone)(error.text))
 
     def on_unknown(self, error: Error) -> None:
         self.fail(OutcomeUnknown(error.text))

@@ -19,7 +19,7 @@ from raftkv.settings import DEFAULTS
 from raftkv.wire.resp_encode import encode
 
 TOO_MANY_CLIENTS: Final = Error("ERR max number of clients reached")
-MEMBER_RULES: Final = b"on +hello +raft.status +raft.node"
+MEMBER_RULES: Final = b"on +hello +raft.status +raft.node +raft.group"
 
 
 class ClientPort:

@@ -19,7 +19,7 @@ restrictions has four more.
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 from typing import Final, TypeVar
 
@@ -49,6 +49,7 @@ BATCH_BYTES_MAX: Final = 128 * 1024
 """A larger batch is submitted, and the next one begins. A batch must fit into one message between members."""
 
 _end_of: Final = attrgetter("end")
+_database_of: Final = attrgetter("db")
 
 
 class FastPathClient(ClientState, Responder):
@@ -82,6 +83,8 @@ class FastPath:
         """Execute what the pass has brought. Hot: the loop is everything that is done for each client."""
         clients, self.clients = self.clients, []
         frontend = self._frontend
+        if (routing := frontend.replica.groups.routing) is not None:
+            clients = self._of_one_group(clients, routing.placement.groups)
         parse = whole_commands if self._account is None else self._permitted_commands
         cost_of = frontend.replica.keys.cost_of
         batches: dict[int, ClientBatch] = {}
@@ -119,6 +122,15 @@ class FastPath:
                 self._submit(batches)
                 batches, name = {}, None
         self._submit(batches)
+
+    def _of_one_group(self, clients: list[FastPathClient], groups: Mapping[int, int]) -> list[FastPathClient]:
+        """A batch goes to one group. Execute the commands for all groups but one, and return the clients of this one.
+        `groups`: database -> its group."""
+        first, *others = dict.fromkeys(map(groups.get, map(_database_of, clients)))
+        for group in others:
+            self.clients = [client for client in clients if groups[client.db] == group]
+            self.go_on()
+        return [client for client in clients if groups[client.db] == first] if others else clients
 
     def _kind_of(self, commands: list[list[bytes]]) -> tuple[int | None, bool]:
         """The kind of the batch to which a client's commands belong, and whether they may take long. None: they have to

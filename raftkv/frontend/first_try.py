@@ -21,8 +21,7 @@ from raftkv.frontend.access import redirection
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import NoReply
-
-_NULLS: Final = frozenset({b"$-1\r\n", b"*-1\r\n", b"_\r\n"})
+from raftkv.wire.resp_encode import NULLS
 
 _FEW_ARGS: Final = 16
 _ARG_COST: Final = 25
@@ -52,7 +51,10 @@ def execute(client: ClientState, wait_ms: int | Error, spec: Command, argv: list
     """Execute a command whose client wants to wait. `wait_ms`: see `wait_ms_of`."""
     if isinstance(wait_ms, Error):
         return wait_ms
-    if spec.kind is READ or client.frontend.replica.keys.can_answer(argv, client.db) is not False:
+    # A RAFT.ONCE has no first try, because its session would keep the null.
+    if spec.kind is READ or (
+        not spec.is_system and client.frontend.replica.keys.can_answer(argv, client.db) is not False
+    ):
         # The client waits for what is new to this member. If the leader answered, this member could still be behind,
         # and take an older entry for one that came after the `$` of XREAD.
         first_try = _FirstTry(client, spec, argv, wait_ms)
@@ -83,7 +85,7 @@ class _FirstTry(InternalRequest):
         self._answer(reply, is_null=reply is None or isinstance(reply, NullArray))
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
-        self._answer(Encoded(replies[0]), is_null=replies[0] in _NULLS)
+        self._answer(Encoded(replies[0]), is_null=replies[0] in NULLS)
 
     def _answer(self, reply: Reply, *, is_null: bool) -> None:
         client = self.client

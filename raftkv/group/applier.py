@@ -99,7 +99,12 @@ class Applier:
         named = self._forwarder.named_by(batch.origins) if batch.origins else ()
         if named:
             shares = [*shares, *((origin.start, forwarded.stop_in(origin)) for forwarded, origin in named)]
-        replies, context = group.state.apply(entry, batch, shares)
+        if group.on_entry is None:
+            replies, context = group.state.apply(entry, batch, shares)
+        else:
+            keeps_replies = any(origin.foreign for origin in batch.origins)
+            replies, context = group.state.apply(entry, batch, shares, keeps_replies=keeps_replies)
+            group.on_entry(batch, context, replies)
         if requests:
             group.pending.writes.on_answered(requests)
         if not shares:
@@ -115,7 +120,7 @@ class Applier:
             self._tell_parts(applied)
             requests = applied.requests
         if context.published and entry.index > group.stored_index:  # an earlier incarnation has sent the older ones
-            group.events.append(Published(context.published))
+            group.events.append(Published(context.published, is_own=proposal is not None))
         if context.changed:
             group.events.append(KeysChanged(context.changed))
         if requests:

@@ -84,6 +84,14 @@ def continued(requests: Iterable[Request], submit: Submit) -> list[Request]:
     return found
 
 
+def give_replies(responder: Responder, replies: list[Reply]) -> None:
+    """Answer with replies of several requests, some of which another member may have encoded."""
+    if any(isinstance(reply, Encoded) for reply in replies):
+        responder.on_encoded([encode(reply, responder.resp3) for reply in replies])
+    else:
+        responder.on_replies(replies, 0, len(replies))
+
+
 class _Continuation:
     """Collects the replies to one client's commands from several entries. `clients`: see `Accounts` in `frontend/`."""
 
@@ -114,10 +122,8 @@ class _Continuation:
             weight = max(request.weight, (2 * LONG_WEIGHT + 1) * is_long)
             size_bytes, cost = split_weight(weight, request.size_bytes)
             self._submit(request.kind, commands, databases, size_bytes, self, request.system, cost=cost)
-        elif any(isinstance(reply, Encoded) for reply in self._replies):
-            request.responder.on_encoded([encode(reply, self.resp3) for reply in self._replies])
         else:
-            request.responder.on_replies(self._replies, 0, start)
+            give_replies(request.responder, self._replies)
 
     def on_redirect(self, leader_id: int) -> None:
         self.on_not_done(LEADERSHIP_LOST)

@@ -26,7 +26,7 @@ class PeerConnected(msgspec.Struct, frozen=True, gc=False):
 
 
 class MembersChanged(msgspec.Struct, frozen=True, gc=False):
-    """Another membership is in force, committed or not."""
+    """Another membership is in force, committed or not. Or the list of groups has changed."""
 
 
 class SettingsChanged(msgspec.Struct, frozen=True, gc=False):
@@ -53,9 +53,13 @@ class KeysChanged(msgspec.Struct, frozen=True, gc=False):
 
 class Published(msgspec.Struct, frozen=True, gc=False):
     """The state machine has published messages to channels (`Context.publish`), while it applied one entry. Every
-    member gets this event, and tells its own clients. messages: as in `Context.published`."""
+    member gets this event, and tells its own clients.
+
+    messages: as in `Context.published`. is_own: this member has proposed the entry, so it tells the other groups.
+    """
 
     messages: list[tuple[bytes, bytes, bool]]
+    is_own: bool = False
 
 
 class WaitEnded(msgspec.Struct, frozen=True, gc=False):

@@ -24,7 +24,7 @@ class Housekeeping(Part):
     def on_lead(self) -> None:
         """Forget the last entry: what an earlier leadership has proposed may be lost. The session key goes into the log
         before any command of a client."""
-        self._index = self.group.bootstrap_index = 0
+        self._index = self.group.barrier_index = 0
         self.wake()
 
     def on_tick(self, tick: Tick) -> None:
@@ -41,7 +41,7 @@ class Housekeeping(Part):
             if commands is not None:
                 self._index = self._proposer.propose_system(commands)
                 if is_new and lowest > state.system_machine.version:
-                    group.bootstrap_index = self._index  # clients wait for it, or their commands would be refused
+                    group.barrier_index = self._index  # clients wait for it, or their commands would be refused
         return False
 
     def on_applied(self, applied: Applied) -> None:

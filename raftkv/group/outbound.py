@@ -14,6 +14,14 @@ from raftkv.wire.peer import PROTOCOL_VERSION, PeerMessage
 class Outbound:
     def __init__(self) -> None:
         self.connected: set[int] = set()
+        """The linked members of this group."""
+
+        self.foreign: dict[int, int] = {}
+        """Linked member of another group -> its group."""
+
+        self.heard_ms: dict[int, int] = {}
+        """Each of those -> when it was last heard."""
+
         self.sends: list[tuple[int, PeerMessage]] = []
         """The messages that leave with the next turn: (member, message)."""
 
@@ -28,8 +36,14 @@ class Outbound:
         self.protocols[peer] = protocol
         self._numbers[peer] = self._numbers.get(peer, 0) + 1
 
+    def on_foreign_up(self, peer: int, group: int, now_ms: int) -> None:
+        self.foreign[peer], self.heard_ms[peer] = group, now_ms
+        self._numbers[peer] = self._numbers.get(peer, 0) + 1
+
     def on_down(self, peer: int) -> None:
         self.connected.discard(peer)
+        if self.foreign.pop(peer, None):
+            del self.heard_ms[peer]
         self.sends = [addressed for addressed in self.sends if addressed[0] != peer]
 
     def number_of(self, peer: int) -> int:
@@ -41,7 +55,7 @@ class Outbound:
 
     def send_on(self, peer: int, number: int, message: PeerMessage) -> bool:
         """Send a message if the link to `peer` is still the same. Returns whether it is."""
-        is_same = self.number_of(peer) == number and peer in self.connected
+        is_same = self.number_of(peer) == number and (peer in self.connected or peer in self.foreign)
         if is_same:
             self.send(peer, message)
         return is_same

@@ -13,25 +13,34 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
-from raftkv.commands.replies import Reply
+from raftkv.commands.replies import Error, Reply
 from raftkv.group.admission import Admission
 from raftkv.group.events import Event
 from raftkv.group.log_time import Report
 from raftkv.group.outbound import Outbound
-from raftkv.group.request import PendingRequests, Request
+from raftkv.group.request import PendingRequests, Request, in_group
 from raftkv.group.settings import GroupSettings
 from raftkv.group.state import ReplicatedState
-from raftkv.machine.interface import Context
+from raftkv.machine.interface import Batch, Context
 from raftkv.raft.node import Node
 from raftkv.raft.state import Role
 from raftkv.wire.peer import PeerMessage
 
 Handlers = Mapping[type, Callable[[int, Any], None]]
 """Type of a message -> the function that takes its sender and the message. It may raise ProtocolError."""
+
+
+class OwnerCheck(Protocol):
+    """Judges by this member's state."""
+
+    def send_back(self, requests: list[Request]) -> None:
+        """Take out of `requests` what this group must not execute. Their members try again."""
+
+    def has_database(self, database: int) -> bool: ...
 
 
 class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
@@ -41,10 +50,12 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     ask_turn: makes sure that a turn follows soon.
     events: the events since the last `Replica.take_events`.
     awake: the parts that are awake, as keys.
-    bootstrap_index: the entry in which this leader sets the version of a new cluster. 0: there is none.
+    barrier_index: this leader proposes nothing until this entry is applied, because it decides what may follow.
     gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
         answers them.
     is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.
+    named_group, owner_check, on_entry: only with several groups (`sharding/`). The number that errors name; what finds
+        the commands that are not for this group; and what hears of each entry with commands, and of its replies.
     """
 
     node: Node
@@ -61,9 +72,12 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     parts: list[Part] = []
     awake: dict[Part, None] = {}
     handlers: dict[type, Callable[[int, Any], None]] = {}
-    bootstrap_index: int = 0
+    barrier_index: int = 0
     gets_entries: bool = True
     is_catching_up: bool = False
+    named_group: int = 0
+    owner_check: OwnerCheck | None = None
+    on_entry: Callable[[Batch, Context, list[Reply]], None] | None = None
 
     @property
     def may_propose(self) -> bool:
@@ -73,7 +87,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         return (
             node.role is Role.LEADER
             and self.state.applied >= node.term_start
-            and self.state.applied >= self.bootstrap_index
+            and self.state.applied >= self.barrier_index
             and node.transferring is None
         )
 
@@ -81,6 +95,10 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     def is_current(self) -> bool:
         """Whether this member knows a leader, and has applied all entries that it knows to be committed."""
         return self.node.leader_id is not None and self.state.applied >= self.node.log.commit
+
+    def named(self, error: Error) -> Error:
+        """Return an error about the leader or the quorum, with the number of the group if there are several."""
+        return in_group(error, self.named_group) if self.named_group else error
 
     def send(self, member: int, message: PeerMessage) -> None:
         """Send a message to a member, which may be this one. So the leader's clients take the same way as all."""

@@ -24,6 +24,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.replies import Error
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.pace import Pace
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
@@ -72,7 +73,7 @@ class Proposer(Part):
             self.wake()
 
     def on_tick(self, tick: Tick) -> None:
-        self.proposals.give_up_older_than(tick.timed_out_ms)
+        self.proposals.give_up_older_than(tick.timed_out_ms, self.group.named(TIMED_OUT_UNKNOWN))
         self.wake()
 
     def poll(self) -> bool:
@@ -91,7 +92,7 @@ class Proposer(Part):
 
     def on_restored(self) -> None:
         for request in self.proposals.on_skipped(self._state.applied):
-            request.responder.on_unknown(OUTCOME_UNKNOWN)
+            request.responder.on_unknown(self.group.named(OUTCOME_UNKNOWN))
 
     @property
     def has_room(self) -> bool:
@@ -124,6 +125,10 @@ class Proposer(Part):
             requests = writes.take(self.group.settings.entry_bytes_max)
             if not requests:
                 return
+            if self.group.owner_check is not None:
+                self.group.owner_check.send_back(requests)
+                if not requests:
+                    continue
             if self._admission.concerns(requests):
                 admitted = self._admission.admit(requests)
                 if not admitted:
@@ -198,6 +203,12 @@ class Proposer(Part):
         entry."""
         return self._append(commands, {}, [], system=True)
 
+    def propose_alone(self, command: list[bytes]) -> None:
+        """Like `propose_system`, for a command that may take a database away. Nothing follows until it is applied. So
+        the leader can judge each write by its state, and followers need not check."""
+        self.group.barrier_index = self.propose_system([command])
+        self.group.ask_turn()
+
     def _append(
         self,
         commands: list[list[bytes]],
@@ -235,8 +246,8 @@ def _origins_of(requests: list[Request]) -> tuple[list[Origin], list[Share]]:
         stop, responder = start + request.admitted, request.responder
         is_needed = True
         if isinstance(responder, RemoteResponder) and responder.forward.incarnation:
-            origins.append(responder.name(start, request.refusals or {}))
-            is_needed = responder.needs_replies
+            origins.append(responder.name(start, stop, request.refusals or {}))
+            is_needed = responder.needs_replies or responder.is_foreign
         if is_needed and shares and shares[-1][1] == start:
             shares[-1] = (shares[-1][0], stop)
         elif is_needed:
@@ -285,10 +296,10 @@ class Proposals:
             skipped += self.waiting.popleft().requests
         return skipped
 
-    def give_up_older_than(self, since_ms: int) -> None:
+    def give_up_older_than(self, since_ms: int, error: Error) -> None:
         """Tell the clients of proposals made before `since_ms` that the outcome is unknown."""
         for proposal in self.waiting:
             if proposal.requests and proposal.requests[0].since_ms < since_ms:
                 requests, proposal.requests = proposal.requests, []
                 for request in requests:
-                    request.responder.on_unknown(TIMED_OUT_UNKNOWN)
+                    request.responder.on_unknown(error)

@@ -179,6 +179,7 @@ class LeaderReads:
 
 class ReadExecutor:
     def __init__(self, group: ReplicaContext) -> None:
+        self._group = group
         self._machine = group.state.machine
         self._admission = group.admission
         self._time = group.state.time
@@ -194,9 +195,11 @@ class ReadExecutor:
         awaited_ms = self._deadlines.last_ms(*join(requests), now_ms)
         return awaited_ms if awaited_ms > self._time.applied_ms else 0
 
-    def read_requests(self, requests: Sequence[Request]) -> list[Reply]:
+    def read_requests(self, requests: list[Request]) -> list[Reply]:
         """Answer the reads of one round. They share one limit of work, so a very long one is answered alone. Otherwise
-        the others would get an error."""
+        the others would get an error. Reads for another group are taken out of `requests`."""
+        if self._group.owner_check is not None:
+            self._group.owner_check.send_back(requests)
         if len(requests) > 1 and requests[0].weight > ROUND_WEIGHT_MAX:
             return self.read(*join(requests[:1])) + self.read(*join(requests[1:]))
         return self.read(*join(requests))

@@ -4,6 +4,7 @@ This class is the interface of the group. `tests/test_architecture.py` lists wha
 
     submit        commands go in, and their `Responder` gets the replies
     waiting       a client waits until its command can be executed, and an event brings the reply
+    groups        the other groups of the cluster, and the links to their members (`sharding/`)
     keys          questions about keys. Each answer may be "not here" (`views.py`)
     machine_view  what the state machine can do, and its figures (`views.py`)
     status        everything that commands such as INFO show about the group (`status.py`)
@@ -68,6 +69,8 @@ from raftkv.group.proposer import Proposer
 from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor
 from raftkv.group.request import LONG_WEIGHT, Request, Responder, answer
 from raftkv.group.settings import GroupSettings
+from raftkv.group.sharding.groups import Groups
+from raftkv.group.sharding.routing import Routing
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.group.state import ReplicatedState, recover_node
@@ -193,7 +196,9 @@ class Replica:
         self.users = UserChanges(group, self._timeouts)
         submit_again = estimating(self.submit, state)
         self._router = Router(group, self.follower_reads, sync_receiver, self.users, submit_again)
-        self.waiting = WaitingClients(group, node, sync_receiver)
+        waiting = WaitingClients(group, node, sync_receiver)
+        self.waiting: WaitingClients | Routing = waiting
+        self.groups = Groups(group, proposer, sync_sender, self._queue, self.users, waiting, self.submit, self._route)
         self.health = HealthExchange(group)
         self.snapshots = Snapshots(group, snapshots, self.health, cluster_id)
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
@@ -216,7 +221,8 @@ class Replica:
             ContainedExceptions(group),
             self.consistency,
             self.members,
-            self.waiting,  # before `_queue`, so that the leader's own clients are served in the same turn
+            self.groups,
+            waiting,  # before `_queue`, so that the leader's own clients are served in the same turn
             self._queue,  # before `sync_sender`: a new leader empties its queue, and then asks who waits
             sync_sender,
             ForwardReceiver(group, sync_sender, self.users, self.reads, self.submit),
@@ -231,6 +237,12 @@ class Replica:
             group.handlers[Heartbeat] = self._grant_lease
         forwarder, applying = self._router.forwarder, applying or Applying()
         self.applier = Applier(group, proposer.proposals, forwarder, submit_again, applying, skipped)
+        self.groups.follow_state()
+
+    def _route(self, routing: Routing) -> None:
+        """The cluster has several groups from now on. With one, `submit` and `waiting` know nothing of them."""
+        self.submit, self.waiting = routing.submit, routing  # type: ignore[method-assign]
+        self.keys.limit_to(routing.has_database)
 
     # ---- the interface
 
@@ -426,6 +438,9 @@ class Replica:
 
     def on_link_down(self, peer: int) -> None:
         self.needs_turn = True
+        if peer in self.group.links.foreign:
+            self.groups.on_link_down(peer)
+            return
         self.group.links.on_down(peer)
         self.node.on_link_lost(peer)
         for part in self.group.parts:

@@ -48,10 +48,16 @@ TIMED_OUT_UNKNOWN: Final = Error(
 CHANGE_UNKNOWN: Final = Error(
     "UNKNOWN The leader was lost while the change was under way; it may still be completed, asking again is harmless"
 )
+BAD_ADDRESS: Final = Error("ERR invalid address: host:port is wanted, with a host name or IP address")
 TOO_LONG_TO_WAIT: Final = Error("ERR the command is too long to wait; it was not carried out")
 TOO_MANY_WAIT: Final = Error(
     "ERR too many clients of this member wait; the command was not carried out, try again later"
 )
+
+
+def in_group(error: Error, number: int) -> Error:
+    return Error(f"{error.text} (group {number})")
+
 
 BYTES_PER_COST: Final = 40
 """What one cost unit counts in `Request.weight`. An entry of the log is limited by weight (`raft.append_bytes_max`),
@@ -248,25 +254,33 @@ def apart(request: Request) -> list[Request]:
     if request.clients <= 1:
         return [request]
     parts: list[Request] = []
-    start, total = 0, len(request.commands)
+    start = 0
     for responder, count in cast(SharedResponder, request.responder).each():
-        stop = start + count
-        size_bytes, cost = split_weight(request.weight * count // total, request.size_bytes * count // total)
-        parts.append(
-            Request(
-                request.kind,
-                request.commands[start:stop],
-                between(start, stop, request.databases),
-                size_bytes,
-                responder,
-                request.since_ms,
-                request.system,
-                between(start, stop, request.refusals or {}) or None,
-                cost=cost,
-            )
-        )
-        start = stop
+        parts.append(part_of(request, start, start + count, responder))
+        start += count
     return parts
+
+
+def part_of(request: Request, start: int, stop: int, responder: Responder) -> Request:
+    """Return a request with the commands at these positions, and their share of the weight."""
+    count, total = stop - start, len(request.commands)
+    size_bytes, cost = split_weight(request.weight * count // total, request.size_bytes * count // total)
+    return Request(
+        request.kind,
+        request.commands[start:stop],
+        between(start, stop, request.databases),
+        size_bytes,
+        responder,
+        request.since_ms,
+        request.system,
+        between(start, stop, request.refusals or {}) or None,
+        cost=cost,
+    )
+
+
+def databases_of(commands: list[list[bytes]], databases: Mapping[int, int]) -> set[int]:
+    """The databases that the clients of these commands have selected."""
+    return {*databases.values()} if len(databases) == len(commands) else {0, *databases.values()}
 
 
 def between(start: int, stop: int, values: Mapping[int, _T]) -> dict[int, _T]:

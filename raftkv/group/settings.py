@@ -40,6 +40,7 @@ class GroupSettings(msgspec.Struct, frozen=True):
     no_leader_wait_ms: int = DEFAULTS.raft.no_leader_wait_ms
     request_timeout_ms: int = DEFAULTS.raft.request_timeout_ms
     frame_bytes_max: int = DEFAULTS.peer.frame_bytes_max
+    group: int = DEFAULTS.cluster.group
     outbox_max: int = DEFAULTS.effects.outbox_max
     outbox_bytes_max: int = DEFAULTS.effects.outbox_bytes_max
 
@@ -75,6 +76,7 @@ def group_settings(settings: Settings) -> GroupSettings:
             ),
             **_same_names(SnapshotSettings, settings.snapshot),
         ),
+        group=settings.cluster.group,
         forwards=client.routing == "forward",
         entry_bytes_max=raft.append_bytes_max,
         verify_interval_ms=raft.verify_interval_s * 1000,

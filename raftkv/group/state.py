@@ -22,6 +22,7 @@ from raftkv.commands.replies import Reply
 from raftkv.errors import StorageCorrupt
 from raftkv.group.log_time import LogTime
 from raftkv.group.snapshots.slices import Slices, restore
+from raftkv.group.system import groups
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import DEFERRED, Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
@@ -30,6 +31,7 @@ from raftkv.raft.membership import Membership, decode_membership
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
+from raftkv.settings import FIRST_GROUP
 from raftkv.storage.interface import LogStore, SnapshotInfo, SnapshotMeta, SnapshotStore
 
 Share = tuple[int, int]
@@ -87,10 +89,14 @@ class ReplicatedState:
         """How much was applied, for those who decide when to take a snapshot."""
         return self.applied, self.applied_bytes
 
-    def apply(self, entry: Entry, batch: Batch, shares: Sequence[Share]) -> tuple[list[Reply], Context]:
+    def apply(
+        self, entry: Entry, batch: Batch, shares: Sequence[Share], *, keeps_replies: bool = False
+    ) -> tuple[list[Reply], Context]:
         """Execute the commands of `entry`, which are in `batch`. `shares`: the commands whose replies clients of this
-        member wait for. Returns the replies, and the context with the effects and with the clients that were served.
-        Raises MachineTooOld, and the exceptions of the machine."""
+        member wait for. `keeps_replies`: the replies are needed even if there are none.
+
+        Returns the replies, and the context with the effects and with the clients that were served. Raises
+        MachineTooOld, and the exceptions of the machine."""
         self.applied = entry.index
         self.applied_bytes += len(entry.data)
         context = Context(
@@ -101,12 +107,14 @@ class ReplicatedState:
             members=self.membership.voters,
             databases=batch.databases,
             version=self.system_machine.version,
-            wants_replies=bool(shares),
+            wants_replies=keeps_replies or bool(shares),
             date_ms=batch.date_ms,
             waiters=batch.waiters,
         )
         self.time.on_applied(entry.term, context.time_ms, context.date_ms, batch.date_lag_ms)
         execute = self.system_machine.handle_write if batch.system else self.machine.handle_write
+        table = self.system_machine.groups
+        shared = groups.versions_of(self.system_machine) if table is not None and table.number == FIRST_GROUP else None
         if shares:
             mark = self.meter.begin()
             commands = batch.commands
@@ -118,6 +126,8 @@ class ReplicatedState:
                 self.meter.end(mark, [commands[at] for at in own], [replies[at] for at in own], among=len(commands))
         else:
             replies = execute(context, batch.commands)
+        if shared is not None:
+            groups.note_changes(self.system_machine, entry.index, shared)
         if context.removed:
             self.time.on_keys_removed()
         if context.effects:
@@ -154,6 +164,7 @@ class ReplicatedState:
     def restore_slices(self, meta: SnapshotMeta, slices: Slices) -> None:
         """Like `restore`, for a snapshot that is in no store."""
         restore(meta.index, slices, self.system_machine, self.machine)
+        groups.tell_machine(self.system_machine)
         self.applied = meta.index
         self.membership = decode_membership(meta.membership)
         self.time.on_applied(meta.term, meta.time_ms, meta.taken_ms, meta.date_lag_ms, is_sample=False)

@@ -84,3 +84,16 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     has_disk_room: bool
     has_caught_up: bool
     backups: BackupPlan | None = None
+
+
+class GroupSummary(msgspec.Struct, frozen=True):
+    """One of several groups, as this member knows it.
+
+    addresses: member -> peer address. leader_id: None while this member knows no leader.
+    """
+
+    number: int
+    cluster_id: str
+    addresses: Mapping[int, str]
+    leader_id: int | None
+    databases: list[int]

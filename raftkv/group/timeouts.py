@@ -83,12 +83,12 @@ class Timeouts(Part):
     def on_tick(self, tick: Tick) -> None:
         """Refuse late requests that are neither in the log nor on their way to another member."""
         for request in self._follower_reads.give_up_older_than(tick.timed_out_ms):
-            request.responder.on_not_done(NO_QUORUM)
+            request.responder.on_not_done(self.group.named(NO_QUORUM))
         # A majority may still answer while its disks hang. It deposes nobody, so the leader needs a limit, too.
         leads = self.group.node.role is Role.LEADER
         since_ms, error = (tick.timed_out_ms, NO_QUORUM) if leads else (tick.leaderless_ms, NO_LEADER)
         for request in self.group.pending.give_up_older_than(since_ms) + self._reads.give_up_older_than(since_ms):
-            request.responder.on_not_done(error)
+            request.responder.on_not_done(self.group.named(error))
 
     def take_older_than(self, since_ms: int) -> list[Request]:
         """Take the requests that arrived before `since_ms`, and that have not left this member."""

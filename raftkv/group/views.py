@@ -9,10 +9,11 @@ ordinary way, through `Replica.submit`. With one group, all keys are here.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from raftkv.commands.replies import Reply
 from raftkv.group.reads import ReadExecutor
+from raftkv.group.request import databases_of
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import changes_of, waiting_of
 from raftkv.redis.engine.tables import HashTable
@@ -28,26 +29,36 @@ class KeyView:
         self._machine = state.machine
         self._time = state.time
         self._reader = reader
+        self._has_database: Callable[[int], bool] | None = None
         self.cost_of: Callable[[list[bytes], int], int | None] = state.machine.steps_of
         """(command for the machine, database) -> its cost (`StateMachine.steps_of`). None: not here. This is hot, so
         there is no method in between."""
 
+    def limit_to(self, has_database: Callable[[int], bool]) -> None:
+        """The cluster has several groups from now on."""
+        self._has_database, steps_of = has_database, self._machine.steps_of
+        self.cost_of = lambda argv, database: steps_of(argv, database) if has_database(database) else None
+
     def are_here(self, argv: list[bytes], database: int) -> bool:
         """Whether this member has the keys of a command now. Later answers may still be None."""
-        return True
+        return self._has_database is None or self._has_database(database)
 
     def read_dirty(self, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int) -> list[Reply] | None:
         """Answer reads. None: a key is not here, and nothing was read."""
+        if self._has_database is not None and not all(map(self._has_database, databases_of(commands, databases))):
+            return None
         self._time.on_clock(now_ms)
         return self._reader.read(commands, databases)
 
     def can_answer(self, argv: list[bytes], database: int) -> bool | None:
         """Whether a command such as BLPOP need not wait (`Waiting.can_answer`). None: not here."""
+        if self._has_database is not None and not self._has_database(database):
+            return None
         return waiting_of(self._machine).can_answer(argv, database)
 
     def later_reads(self, argv: list[bytes], database: int) -> dict[bytes, list[bytes]] | None:
         """How a waiting read goes on (`Waiting.later_reads`). None: not here."""
-        return waiting_of(self._machine).later_reads(argv, database)
+        return waiting_of(self._machine).later_reads(argv, database) if self.are_here(argv, database) else None
 
 
 class MachineView:
@@ -60,6 +71,7 @@ class MachineView:
         self.commands = machine.commands
         self.long_commands = machine.long_commands
         self.has_transactions = machine.has_transactions
+        self.can_have_groups = isinstance(machine, RedisMachine)
 
     # ---- commands and settings
 
@@ -97,9 +109,6 @@ class MachineView:
         """Whether the version in force tells which client has changed a key."""
         since = changes_of(self._machine).knows_origins_since
         return since is not None and self._system_machine.version >= since
-
-    def report_changes(self, keys: Container[bytes] | None) -> None:
-        changes_of(self._machine).report_changes(keys)
 
     def report_events(self, flags: str, on_read: Callable[[bytes, bytes], None]) -> None:
         changes_of(self._machine).report_events(flags, on_read)

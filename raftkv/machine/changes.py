@@ -3,9 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from raftkv.errors import Unsupported
+
+
+class EveryKey:
+    """Contains every key. With it, a machine reports all changes."""
+
+    def __contains__(self, key: object) -> bool:
+        return True
+
+
+EVERY_KEY: Final = EveryKey()
 
 
 class Changes:

@@ -118,7 +118,20 @@ PUT_OFF: Final = DEFERRED
 """Its name up to version 0.3.0."""
 
 
-class Origin(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class ForeignOrigin(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A member of another group applies no entry, so all members keep its replies (`group/sharding/outcomes.py`).
+
+    stop: the position behind its last command in the entry.
+    received: it has the outcomes of all entries up to this one.
+    """
+
+    member: int
+    stop: int
+    resp3: bool
+    received: int
+
+
+class Origin(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaults=True):
     """Names a member that has forwarded commands of its clients to the leader. This member answers them when it applies
     the entry (`group/forwarding/forwarder.py`).
 
@@ -127,12 +140,14 @@ class Origin(msgspec.Struct, array_like=True, frozen=True, gc=False):
     start: the position of the first of them in the entry.
     refusals: why the leader has left out some of these commands -> their positions among the forwarded ones. Thousands
         of them may have the same reason, and the entry must not become larger than with the commands themselves.
+    foreign: only for a member of another group.
     """
 
     life: int
     number: int
     start: int
     refusals: dict[str, list[int]] = {}
+    foreign: ForeignOrigin | None = None
 
     @property
     def errors(self) -> dict[int, Error]:

@@ -159,6 +159,13 @@ def add_libraries_command(policy: bytes, libraries: list[NewLibrary]) -> list[by
     return [ADD_LIBRARIES, policy, _encode(libraries)]
 
 
+LATER_READS: Final = b"LATERREADS"
+"""An internal read. Its arguments are a waiting read such as XREAD, and it replies `Waiting.later_reads` in
+MessagePack. A member asks it if another group has the keys."""
+
+decode_later_reads: Final = msgspec.msgpack.Decoder(dict[bytes, list[bytes]]).decode
+
+
 EVICT: Final = b"EVICT"
 
 

@@ -11,7 +11,7 @@ import msgspec
 from raftkv.commands.replies import Reply
 
 
-class Waiter(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class Waiter(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaults=True):
     """A client whose command waits until it can be executed, such as BLPOP on an empty list.
 
     ticket: names the client in the whole cluster (`Context.serve`).
@@ -19,6 +19,7 @@ class Waiter(msgspec.Struct, array_like=True, frozen=True, gc=False):
     command: the command that waits.
     session, seq: the exactly-once session that has sent the command with RAFT.ONCE, and its number there. The state
         machine need not care about them. 0: there is none.
+    member: the member with the client, if it is in another group. Otherwise 0.
     """
 
     ticket: int
@@ -26,6 +27,7 @@ class Waiter(msgspec.Struct, array_like=True, frozen=True, gc=False):
     command: list[bytes]
     session: int = 0
     seq: int = 0
+    member: int = 0
 
 
 class Waiting:

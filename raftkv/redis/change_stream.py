@@ -10,7 +10,7 @@ The events are those of `notifications.py`. While the setting is on, every membe
 in the middle of one: the command may be using the stream itself. No event is left over between two log entries.
 
 The stream is an ordinary key of database 0, with two exceptions: it is not evicted, and it stays where it is when whole
-databases are flushed or swapped.
+databases are flushed or swapped. With several groups, each has a stream in one of its databases (`stream_database`).
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ def is_allowed(text: bytes, rights: Rights) -> bool:
 def stream_keys(keyspace: Keyspace) -> set[tuple[int, bytes]]:
     """Return (number of the database, key) of the stream, or nothing while the setting is off."""
     text = keyspace.stream_setting.text
-    return {(0, choice_of(text).name)} if text else set()
+    return {(keyspace.stream_database, choice_of(text).name)} if text else set()
 
 
 # CONFIGURE
@@ -163,7 +163,7 @@ def record(keyspace: Keyspace) -> int:
     names_fields = not keyspace.is_before(NEWER_REPLIES_SINCE)
     for _, event, number, key, fields in events:
         key_bytes += len(key)
-        if fits(key) and (number or key != name):
+        if fits(key) and (number != keyspace.stream_database or key != name):
             entry = [b"event", event, b"key", key, b"db", b"%d" % number]
             if fields and event == b"hexpired" and names_fields and len(key) * len(fields) <= _KEY_COPIES_BYTES_MAX:
                 entries += [[*entry, b"field", field] for field in fields]
@@ -176,7 +176,7 @@ def record(keyspace: Keyspace) -> int:
 
 def _add(keyspace: Keyspace, name: bytes, entries: list[list[bytes]]) -> None:
     """Add entries as XADD does. Those for which XADD would fail are counted as lost."""
-    db, setting, entry = keyspace.databases[0], keyspace.stream_setting, keyspace.entry
+    db, setting, entry = keyspace.databases[keyspace.stream_database], keyspace.stream_setting, keyspace.entry
     assert entry is not None
     stream = db.fetch_stored(name)
     if stream is None:
@@ -204,12 +204,13 @@ def keeping_stream(handler: Handler) -> Handler:
         name, event = choice_of(keyspace.stream_setting.text).name, argv[0].lower()
         numbers = _numbers_of(db, argv)
         # After SWAPDB, a key of the same name in the other database would be in the way. So it stays, too.
-        holders = [keyspace.databases[max(0, number)] for number in numbers]
+        home = keyspace.stream_database
+        holders = [keyspace.databases[home if number == _ALL_DATABASES else number] for number in numbers]
         kept = [(each, each.fetch(name), each.expires.get(name)) for each in holders]
         reply = handler(db, argv)
         if reply is not OK or not numbers:
             return reply
-        if any(each.number == 0 and isinstance(value, Stream) for each, value, _ in kept):
+        if any(each.number == home and isinstance(value, Stream) for each, value, _ in kept):
             for each, value, deadline_ms in kept:
                 each.remove(name)
                 if value is not None:

@@ -412,7 +412,7 @@ def _commands_for(use: Use) -> _Handlers:
 def _table(use: Use) -> _Handlers:
     """Return the whole table. An internal command may have those inside it that were added before it."""
     handlers = _with_exec(_commands_for(use), is_read=not use.is_entry)
-    return _with_origins(_LOG_ONLY | handlers) if use.is_entry else handlers
+    return _with_origins(_LOG_ONLY | handlers) if use.is_entry else _READS_ONLY | handlers
 
 
 def _internal(name: bytes, handler: Handler, arity: int) -> _Handlers:
@@ -518,6 +518,10 @@ _LOG_ONLY: Final = (
     | _internal(internal_commands.EVICT, evict, 2)
     | _internal(internal_commands.ADD_LIBRARIES, add_prepared, 3)
     | _internal(CONFIGURE, _configure, -3)
+)
+
+_READS_ONLY: Final = _internal(
+    internal_commands.LATER_READS, lambda db, argv: msgspec.msgpack.encode(later_reads(db, argv[1:])), -2
 )
 
 _WRITE_HANDLERS: Final = _table(Use(is_entry=True))

@@ -109,7 +109,11 @@ class Driver:
         link. A leader whose messages cannot reach this member must be replaced, even if its liveness heartbeats do."""
         for liveness in self._liveness.heard:
             link = self._links.get(liveness.peer_id)
-            if link is not None and link.instance == liveness.instance:
+            if link is None or link.instance != liveness.instance:
+                continue
+            if link.foreign_group:
+                self.replica.groups.on_liveness(liveness.peer_id, liveness.heard_ms)
+            else:
                 self.replica.node.on_liveness(liveness.peer_id, liveness.term, liveness.heard_ms, leads=liveness.leads)
 
     def make_liveness(self) -> LivenessHeartbeat:
@@ -164,7 +168,8 @@ class Driver:
             if link is not None and link.instance == instance:
                 link.close("its machine does not answer")
         node = self.replica.node
-        if node.role is not Role.LEADER or node.awaits_heartbeat_replies:  # otherwise nobody is silent
+        # Otherwise nobody is silent.
+        if node.role is not Role.LEADER or node.awaits_heartbeat_replies or self.replica.groups.routing is not None:
             self._hear_liveness()
         self.replica.on_tick(now)
         if now - self._owner_ticked_ms >= self._owner.pause_ms:

@@ -115,6 +115,8 @@ class MemberPlan(msgspec.Struct, frozen=True):
             cluster_name=began.name,
             members=began.members,
             began_empty=began.began_empty == self.identity.member_id,
+            group=began.group,
+            first_cluster_id=began.first_cluster_id,
         )
         return msgspec.structs.replace(self, identity=identity)
 
@@ -141,6 +143,7 @@ def open_stores(plan: MemberPlan, machine_name: str) -> tuple[LogStore, Snapshot
         identity = plan.identity
         began_empty = identity.member_id if identity.began_empty else None
         began = origin.ClusterOrigin(identity.cluster_id, identity.members, identity.cluster_name, began_empty)
+        began = msgspec.structs.replace(began, group=identity.group, first_cluster_id=identity.first_cluster_id)
         origin.store_if_new(files, settings.node.data_dir, began)
         snapshots = SnapshotFiles(
             settings.node.data_dir,
@@ -213,6 +216,8 @@ class Incarnation:
             on_up=self.replica.on_link_up,
             on_down=self.replica.on_link_down,
             on_message=self.replica.on_message,
+            on_foreign_up=self.replica.groups.on_link_up,
+            on_foreign_message=self.replica.groups.on_message,
             frame_bytes_max=plan.settings.peer.frame_bytes_max,
             queue_bytes_max=plan.settings.peer.queue_bytes_max,
             log=plan.log,
@@ -321,6 +326,7 @@ class Incarnation:
             plan.settings,
             identity,
             self.replica.node,
+            self.replica.groups,
             self._links,
             self._liveness,
             self._skipped,

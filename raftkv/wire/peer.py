@@ -106,6 +106,8 @@ class Hello(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=16):
     purpose: a `Purpose`.
     history: see `SystemState.history`.
     machine: see `StateMachine.same_everywhere`. Empty: the sender is older than this field.
+    group: that of the sender. `cluster_id`, `members`, `skipped` and `history` are about this group.
+    first_cluster_id: the `cluster_id` of group 1, which is that of the whole cluster. Empty in group 1 itself.
     """
 
     protocol: int
@@ -123,6 +125,8 @@ class Hello(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=16):
     purpose: int = Purpose.LINK
     history: bytes = b""
     machine: str = ""
+    group: int = 1
+    first_cluster_id: str = ""
 
 
 class HelloReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=17):
@@ -142,7 +146,8 @@ class HelloReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=17)
 
     skipped: list[tuple[int, int]] = []
     history: bytes = b""
-    """Both as in `Hello`."""
+    group: int = 1
+    """These three as in `Hello`."""
 
 
 class LivenessHeartbeat(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=10):
@@ -166,6 +171,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     wants_replies: whether the leader sends the replies. Otherwise the sender has them when it applies the entry.
     may_skip_round: for a question for the read index. The sender has not lost its data, is still in `term`, and heeds
         `ForwardReply.time_ms`. Members before version 0.4.0 neither send this field nor heed it.
+    received: for another group. The sender has the outcomes of all its entries up to this one.
     """
 
     request_id: int
@@ -180,6 +186,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     leader_sync: int = 0
     wants_replies: bool = True
     may_skip_round: bool = False
+    received: Number = 0
 
 
 _Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
@@ -257,12 +264,14 @@ class LeaderSync(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=27)
     index: the leader's newest entry.
     names_forwards: whether the entries of this leader name the writes that members have forwarded. Version 0.2.0 does
         not do so, and always sends the replies itself.
+    kept_after: for a member of another group. The leader has just sent the outcomes of all entries after this one.
     """
 
     term: int
     number: int
     index: int
     names_forwards: bool = False
+    kept_after: Number = 0
 
 
 class NewWaiter(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -345,9 +354,11 @@ class KeysRead(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=38):
 
 
 class UsersKnown(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=39):
-    """The sender has applied all changes of users up to entry `index`."""
+    """The sender has applied all changes of users up to entry `index` of group 1, and all other changes of what groups
+    share up to `shared_index`."""
 
     index: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+    shared_index: Number = 0
 
 
 PROBLEM_LENGTH_MAX: Final = 500
@@ -384,6 +395,64 @@ class BackupPlan(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=41)
     commit: Number = 0
 
 
+# ---- between groups (`group/sharding/`)
+
+
+class Owner(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The group that has a database. `version` rises with each move of this database."""
+
+    group: Number
+    version: Number
+
+
+class GroupState(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=42):
+    """A leader tells what its log says: see `GroupTable`. If `leads` is false, it has just stepped down."""
+
+    leads: bool
+    owners: dict[int, Owner] = {}
+    shared_index: Number = 0
+
+
+class Outcome(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=43):
+    """What applied entries have done for the receiver.
+
+    index: the receiver has the outcomes of all entries up to this one. 0: more of the same entry follows.
+    replies: (number of a Forward, position of the first of these replies among all of it, the replies as in
+        `ForwardReply`).
+    served: (ticket of a waiting client, its reply as in `group/system/stored_replies.py`).
+    """
+
+    index: Number
+    replies: list[tuple[int, Number, list[bytes]]] = []
+    served: list[tuple[int, bytes]] = []
+
+
+class ChangesWanted(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=44):
+    """Whether the leader is to send `ChangedKeys` from now on."""
+
+    is_wanted: bool
+
+
+class ChangedKeys(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=45):
+    """An entry has changed these keys: see the event `KeysChanged`."""
+
+    keys: list[tuple[bytes | None, int]]
+
+
+class SharedWanted(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=46):
+    """A leader asks the leader of group 1 for `SharedState`. `libraries_index`: as in the asker's `GroupTable`."""
+
+    number: Number
+    libraries_index: Number
+
+
+class SharedState(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=47):
+    """The answer to the question with this `number`. `shared`: a `Shared` in MessagePack."""
+
+    number: Number
+    shared: bytes
+
+
 PeerMessage = (
     RaftMessage
     | LivenessHeartbeat
@@ -409,6 +478,12 @@ PeerMessage = (
     | UsersKnown
     | BackupOffer
     | BackupPlan
+    | GroupState
+    | Outcome
+    | ChangesWanted
+    | ChangedKeys
+    | SharedWanted
+    | SharedState
 )
 
 FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publications, PublicationsDelivered})
@@ -416,7 +491,7 @@ FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publicati
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final[msgspec.msgpack.Decoder[PeerMessage]] = msgspec.msgpack.Decoder(PeerMessage)
-_TAGS: Final = frozenset({*range(1, 11), *range(16, 30), *range(31, 34), *range(37, 42)})
+_TAGS: Final = frozenset({*range(1, 11), *range(16, 30), *range(31, 34), *range(37, 48)})
 
 
 def payload_bytes_of(header: bytes) -> int:

@@ -102,6 +102,9 @@ class ReplyBuffer(list[bytes]):
 
 _Writer = Callable[[ReplyBuffer, Any, bool], None]
 
+NULLS: Final = frozenset({b"$-1\r\n", b"*-1\r\n", b"_\r\n"})
+"""Each null of RESP2 and RESP3."""
+
 
 def encode(reply: Reply, resp3: bool) -> bytes:
     """Encode one reply of any length. Raises TypeError if the value is not a reply, such as a set."""

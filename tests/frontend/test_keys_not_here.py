@@ -11,7 +11,6 @@ import trio.testing
 
 from raftkv.commands.command import Kind
 from raftkv.frontend.calls import Calls
-from raftkv.frontend.parts.blocking.repeated_reads import NOT_HERE
 from raftkv.group.views import KeyView
 from tests.support.cluster import Cluster
 
@@ -104,16 +103,3 @@ def test_a_pop_is_tried_as_a_write_before_its_client_waits(cluster: Cluster, sub
     assert client.is_silent
     cluster.connect(at=1).ask("RPUSH empty x")
     assert client.receive() == [b"empty", b"x"]
-
-
-@pytest.mark.usefixtures("submitted")
-def test_a_read_does_not_wait_for_changes_that_this_member_never_sees(cluster: Cluster) -> None:
-    assert cluster.connect().ask("XREAD BLOCK 0 STREAMS s $") == NOT_HERE
-
-
-def test_a_waiting_read_ends_when_its_key_has_left(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    client = cluster.connect()
-    client.send([b"XREAD", b"BLOCK", b"0", b"STREAMS", b"s", b"$"])
-    monkeypatch.setattr(cluster.frontend.replica, "keys", Elsewhere())
-    cluster.connect(at=1).ask("XADD s * a 1")
-    assert client.receive() == NOT_HERE

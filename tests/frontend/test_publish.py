@@ -12,6 +12,7 @@ from raftkv.frontend.handlers import subscribe
 from raftkv.frontend.parts.pubsub import broadcast, publishing
 from raftkv.frontend.parts.pubsub.publishing import JOINING_MS
 from raftkv.frontend.parts.pubsub.subscriptions import NAME_TOO_LONG
+from raftkv.group.events import Published
 from raftkv.wire.peer import Publications, PublicationsDelivered, SubscriberCounts
 from raftkv.wire.resp_encode import encode
 from tests.support.cluster import Client, Cluster
@@ -396,7 +397,7 @@ def test_key_events_do_not_fill_the_memory(cluster: Cluster, monkeypatch: pytest
     client = cluster.connect()
     client.ask("SUBSCRIBE a")
     for _ in range(100):
-        cluster.frontend.publishing.deliver_from_machine([(b"a", b"", False)])
+        cluster.frontend.publishing.on_published(Published([(b"a", b"", False)]))
     assert len(everything(client)) == 12
 
 

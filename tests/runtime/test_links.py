@@ -32,6 +32,8 @@ class Pair:
             on_up=lambda *_: None,
             on_down=lambda *_: None,
             on_message=lambda *_: None,
+            on_foreign_up=lambda *_: None,
+            on_foreign_message=lambda *_: None,
             frame_bytes_max=1 << 24,
             queue_bytes_max=1 << 24,
             log=log,

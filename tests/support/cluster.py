@@ -7,19 +7,23 @@ Other members get their `Frontend` when the first client connects to them: `clus
     cluster = Cluster(voters=3)      three members. Clients talk to the first one, which leads
     client = cluster.connect()
     client.call(b"SET", b"a", b"1")
+    cluster.add_group(2, [4, 5, 6])  a second group. `Cluster(newest=True)` only
     cluster.advance(100)             milliseconds
 """
 
 from __future__ import annotations
 
+import dataclasses
 import socket
 from collections import defaultdict
 from collections.abc import Sequence
+from itertools import combinations
 from random import Random
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
 from raftkv import config
+from raftkv.commands.replies import OK
 from raftkv.frontend.client_port import ClientPort
 from raftkv.frontend.command_table import commands_of
 from raftkv.frontend.connection import ClientConnection
@@ -98,6 +102,9 @@ class Cluster:
         self.events: defaultdict[int, list[Event]] = defaultdict(list)
         """Member -> its events of the kinds in `KEPT_EVENTS`."""
 
+        self.groups: dict[int, tuple[int, str]] = {}
+        """Member of another group than 1 -> its group, and the first members of this group."""
+
         self.clients: list[Client] = []
         members = {number: f"127.0.0.1:{8000 + number}" for number in range(1, voters + 1)}
         self._flags = {name.replace("_", "-"): text for name, text in flags.items()}
@@ -129,7 +136,46 @@ class Cluster:
 
     def _settings_of(self, member: int) -> Settings:
         own = {"id": str(member), "port": str(7000 + member), "peer-port": str(8000 + member)}
-        return config.load(None, {}, own | self._flags)
+        if member not in self.groups:
+            return config.load(None, {}, own | self._flags)
+        group, members = self.groups[member]
+        settings = config.load(None, {}, own | self._flags | {"members": members})
+        return dataclasses.replace(settings, cluster=dataclasses.replace(settings.cluster, group=group))
+
+    def add_group(self, group: int, members: list[int]) -> None:
+        """Start a further group, whose first member leads. Return when all members know of each other."""
+        listed = ",".join(f"{number}=127.0.0.1:{8000 + number}" for number in members)
+        for number in members:
+            self.groups[number] = group, listed
+            self.stores[number], self._snapshots[number] = MemoryLogStore(), MemorySnapshotStore()
+            settings = self._settings_of(number)
+            self.replicas[number] = self._make_replica(number, settings, self.stores[number], self._snapshots[number])
+        added = self.connect().ask(f"RAFT.GROUP ADD {group} id{group} {members[0]} 127.0.0.1:{8000 + members[0]}")
+        assert added == OK, added
+        self.advance(100)
+        for first, second in combinations(self.replicas, 2):
+            if second in members and self._group_of(first) in (1, group):
+                self.relink(first, second)
+        self.replicas[members[0]].node.campaign()
+        self.advance(1500)
+        for first, second in combinations(self.replicas, 2):
+            if second in members and self._group_of(first) not in (1, group):
+                self.relink(first, second)
+        self.advance(100)
+
+    def _group_of(self, member: int) -> int:
+        return self.groups[member][0] if member in self.groups else 1
+
+    def relink(self, first: int, second: int) -> None:
+        """Replace the link between two replicas."""
+        for member, peer in ((first, second), (second, first)):
+            replica = self.replicas[member]
+            if self._group_of(member) == self._group_of(peer):
+                replica.on_link_up(peer, replica.machine.version)
+                continue
+            if peer in replica.groups.foreign:
+                replica.on_link_down(peer)
+            replica.groups.on_link_up(peer, self._group_of(peer), replica.machine.version)
 
     def open(self, member: int) -> ClientPort:
         """Let clients talk to this member, too."""
@@ -174,9 +220,10 @@ class Cluster:
         self.replicas[number] = replica
         if (port := self.ports.pop(number, None)) is not None:
             self._close_port(port)
+        if self.groups:
+            replica.apply()
         for peer in self.replicas.keys() - {number}:
-            replica.on_link_up(peer, replica.machine.version)
-            self.replicas[peer].on_link_up(number, replica.machine.version)
+            self.relink(number, peer)
 
     def _make_replica(
         self, number: int, settings: Settings, store: MemoryLogStore, snapshots: MemorySnapshotStore | None = None
@@ -265,7 +312,8 @@ class Cluster:
             if self.cut_off & {sender, peer}:
                 continue
             if type(message) not in FOR_SUBSCRIBERS:
-                self.replicas[peer].on_message(sender, message)
+                replica, is_foreign = self.replicas[peer], self._group_of(sender) != self._group_of(peer)
+                (replica.groups.on_message if is_foreign else replica.on_message)(sender, message)
             elif peer in self._links:
                 for user in self._links[peer].users:
                     user.on_message(sender, message)
@@ -274,7 +322,10 @@ class Cluster:
         """Let time pass in steps of `step_ms`."""
         for _ in range(0, ms, step_ms):
             self.now_ms += step_ms
-            for replica in self.replicas.values():
+            for number, replica in self.replicas.items():
+                for peer in replica.groups.foreign:
+                    if not self.cut_off & {number, peer}:
+                        replica.groups.on_liveness(peer, self.now_ms)
                 replica.on_tick(self.now_ms)
             for port in self.ports.values():
                 port._frontend.on_tick()

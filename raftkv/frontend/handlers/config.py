@@ -33,7 +33,7 @@ from raftkv.redis import change_stream
 from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE, NEWER_REPLIES_SINCE
 from raftkv.runtime.passwords import hashed, is_hash
 from raftkv.runtime.shared_settings import NOT_UPGRADED, PASSWORD
-from raftkv.settings import BY_NAME
+from raftkv.settings import BY_NAME, FIRST_GROUP
 
 command: Final = LocalSpecs("server")
 
@@ -240,7 +240,8 @@ class Configuring(InternalRequest):
         index = int(replies[0][1:])  # an integer reply: the entry that has the new values
 
         def when_followed() -> Reply | NoReply:
-            if client.frontend.replica.applied < index:
+            replica = client.frontend.replica
+            if replica.groups.number == FIRST_GROUP and replica.applied < index:  # other groups have copied it
                 return NO_REPLY
             client.frontend.shared.follow()
             self._change.make_here(client.frontend)

@@ -24,7 +24,7 @@ from raftkv.raft.membership import Membership
 command: Final = LocalSpecs("server", in_transaction="refused")
 
 
-class _Asked(OwnResponder):
+class Asked(OwnResponder):
     """The `Responder` of one client's command."""
 
     def __init__(self, client: ClientState, argv: list[bytes]) -> None:
@@ -53,7 +53,7 @@ class _Asked(OwnResponder):
 @command("raft.transfer_leader", -1, "admin noscript")
 def ask_leader(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     """Have the leader execute a command of kind ADMIN."""
-    asked = _Asked(client, argv)
+    asked = Asked(client, argv)
     client.frontend.replica.submit(Kind.ADMIN, [argv], IN_DATABASE_0, sum(map(len, argv)), asked)
     return client.answer_when(lambda: asked.reply)
 

@@ -6,6 +6,7 @@
     anybody:  SET a 1      this member applies the entry, finds client 7 in the table, and sends it "invalidate a"
 
 Every member tells its own clients, because every member applies every entry. The members need no messages for this.
+Only the leaders of other groups send their changed keys (`group/sharding/announcements.py`).
 
 **Why no cache is stale for ever.** For each key in a client's cache, one of these is always true: the value is as new
 as this member's state, or a message about the key is on its way. Four rules make it so:
@@ -40,6 +41,7 @@ from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.pubsub.subscriptions import Subscriber
 from raftkv.frontend.parts.staleness import Staleness
 from raftkv.group.events import KeysChanged
+from raftkv.machine.changes import EVERY_KEY
 from raftkv.redis.engine import lazy_free
 from raftkv.redis.engine.tables import grown
 from raftkv.runtime import clock
@@ -84,16 +86,6 @@ ASK_AFTER_MS: Final = 2000
 
 class TrackingClient(Subscriber, Protocol):
     tracking: Tracking | None
-
-
-class EveryKey:
-    """Contains every key. While there are clients in the mode BCAST, the machine reports all changes."""
-
-    def __contains__(self, key: object) -> bool:
-        return True
-
-
-EVERY_KEY: Final = EveryKey()
 
 
 class AnyOf:
@@ -356,7 +348,7 @@ class TrackingTable(FrontendPart[TrackingClient]):
             self._forget_all()
         if wanted is not self._reported:
             self._reported = wanted
-            self.member.replica.machine_view.report_changes(wanted)
+            self.member.replica.groups.report_changes(wanted)
 
     # ---- reads
 

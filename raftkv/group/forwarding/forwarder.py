@@ -36,7 +36,7 @@ committed before the question.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from random import Random
 from typing import Final
 
@@ -58,7 +58,7 @@ from raftkv.group.request import (
     with_errors,
 )
 from raftkv.machine.interface import Origin
-from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, LeaderSync
+from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, ForwardUnknown, LeaderSync
 from raftkv.wire.resp_encode import encode
 
 SHORT_WEIGHT_MAX: Final = 64 * 1024
@@ -124,17 +124,25 @@ def _may_skip_round(request: Request) -> bool:
     return isinstance(request.responder, Question) and not request.responder.needs_time
 
 
+def _same(error: Error) -> Error:
+    return error
+
+
 class Forwarder:
     """Keeps the requests that are on their way to the leader, and finds out what has become of them."""
 
-    def __init__(self, chance: Random, reply_bytes_max: int) -> None:
+    def __init__(
+        self, chance: Random, reply_bytes_max: int, named: Callable[[Error], Error] = _same, *, is_foreign: bool = False
+    ) -> None:
+        """`named`: see `ReplicaContext.named`. `is_foreign`: the leader is that of another group."""
         self.incarnation = chance.getrandbits(63)
         """A member that restarts applies old entries again. It must not take the writes of its former incarnation for
         new ones with the same number."""
 
+        self._named = named
         self._reply_bytes_max = reply_bytes_max
         self.in_flight: dict[int, _Forwarded] = {}
-        self._last_id = 0
+        self._last_id = chance.getrandbits(62) if is_foreign else 0  # outcomes outlive an incarnation, too
 
     def forward(
         self,
@@ -146,11 +154,13 @@ class Forwarder:
         *,
         wants_replies: bool,
         has_data: bool = False,
+        received: int = 0,
     ) -> list[Forward]:
         """The messages that carry `requests` to the leader: one for each kind and RESP version. There are more if one
         would weigh more than `weight_max`. Requests for raftkv's own state go apart, and so do questions for the read
         index. Long requests go apart, because the leader lets short ones overtake them. Each ADMIN request goes alone,
-        because the leader may answer it much later. `has_data`: whether this member has not lost its data."""
+        because the leader may answer it much later. `has_data`: whether this member has not lost its data.
+        `received`: see `Forward`."""
         parts: list[list[Request]] = []
         weights: list[int] = []
         filling: dict[tuple[object, ...], int] = {}
@@ -172,7 +182,9 @@ class Forwarder:
             incarnation = self.incarnation if first.kind is Kind.WRITE else 0
             head = (self._last_id, int(first.kind), first.responder.resp3, *join(part), first.system, weight)
             skips = has_data and not first.commands and all(map(_may_skip_round, part))
-            messages.append(Forward(*head, incarnation, leader_sync.term, leader_sync.number, wants_replies, skips))
+            messages.append(
+                Forward(*head, incarnation, leader_sync.term, leader_sync.number, wants_replies, skips, received)
+            )
             is_certain = leader_sync.names_forwards or first.kind is not Kind.WRITE
             forwarded = _Forwarded(messages[-1], part, leader_id, leader_sync, now_ms, is_certain)
             self.in_flight[self._last_id] = forwarded
@@ -207,7 +219,7 @@ class Forwarder:
                 if forwarded.known is None and forwarded.is_certain and not forwarded.is_change:
                     again += forwarded.requests
                 else:
-                    forwarded.end(OUTCOME_UNKNOWN)
+                    forwarded.end(self._named(OUTCOME_UNKNOWN))
         return again
 
     def on_state_replaced(self) -> None:
@@ -217,7 +229,7 @@ class Forwarder:
             if forwarded.message.incarnation:
                 forwarded.is_certain = False
                 if not forwarded.message.wants_replies:
-                    self.in_flight.pop(number).end(OUTCOME_UNKNOWN)
+                    self.in_flight.pop(number).end(self._named(OUTCOME_UNKNOWN))
 
     # ---- answers of the leader
 
@@ -240,15 +252,25 @@ class Forwarder:
             return
         if not forwarded.message.commands and parse_integer(replies[0]) is None:
             raise ProtocolError(f"a read index of {replies[0][:20]!r}")
-        del self.in_flight[message.request_id]
-        start = 0
+        self._answer(self.in_flight.pop(message.request_id), submit, message.time_ms)
+
+    def on_outcome(self, number: int, start: int, replies: list[bytes], submit: Submit) -> None:
+        """A member of another group tells replies from position `start` on. Several leaders may tell the same ones."""
+        forwarded = self.in_flight.get(number)
+        if forwarded is not None and start <= len(forwarded.replies):
+            forwarded.replies[start:] = replies
+            if len(forwarded.replies) == len(forwarded.message.commands):
+                self._answer(self.in_flight.pop(number), submit)
+
+    def _answer(self, forwarded: _Forwarded, submit: Submit, time_ms: int = 0) -> None:
+        start, replies = 0, forwarded.replies
         for request in continued(forwarded.requests, submit) if b"" in replies else forwarded.requests:
             stop = start + request.admitted
             own = replies[start:stop] if request.commands else replies
             for position, error in (request.refusals or {}).items():  # in ascending order
                 own.insert(position, encode(error, request.responder.resp3))
-            if message.time_ms and isinstance(request.responder, Question):
-                request.responder.time_ms = message.time_ms
+            if time_ms and isinstance(request.responder, Question):
+                request.responder.time_ms = time_ms
             request.responder.on_encoded(own)
             start = stop
 
@@ -256,6 +278,11 @@ class Forwarder:
         """Returns the requests, which were certainly not executed."""
         forwarded = self._asked(sender, message.request_id)
         return [] if forwarded is None else self.in_flight.pop(message.request_id).requests
+
+    def on_unknown(self, sender: int, message: ForwardUnknown) -> None:
+        """The leader of another group has given up."""
+        if self._asked(sender, message.request_id) is not None:
+            self.in_flight.pop(message.request_id).end(self._named(TIMED_OUT_UNKNOWN))
 
     def on_leader_linked(self, leader_id: int, now_ms: int) -> None:
         """The time limit of the operators' commands that this leader has begins anew."""
@@ -269,7 +296,7 @@ class Forwarder:
         for number in [number for number, each in self.in_flight.items() if each.since_ms < since_ms]:
             forwarded = self.in_flight.pop(number)
             if forwarded.message.incarnation or forwarded.is_change:
-                forwarded.end(TIMED_OUT_UNKNOWN)
+                forwarded.end(self._named(TIMED_OUT_UNKNOWN))
             else:
                 again += forwarded.requests
         return again

@@ -19,12 +19,16 @@ request. It finds out by itself, because it applies every committed entry, and b
 **Why this is certain.** The leader has committed an entry of its own term, so no entry of an earlier leader can be
 committed behind it. What this leader itself still held, or what was on its way in a socket, follows an older leader
 sync. If any rule is left out, the simulator finds a write or an element that is lost or given twice.
+
+A member of another group applies no entry. So the leader applies it first, and tells it the outcomes
+(`sharding/outcomes.py`).
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, Protocol
 
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
@@ -59,6 +63,13 @@ class LeaderSyncSender(Part):
         self.forgetting: list[Callable[[int], None]] = []
         """Each of these forgets what a member has asked for, unless it is in the log."""
 
+        self.introduce: Callable[[int], None]
+        self.send_kept: Callable[[int], int]
+        """Both send a foreign member what it needs before a leader sync. The second returns `LeaderSync.kept_after`."""
+
+        self._delayed: deque[tuple[int, int, Callable[[], None]]] = deque()
+        """(entry, foreign member, what to do when the entry is applied)"""
+
         self._node = group.node
         self._term = 0
         """The term in which this member has synced with the others."""
@@ -71,7 +82,7 @@ class LeaderSyncSender(Part):
     def on_lead(self) -> None:
         self._term = self._node.term
         self._numbers.clear()
-        for member in (self._node.id, *sorted(self.group.links.connected)):
+        for member in (self._node.id, *sorted(self.group.links.connected), *sorted(self.group.links.foreign)):
             self._sync_with(member)
 
     def on_link(self, peer: int, *, is_up: bool) -> None:
@@ -82,14 +93,47 @@ class LeaderSyncSender(Part):
 
     def _forget(self, member: int) -> None:
         self._numbers.pop(member, None)
+        if self._delayed:
+            self._delayed = deque(each for each in self._delayed if each[1] != member)
         for forget in self.forgetting:
             forget(member)
 
     def _sync_with(self, member: int) -> None:
         self._forget(member)
+        self.when_known(member, partial(self._send_sync, member))
+
+    def _send_sync(self, member: int) -> None:
+        kept_after = 0
+        if member in self.group.links.foreign:
+            self.introduce(member)
+            kept_after = self.send_kept(member)
         self._last += 1
         self._numbers[member] = self._last
-        self.group.send(member, LeaderSync(self._term, self._last, self._node.log.last_index, True))
+        self.group.send(member, LeaderSync(self._term, self._last, self._node.log.last_index, True, kept_after))
+
+    def when_known(self, member: int, then: Callable[[], None]) -> None:
+        """Call `then` when `member` can find out what all entries so far do. A member of this group waits for that
+        itself. A foreign one has their outcomes only when they are applied here."""
+        if member in self.group.links.foreign:
+            self._delayed.append((self._node.log.last_index, member, then))
+            self.wake()
+        else:
+            then()
+
+    def poll(self) -> bool:
+        if self._node.role is not Role.LEADER or self._node.term != self._term:
+            self._delayed.clear()
+        while self._delayed and self._delayed[0][0] <= self.group.state.applied:
+            self._delayed.popleft()[2]()
+        return bool(self._delayed)
+
+    def work(self) -> bool:
+        self.poll()
+        return False
+
+    def serves(self, member: int) -> bool:
+        """Whether this member leads, and has synced with `member`."""
+        return member in self._numbers and self._node.role is Role.LEADER and self._node.term == self._term
 
     def has_synced(self, member: int, term: int, number: int) -> bool:
         """Whether a request of `member` follows the newest leader sync, so that it counts."""
@@ -124,9 +168,9 @@ class LeaderSyncReceiver(Part):
         return self.leader_id == self._leader.leader_id and self.leader_sync.term == self._leader.term
 
     def messages(self) -> Handlers:
-        return {LeaderSync: self._on_leader_sync}
+        return {LeaderSync: self.on_leader_sync}
 
-    def _on_leader_sync(self, sender: int, leader_sync: LeaderSync) -> None:
+    def on_leader_sync(self, sender: int, leader_sync: LeaderSync) -> None:
         self._arrived[sender] = leader_sync
         self.on_role(())
 

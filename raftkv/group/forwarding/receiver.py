@@ -9,8 +9,8 @@ from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.group.parts.users import UserChanges
-from raftkv.group.reads import LeaderReads
-from raftkv.group.request import Request, split_weight
+from raftkv.group.reads import ROUND_WEIGHT_MAX, LeaderReads
+from raftkv.group.request import BYTES_PER_COST, Request, between, split_weight
 from raftkv.raft.state import Role
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
 
@@ -54,26 +54,44 @@ class ForwardReceiver(Part):
         if message.databases and not 0 <= min(message.databases) <= max(message.databases) < len(message.commands):
             # Together with those of others, this would be the database of another client's command.
             raise ProtocolError(f"{len(message.commands)} forwarded commands, and databases for others")
+        if self.group.owner_check is not None and not all(message.commands):
+            raise ProtocolError("a forwarded command without a name")
         if message.incarnation and not self._sync_sender.has_synced(origin, message.term, message.leader_sync):
             return  # its sender sends them again when it has followed the newest leader sync
         if node.role is not Role.LEADER:
             links.send(origin, ForwardRefused(message.request_id, node.leader_id))
         elif message.commands and self._users.known.get(origin, 0) < self._users.index:
             links.send(origin, ForwardRefused(message.request_id, node.id, self._users.index))
+        elif origin in links.foreign:
+            self._take(origin, message, *self._estimate(message))
         elif message.may_skip_round and not message.commands and node.is_confirmed_by(origin, message.term):
             node.on_asked(origin)
             index, time_ms = self._reads.without_round()
             links.send(origin, ForwardReply(message.request_id, [b"%d" % index], time_ms=time_ms))
         else:
             node.on_asked(origin)
-            size_bytes, cost = split_weight(message.weight, sum(map(len, map(b"".join, message.commands))))
-            responder = RemoteResponder(self.group, origin, message)
-            self._submit(
-                KINDS[message.kind],
-                message.commands,
-                message.databases,
-                size_bytes,
-                responder,
-                message.system,
-                cost=cost,
+            self._take(origin, message, message.commands, message.weight)
+
+    def _estimate(self, message: Forward) -> tuple[list[list[bytes]], int]:
+        """A foreign member lacks the data to tell how long commands take. Return those to execute now, and their
+        weight. The reads of one round share a limit of work, so those beyond it are deferred."""
+        state, check, weight = self.group.state, self.group.owner_check, message.weight
+        assert check is not None
+        inner, cost_of = state.system_machine.inner, state.machine.steps_of
+        for position, argv in enumerate(message.commands):
+            database = message.databases.get(position, 0)
+            cost = (
+                cost_of(inner(argv) or argv if message.system else argv, database)
+                if check.has_database(database)
+                else 0
             )
+            if cost and position and message.kind == Kind.READ and weight + cost * BYTES_PER_COST > ROUND_WEIGHT_MAX:
+                return message.commands[:position], weight
+            weight += cost * BYTES_PER_COST
+        return message.commands, weight
+
+    def _take(self, origin: int, message: Forward, commands: list[list[bytes]], weight: int) -> None:
+        size_bytes, cost = split_weight(weight, sum(map(len, map(b"".join, commands))))
+        databases = message.databases if commands is message.commands else between(0, len(commands), message.databases)
+        responder = RemoteResponder(self.group, origin, message)
+        self._submit(KINDS[message.kind], commands, databases, size_bytes, responder, message.system, cost=cost)

@@ -10,9 +10,10 @@ from typing import Final
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.part import ReplicaContext
 from raftkv.group.request import REPLY_TOO_LARGE
-from raftkv.machine.interface import DEFERRED, Origin
-from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
-from raftkv.wire.resp_encode import encode
+from raftkv.group.system.stored_replies import is_longer
+from raftkv.machine.interface import DEFERRED, ForeignOrigin, Origin
+from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, ForwardUnknown
+from raftkv.wire.resp_encode import encode, encode_separately
 
 _REPLY_OVERHEAD_BYTES: Final = 8
 
@@ -27,6 +28,7 @@ class RemoteResponder:
         self.member = member
         self.forward = forward
         self.resp3 = forward.resp3
+        self.is_foreign = member in group.links.foreign
         self.needs_replies = True
         """Whether to send the replies. False once an entry names these writes, and their sender finds the replies
         itself."""
@@ -36,33 +38,28 @@ class RemoteResponder:
         # again, and would take an old reply for the answer to another client.
         self._send = partial(group.links.send_on, member, group.links.number_of(member))
 
-    def name(self, start: int, refusals: Mapping[int, Error]) -> Origin:
-        """Name these writes for an entry that has them from position `start` on."""
+    def name(self, start: int, stop: int, refusals: Mapping[int, Error]) -> Origin:
+        """Name these writes for an entry that has them from position `start` to before `stop`."""
         self.needs_replies = self.forward.wants_replies
         positions: dict[str, list[int]] = {}
         for position, error in refusals.items():
             positions.setdefault(error.text, []).append(position)
-        return Origin(self.forward.incarnation, self.forward.request_id, start, positions)
+        foreign = ForeignOrigin(self.member, stop, self.resp3, self.forward.received) if self.is_foreign else None
+        return Origin(self.forward.incarnation, self.forward.request_id, start, positions, foreign)
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         if not self.forward.commands:  # a question for the read index, which is applied by now
             self.on_encoded([b"%d" % self._group.state.applied])
         elif self.needs_replies:
-            self.on_encoded([b"" if each is DEFERRED else encode(each, self.resp3) for each in replies[start:stop]])
+            deferred = [b""] * (len(self.forward.commands) - (stop - start))  # see `ForwardReceiver._estimate`
+            bytes_max = self._group.settings.message_bytes_max
+            self.on_encoded(encoded_for_member(replies[start:stop], self.resp3, bytes_max) + deferred)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
-        """Send replies in as few messages as possible. A reply that fits into no message becomes an error."""
-        part: list[bytes] = []
-        part_bytes, bytes_max = 0, self._group.settings.message_bytes_max
-        for reply in replies:
-            if len(reply) > bytes_max:
-                reply = encode(REPLY_TOO_LARGE, self.resp3)
-            if part and part_bytes + len(reply) > bytes_max:
-                self._send(ForwardReply(self.forward.request_id, part, more=True))
-                part, part_bytes = [], 0
-            part.append(reply)
-            part_bytes += len(reply) + _REPLY_OVERHEAD_BYTES
-        self._send(ForwardReply(self.forward.request_id, part))
+        *parts, last = in_parts(replies, self._group.settings.message_bytes_max)
+        for part in parts:
+            self._send(ForwardReply(self.forward.request_id, part, more=True))
+        self._send(ForwardReply(self.forward.request_id, last))
 
     def on_redirect(self, leader_id: int) -> None:
         self._send(ForwardRefused(self.forward.request_id, leader_id))
@@ -71,4 +68,33 @@ class RemoteResponder:
         self._send(ForwardRefused(self.forward.request_id, None))
 
     def on_unknown(self, error: Error) -> None:
-        """The other member has a time limit of its own."""
+        """A member of this group has a time limit of its own."""
+        if self.is_foreign:
+            self._send(ForwardUnknown(self.forward.request_id, error.text))
+
+
+def encoded_for_member(replies: list[Reply], resp3: bool, bytes_max: int) -> list[bytes]:
+    """Encode replies as in `ForwardReply`. A reply that fits into no message becomes an error."""
+    encoded = []
+    for reply, share in zip(replies, encode_separately(replies, resp3), strict=True):
+        if type(share) is not bytes:
+            share = encode(REPLY_TOO_LARGE if is_longer(reply, bytes_max) else reply, resp3)
+        encoded.append(
+            b"" if reply is DEFERRED else encode(REPLY_TOO_LARGE, resp3) if len(share) > bytes_max else share
+        )
+    return encoded
+
+
+def in_parts(replies: Sequence[bytes], bytes_max: int) -> list[list[bytes]]:
+    """Put replies into as few messages as possible."""
+    if sum(map(len, replies)) + _REPLY_OVERHEAD_BYTES * len(replies) <= bytes_max:
+        return [list(replies)]
+    parts: list[list[bytes]] = [[]]
+    part_bytes = 0
+    for reply in replies:
+        if parts[-1] and part_bytes + len(reply) > bytes_max:
+            parts.append([])
+            part_bytes = 0
+        parts[-1].append(reply)
+        part_bytes += len(reply) + _REPLY_OVERHEAD_BYTES
+    return parts

@@ -23,6 +23,7 @@ from raftkv.group.request import (
     REMOVED,
     Request,
 )
+from raftkv.group.system.groups import GROUPS
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import SETTINGS, USERS
 from raftkv.raft.state import Role
@@ -40,7 +41,7 @@ class Router(Part):
     ) -> None:
         super().__init__(group)
         sync_receiver.settling.append(self._on_settled)
-        self.forwarder = Forwarder(group.random, group.settings.message_bytes_max)
+        self.forwarder = Forwarder(group.random, group.settings.message_bytes_max, group.named)
         self._users_needed = 0
         """The leader takes no commands from this member before it has applied the change of users in this entry."""
 
@@ -128,13 +129,17 @@ class Router(Part):
 
 def _redirect(requests: list[Request], leader_id: int) -> list[Request]:
     """Tell clients who leads. Returns the requests that go to the leader all the same: reads of READONLY connections,
-    and commands of operators."""
+    commands of operators, and the steps of a command for several groups (`sharding/responders.py`)."""
     carried = []
     for request in requests:
         is_for_operators = request.kind is Kind.ADMIN or (
-            request.system and request.commands[0][0] in (SETTINGS, USERS)
+            request.system and request.commands[0][0] in (SETTINGS, USERS, GROUPS)
         )
-        if is_for_operators or (request.responder.readonly and request.kind is not Kind.WRITE):
+        if (
+            is_for_operators
+            or hasattr(request.responder, "group")
+            or (request.responder.readonly and request.kind is not Kind.WRITE)
+        ):
             carried.append(request)
         else:
             request.responder.on_redirect(leader_id)

@@ -28,7 +28,7 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.errors import InvalidMembership, LastServer, NotDone, RaftkvError, UnstableLeader, YourFault
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
-from raftkv.group.request import CHANGE_UNKNOWN, LEADERSHIP_LOST, MATCHES, Request
+from raftkv.group.request import BAD_ADDRESS, CHANGE_UNKNOWN, LEADERSHIP_LOST, MATCHES, Request
 from raftkv.group.system.commands import SYNTAX
 from raftkv.raft.membership import Membership, are_enough, voter_sets_of
 from raftkv.raft.node import Node
@@ -40,7 +40,6 @@ MEMBERS_MAX: Final = 100
 """Every member connects to every other, and each change writes all members into the log."""
 
 BAD_ID: Final = Error("ERR invalid member id: a number from 1 on is wanted")
-BAD_ADDRESS: Final = Error("ERR invalid address: host:port is wanted, with a host name or IP address")
 
 Goal = Callable[[Membership], Membership]
 """Makes the wanted membership from the present one. Returns the same membership if nothing is missing but time."""

@@ -20,6 +20,7 @@ ACL.
                            of a cluster that has begun anew (`SystemState.history`)
     RAFT.SETTINGS k v ...  new values of settings that all members share
     RAFT.USERS ...         new rules for users (`users.py`)
+    RAFT.GROUPS ...        a change of the groups (`groups.py`)
     RAFT.MARK              the members compare their states as of this entry (`parts/consistency_check.py`)
     RAFT.EFFECTS id ...    these durable effects were executed, and leave the outbox (`parts/effects.py`)
     (an empty batch)       time has passed: expired sessions go
@@ -38,6 +39,7 @@ import msgspec
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
+from raftkv.group.system import groups
 from raftkv.group.system.commands import SYSTEM_COMMANDS, inner_of, once_refusal, session_refusal
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
@@ -76,6 +78,7 @@ class SystemMachine(SystemState):
         self._handlers[SET_SESSION_KEY.lower()] = self._set_session_key
         self._handlers[SETTINGS.lower()] = self._change_settings
         self._handlers[USERS.lower()] = self._change_users
+        self._handlers[groups.GROUPS.lower()] = partial(groups.execute, self)
         self._handlers[EFFECTS_DONE.lower()] = self._effects_done
         self._handlers[MARK.lower()] = self._mark
         self.is_marked = False
@@ -106,6 +109,8 @@ class SystemMachine(SystemState):
                 return settings_refusal(argv)
             case b"raft.users":
                 return users_refusal(argv)
+            case b"raft.groups":
+                return None
         return unknown_command(argv)
 
     def inner(self, argv: list[bytes]) -> list[bytes] | None:

@@ -38,7 +38,7 @@ only while no entry is on its way that could use these sessions.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Mapping
 from hashlib import blake2b
 from heapq import heapify, heappop, heappush, heapreplace, nsmallest
 from itertools import chain, islice
@@ -129,7 +129,7 @@ class Session(msgspec.Struct, array_like=True):
         if surplus > 0:
             forgotten = self.applied[:surplus]
             del self.applied[:surplus]
-            self.settled = forgotten[-1]
+            self.settled = max(self.settled, forgotten[-1])
             for each in forgotten:
                 self._drop_reply(each)
         if self.reply_bytes > limits.reply_bytes_max:
@@ -203,7 +203,10 @@ class Sessions:
         """A heap of (time, id). No session expires before its time in here. It is made from `table`, so it is not
         replicated."""
 
-    def open(self, now_ms: int, ttl_ms: int | None) -> int | Error:
+    def open(self, now_ms: int, ttl_ms: int | None, session_id: int = 0) -> int | Error:
+        """`session_id`: the id that another group has given it."""
+        if session_id in self.table:
+            return session_id
         limits = self.limits
         ttl_ms = limits.ttl_ms if ttl_ms is None else ttl_ms
         if ttl_ms > limits.ttl_ms_max:
@@ -213,7 +216,7 @@ class Sessions:
                 f"SESSIONSFULL {limits.sessions_max} sessions are open (session.sessions_max); none was opened, close"
                 " some or wait until some expire"
             )
-        session_id = self._new_id()
+        session_id = session_id or self._new_id()
         self.table[session_id] = Session(ttl_ms, now_ms + ttl_ms)
         heappush(self._due, (now_ms + ttl_ms, session_id))
         return session_id
@@ -271,13 +274,33 @@ class Sessions:
             # An exception would stop every member, now and at each restart, when the log is repeated.
             reply = NO_REPLY
             packed = pack(reply)
-        before = session.reply_bytes
+        self._keep_packed(session, seq, packed)
+        return reply
+
+    def _keep_packed(self, session: Session, seq: int, packed: bytes | None) -> None:
+        limits, before = self.limits, session.reply_bytes
         room = limits.reply_bytes_total_max - self.reply_bytes + before
         if room < limits.reply_bytes_max:
             limits = msgspec.structs.replace(limits, reply_bytes_max=max(0, room))
         session.keep(seq, packed, limits)
         self.reply_bytes += session.reply_bytes - before
-        return reply
+
+    def merge(self, others: Mapping[int, Session], ids: range, now_ms: int, *, adopts: bool) -> None:
+        """A database arrives from another group, which has these sessions among `ids`. No number that was applied there
+        may be applied here. So a session that has ended there ends here, too.
+
+        adopts: open the sessions that are unknown here. Only a group that has never applied a number may do so.
+        """
+        for session_id in [each for each in self.table if each in ids and each not in others]:
+            self.close(session_id)
+        for session_id, other in others.items():
+            if adopts:
+                self.open(now_ms, other.ttl_ms, session_id)
+            if (session := self.renew(session_id, now_ms)) is not None:
+                for seq in other.applied:
+                    if session.find(seq) is NEW:
+                        self._keep_packed(session, seq, other.replies.get(seq))
+                session.settled = max(session.settled, other.settled)
 
     def _remove(self, session_id: int) -> None:
         session = self.table.pop(session_id)

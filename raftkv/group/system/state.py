@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.errors import MachineTooOld
+from raftkv.group.system.groups import GroupTable
 from raftkv.group.system.outbox import Outbox
 from raftkv.group.system.sessions import Session, SessionLimits, Sessions
 from raftkv.group.system.users import UserTable
@@ -37,10 +38,14 @@ class _Head(msgspec.Struct, array_like=True):
     session_key: bytes = b""
 
 
+class _HeadWithGroups(_Head):
+    groups: GroupTable | None = None
+
+
 OUTBOX_SLICE: Final = 500
 USERS_SLICE: Final = 500
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode_head: Final = msgspec.msgpack.Decoder(_Head).decode
+_decode_head: Final = msgspec.msgpack.Decoder(_HeadWithGroups).decode
 _decode_users: Final = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
 _decode_sessions: Final = msgspec.msgpack.Decoder(list[tuple[int, Session]]).decode
 _decode_outbox: Final = msgspec.msgpack.Decoder(list[tuple[str, Effect]]).decode
@@ -72,6 +77,8 @@ class SystemState:
         self.users = UserTable()
         self.sessions = Sessions()
         self.outbox = Outbox()
+        self.groups: GroupTable | None = None
+        """None: the cluster has never had a second group, as far as this log says."""
 
     @property
     def history(self) -> bytes:
@@ -113,7 +120,7 @@ class SystemState:
 
     def _head(self) -> _Head:
         sessions, users = self.sessions, self.users
-        return _Head(
+        head = _Head(
             self.version,
             sessions.limits,
             sessions.opened,
@@ -123,13 +130,14 @@ class SystemState:
             users.index,
             sessions.key,
         )
+        return head if self.groups is None else _HeadWithGroups(*msgspec.structs.astuple(head), self.groups)
 
     def restore(self, slices: Iterator[bytes]) -> None:
         """Raises MachineTooOld if this member's state machine is older than the snapshot."""
         head = _decode_head(next(slices))
         self.require_version(head.version)
         self.version = head.version
-        self.settings = head.settings
+        self.settings, self.groups = head.settings, head.groups
         self.settings_time_ms = 0
         texts: dict[bytes, bytes] = {}
         while len(texts) < head.users:

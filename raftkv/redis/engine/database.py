@@ -31,11 +31,11 @@ place of the dict of values (overlay.py). A large database has tables (tables.py
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Container, Iterable, MutableMapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, MutableMapping, Sequence
 from random import Random
 from typing import Any, Final, TypeVar, cast
 
-from raftkv.commands.refusals import WRONG_TYPE, Refused
+from raftkv.commands.refusals import WRONG_TYPE, Refused, across_groups
 from raftkv.commands.replies import LazyItems, Reply
 from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
@@ -92,6 +92,8 @@ class Keyspace:
     notifier: publishes what happens to keys, or None while nobody listens and no stream records it. Set it with
         `notify`. It is not a part of the state.
     stream_setting: which events a stream records. Call `on_stream_setting` when it has changed.
+    group, elsewhere, stream_database: with several groups, the number of this one; database -> its group, if that is
+        another one; and where the stream of changes is. They follow from raftkv's own state (`group/system/groups.py`).
     entry: the entry that is being executed, or None while reads are answered.
     budget: how much work the commands may still do.
     entry_budget: the same for the whole entry, also while a transaction or a script has a budget of its own.
@@ -113,8 +115,10 @@ class Keyspace:
         "clock_ms",
         "databases",
         "date_ahead_ms",
+        "elsewhere",
         "entry",
         "entry_budget",
+        "group",
         "has_field_deadlines",
         "host",
         "is_merging",
@@ -130,6 +134,7 @@ class Keyspace:
         "script_seed",
         "script_steps",
         "scripts",
+        "stream_database",
         "stream_setting",
         "thresholds",
         "tracked",
@@ -148,6 +153,8 @@ class Keyspace:
         self.tracked: Container[bytes] | None = None
         self.notifier: Notifier | None = None
         self.stream_setting = StreamSetting()
+        self.group, self.stream_database = 1, 0
+        self.elsewhere: Mapping[int, int] = {}
         self.on_stream_setting: Callable[[], None] = lambda: None
         self._frozen: dict[int, Collection] = {}
         """Collections that have a frozen copy, by their ids. They may keep changes aside."""
@@ -186,6 +193,12 @@ class Keyspace:
         """Whether the present entry must do what it did before this version of the machine. Reads have no entry, and
         always do what is new."""
         return self.entry is not None and self.entry.version < version
+
+    def database_here(self, number: int) -> Database:
+        """Return a database that a command names. Raises Refused if another group has it."""
+        if number in self.elsewhere:
+            raise Refused(across_groups([self.group, self.elsewhere[number]]))
+        return self.databases[number]
 
     def advance(self, entry: Context) -> None:
         """Begin an entry: set the log time, and remove some of the keys and fields whose deadline has passed."""

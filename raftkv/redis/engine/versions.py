@@ -66,5 +66,8 @@ NEWER_SCRIPTS_SINCE: Final = 12
 NEWER_REPLIES_SINCE: Final = 12
 """Old commands answer as in Redis 8, where that differs from Redis 7.0."""
 
+GROUPS_SINCE: Final = 12
+"""A cluster can have several groups."""
+
 NEWEST: Final = 12
 """Version 11 is that of raftkv 0.3.0. No release has version 12 yet."""

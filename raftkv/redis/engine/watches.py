@@ -109,6 +109,10 @@ class Watches:
                 budget -= 1
         return budget < ENDED_MAX
 
+    def drop_all(self, table: WatchTable) -> None:
+        for key in list(table):
+            self._drop(table, key)
+
     def _drop(self, table: WatchTable, key: bytes) -> None:
         del table[key]
         self.count -= 1

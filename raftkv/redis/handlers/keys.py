@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NO_SUCH_KEY, SAME_OBJECT, SYNTAX, Refused
+from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NO_SUCH_KEY, SAME_OBJECT, SYNTAX, Refused, across_groups
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
@@ -80,8 +80,7 @@ def _rename(db: Database, source: bytes, target: bytes, *, replace: bool) -> boo
 @command("move", 3, "write fast", keys="RW access update")
 def move(db: Database, argv: list[bytes]) -> Reply:
     """Replies 0, and moves nothing, if the other database has a key of this name."""
-    databases = db.keyspace.databases
-    target = databases[database_number(argv[2], len(databases))]
+    target = _named(db, argv[2])
     if target is db:
         return SAME_OBJECT
     name = argv[1]
@@ -109,17 +108,22 @@ def copy(db: Database, argv: list[bytes]) -> Reply:
 
 def _copy_options(db: Database, argv: list[bytes]) -> tuple[Database, bool]:
     """Return (the database to copy to, whether to replace an existing key)."""
-    databases, target, replace = db.keyspace.databases, db, False
+    target, replace = db, False
     rest = iter(argv[3:])
     for argument_ in rest:
         arg = argument_.upper()
         if arg == b"REPLACE":
             replace = True
         elif arg == b"DB" and (number := next(rest, None)) is not None:
-            target = databases[database_number(number, len(databases))]
+            target = _named(db, number)
         else:
             raise Refused(SYNTAX)
     return target, replace
+
+
+def _named(db: Database, number: bytes) -> Database:
+    """Return the database that an argument names."""
+    return db.keyspace.database_here(database_number(number, len(db.keyspace.databases)))
 
 
 def place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, replace: bool) -> bool:
@@ -152,8 +156,12 @@ def flushdb(db: Database, argv: list[bytes]) -> Reply:
 
 @command("flushall", -1, "write", group="server", acl="keyspace dangerous", cost=costs.all_databases)
 def flushall(db: Database, argv: list[bytes]) -> Reply:
+    """With several groups, the client's member sends it to each of them. A script cannot do that."""
     _check_mode(argv)
-    for database in db.keyspace.databases:
+    keyspace = db.keyspace
+    if keyspace.elsewhere and keyspace.is_scripting:
+        return across_groups([keyspace.group, *keyspace.elsewhere.values()])
+    for database in keyspace.databases:
         database.clear()
     return OK
 
@@ -170,5 +178,5 @@ def swapdb(db: Database, argv: list[bytes]) -> Reply:
     databases = db.keyspace.databases
     if not (0 <= first < len(databases) and 0 <= second < len(databases)):
         return DATABASE_OUT_OF_RANGE
-    databases[first].swap_with(databases[second])
+    db.keyspace.database_here(first).swap_with(db.keyspace.database_here(second))
     return OK

@@ -161,7 +161,7 @@ class Caller:
             return NOT_AN_INTEGER
         if not 0 <= number < len(databases):
             return DATABASE_OUT_OF_RANGE
-        self.database = databases[number]
+        self.database = db.keyspace.database_here(number)
         return OK
 
     def setresp(self, *arguments: Value) -> None:

@@ -1,13 +1,15 @@
 """Who may connect: what a member says in Hello and HelloReply, and why it refuses another member.
 
-The other end has proven that it is a member (`handshake.py`). The rules here assume that both belong to one Raft group.
-There are no sockets here: `connector.py` sends and receives the messages.
+The other end has proven that it is a member (`handshake.py`). There are no sockets here: `connector.py` sends and
+receives the messages.
 
 A member refuses another one that speaks no common protocol version, is too old for the data of this cluster, belongs
 to another cluster, was removed, skips other entries (`datadir/skipped_entries.py`), or has other data, because a
 majority had lost its data and has begun anew (`_has_other_data`). It also refuses a second process with the id of a
 connected member. A member with an unknown id is let in, because this member may not know the newest membership yet. The
 Raft core decides whether its votes count.
+
+A member of another group is let in if the list of groups has this group. Its data and its log are no concern here.
 
 A member stops when a quorum says that it was removed or that another process has its id. It also stops when it has just
 begun a cluster, and learns that it belongs to an older one.
@@ -25,11 +27,12 @@ from raftkv.datadir import origin
 from raftkv.datadir.data_directory import mark_state_wrong
 from raftkv.datadir.skipped_entries import SkippedEntries
 from raftkv.errors import ProtocolError, Removed, StateDiffers
+from raftkv.group.sharding.groups import Groups
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
-from raftkv.settings import ID_MAX, split_address
+from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
 from raftkv.storage.files import HOW_TO_REBUILD, Files
 from raftkv.wire.peer import PROTOCOL_VERSION, PROTOCOL_VERSION_OLDEST, Hello, HelloReply, Knock, Purpose
 
@@ -61,6 +64,7 @@ class ConnectionPolicy:
         data_dir: str,
         identity: MemberIdentity,
         node: Node,
+        groups: Groups,
         links: Links,
         skipped: SkippedEntries,
         history: Callable[[], bytes],
@@ -68,7 +72,7 @@ class ConnectionPolicy:
     ) -> None:
         """`history`: returns the `SystemState.history` of this member."""
         self._identity = identity
-        self._node = node
+        self._node, self._groups = node, groups
         self._links = links
         self._skipped = skipped
         self._history = history
@@ -91,7 +95,10 @@ class ConnectionPolicy:
 
     def on_tick(self) -> None:
         """Once this member has data, close the links if another member had other data before. The next handshake says
-        so."""
+        so. Likewise for a group that was removed."""
+        for peer_id, group in list(self._groups.foreign.items()):
+            if self._is_removed_group(group) and (link := self._links.get(peer_id)) is not None:
+                link.close(f"group {group} was removed")
         if self._not_compared and self._history():
             if {*self._not_compared.values()} != {self._history()}:
                 self._links.close("the data of two members differ from the first entry on")
@@ -113,8 +120,10 @@ class ConnectionPolicy:
         if reply.member_id != peer_id:
             raise ProtocolError(f"member {reply.member_id} answers at the address of member {peer_id}")
         if reply.removed:
-            self._on_told_removed(peer_id)
+            self._on_told_removed(peer_id, reply.group)
         self._removed_by.discard(peer_id)
+        if reply.ok and reply.group != self._identity.group and (reason := self._unlisted(peer_id, reply.group)):
+            raise ProtocolError(reason)
         if self._has_other_data(peer_id, reply.history):
             raise ProtocolError(OTHER_DATA)
         if reply.reason == _duplicate_of(self._identity.member_id):
@@ -127,11 +136,13 @@ class ConnectionPolicy:
             raise ProtocolError(f"wants version {reply.protocol} of the protocol")
         split_address(reply.client_address)
 
-    def _on_told_removed(self, peer_id: int) -> None:
-        """Believe that this member was removed only if a quorum says so. A single member may be wrong or hostile."""
-        identity = self._identity
+    def _on_told_removed(self, peer_id: int, group: int) -> None:
+        """Believe that this member was removed only if a quorum says so. A single member may be wrong or hostile. For a
+        whole group, that is a majority of group 1."""
+        identity, table = self._identity, self._groups.table
         self._removed_by.add(peer_id)
-        if self._are_quorum(self._removed_by):
+        first = {*table.groups[FIRST_GROUP].addresses} if table is not None and group != identity.group else set()
+        if self._are_quorum(self._removed_by) or 2 * len(self._removed_by & first) > len(first):
             raise Removed(identity.member_id, identity.cluster_id)
         raise ProtocolError(
             f"says that member {identity.member_id} was removed from the cluster; it stops when a quorum says so"
@@ -171,8 +182,9 @@ class ConnectionPolicy:
             identity.machine_version,
             reason is not None and self._was_removed(hello),
             min(hello.protocol, PROTOCOL_VERSION),
-            self._skipped.positions,
+            self._skipped.positions if hello.group == identity.group else [],
             self._history() if hello.cluster_id == identity.cluster_id else b"",
+            identity.group,
         )
 
     def _refusal(self, knock: Knock, hello: Hello, is_in_handshake: bool) -> str | None:
@@ -182,7 +194,13 @@ class ConnectionPolicy:
             return f"protocol version {hello.protocol}, but this member speaks {PROTOCOL_VERSION}"
         if not identity.cluster_id:
             return "this member belongs to no cluster yet"
-        if hello.cluster_id != identity.cluster_id:
+        is_foreign = hello.group != identity.group
+        if is_foreign and (hello.first_cluster_id or hello.cluster_id) == (
+            identity.first_cluster_id or identity.cluster_id
+        ):
+            if reason := self._unlisted(hello.member_id, hello.group, hello.cluster_id):
+                return reason
+        elif is_foreign or hello.cluster_id != identity.cluster_id:
             if knock.peer_id == identity.member_id and clock.now_ms() < self._founding_until_ms:
                 self._on_old_cluster(hello)
             if hello.members != identity.members:
@@ -210,13 +228,31 @@ class ConnectionPolicy:
             # process is really gone, its connection ends soon: at once if the process ended, within KEEPALIVE_S if its
             # machine did.
             return _duplicate_of(hello.member_id)
-        if self._has_other_data(hello.member_id, hello.history):
+        if not is_foreign and self._has_other_data(hello.member_id, hello.history):
             return OTHER_DATA
         is_connected = link is not None or is_in_handshake
         if is_connected and hello.member_id > identity.member_id and hello.purpose == Purpose.LINK:
             return CONNECTED_ALREADY
+        if is_foreign:
+            return None
         self._take_over(hello.skipped)
         return self._skipped.disagreement(identity.member_id, hello.member_id, hello.skipped)
+
+    def _unlisted(self, member_id: int, group: int, cluster_id: str = "") -> str | None:
+        """Return why a member of another group of this cluster may not connect. A new group knows only group 1."""
+        table = self._groups.table
+        listed = None if table is None else table.groups.get(group)
+        if member_id in self._node.members:
+            return f"member {member_id} is in group {self._identity.group}, not in group {group}"
+        if listed is None:
+            return None if group == FIRST_GROUP else f"this member has not heard of a group {group}"
+        if not listed.addresses:
+            return f"group {group} was removed from the cluster"
+        return None if cluster_id in ("", listed.cluster_id) else f"the cluster has another group {group}"
+
+    def _is_removed_group(self, group: int) -> bool:
+        table = self._groups.table
+        return table is not None and group in table.groups and not table.groups[group].addresses
 
     def _on_old_cluster(self, hello: Hello) -> None:
         """This member has just begun a cluster, but the members of an older one look for it here. So it belongs there,
@@ -234,6 +270,9 @@ class ConnectionPolicy:
         raise StateDiffers(reason)
 
     def _was_removed(self, hello: Hello) -> bool:
+        table = self._groups.table
+        if table is not None and self._is_removed_group(hello.group):
+            return hello.cluster_id == table.groups[hello.group].cluster_id
         return hello.cluster_id == self._identity.cluster_id and hello.member_id in self._node.membership.removed
 
     # ---- at both ends

@@ -11,7 +11,8 @@ which connection becomes the link (`_one_handshake`).
       |<------------- HelloReply ---------|   let in, or refused with a reason
       the socket leaves trio and becomes a `Link` in the event loop
 
-The newest membership in the log says which members to dial, and at which address. It may change at any time.
+The newest membership in the log says which members to dial, and at which address. It may change at any time. So
+may the list of the other groups, whose members are dialled, too.
 
 An exception closes one connection and nothing else. Unauthenticated callers cannot use up the member's resources: only
 a few of them are in the handshake at a time, the oldest is closed first, and the log has few lines about them
@@ -30,6 +31,7 @@ import trio
 
 from raftkv.datadir.skipped_entries import SkippedEntries
 from raftkv.errors import Fatal, ProtocolError
+from raftkv.group.sharding.groups import Groups
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
@@ -77,6 +79,7 @@ class Peers:
         settings: Settings,
         identity: MemberIdentity,
         node: Node,
+        groups: Groups,
         links: Links,
         liveness: LivenessThread,
         skipped: SkippedEntries,
@@ -91,14 +94,14 @@ class Peers:
         self._settings = settings.peer
         self._busy_ms_max = settings.raft.stall_ms_max
         self._identity = identity
-        self._node = node
+        self._node, self._groups = node, groups
         self._dialled: dict[int, tuple[str, trio.CancelScope]] = {}
         self._handshaking: set[int] = set()
         """The members with a higher id that are in a handshake now."""
 
         self._links = links
         self._liveness = liveness
-        self._policy = ConnectionPolicy(settings.node.data_dir, identity, node, links, skipped, history, log)
+        self._policy = ConnectionPolicy(settings.node.data_dir, identity, node, groups, links, skipped, history, log)
         self._jitter = jitter
         self._tls = settings.tls.members
         self._certificates = certificates
@@ -118,7 +121,7 @@ class Peers:
             nursery.start_soon(trio.serve_listeners, self._accept, listeners)
             while True:
                 self._members_changed = trio.Event()
-                self._follow(nursery, self._node.membership.addresses)
+                self._follow(nursery, self._groups.addresses | self._node.membership.addresses)
                 self._unauthenticated.on_time()
                 self._complaints.on_time()
                 with trio.move_on_after(LOOK_S):
@@ -314,7 +317,10 @@ class Peers:
         protocol = min(said.protocol, PROTOCOL_VERSION)
         sock = take_socket(stream)
         wait_for_busy(sock, self._busy_ms_max)
-        self._links.add(sock, peer_id, said.instance, said.client_address, said.machine_version, protocol)
+        foreign_group = 0 if said.group == self._identity.group else said.group
+        self._links.add(
+            sock, peer_id, said.instance, said.client_address, said.machine_version, protocol, foreign_group
+        )
 
 
 def _reason(error: Exception) -> str:

@@ -7,6 +7,7 @@ import msgspec
 from raftkv.datadir.origin import first_membership
 from raftkv.datadir.secret import Secret
 from raftkv.raft.membership import Membership
+from raftkv.settings import FIRST_GROUP
 from raftkv.wire.peer import PROTOCOL_VERSION, PROTOCOL_VERSION_OLDEST, Hello
 
 
@@ -25,7 +26,9 @@ class MemberIdentity(msgspec.Struct, frozen=True):
     """The name from which the cluster's id was made, if this member knows it."""
 
     began_empty: bool = False
-    """See `ClusterOrigin`."""
+    group: int = FIRST_GROUP
+    first_cluster_id: str = ""
+    """See `ClusterOrigin` for these three."""
 
     secret: Secret | None = None
     """None: the network is trusted."""
@@ -47,4 +50,6 @@ class MemberIdentity(msgspec.Struct, frozen=True):
             self.machine_version,
             PROTOCOL_VERSION_OLDEST,
             machine=self.machine,
+            group=self.group,
+            first_cluster_id=self.first_cluster_id,
         )

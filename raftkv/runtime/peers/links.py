@@ -48,12 +48,29 @@ class LinkUser(Protocol):
 
 
 class Link(Transport):
-    __slots__ = ("_guard", "_has_more", "_links", "_parser", "gone", "heard_ms", "instance", "outgoing", "peer_id")
+    __slots__ = (
+        "_guard",
+        "_has_more",
+        "_links",
+        "_on_message",
+        "_parser",
+        "foreign_group",
+        "gone",
+        "heard_ms",
+        "instance",
+        "outgoing",
+        "peer_id",
+    )
 
-    def __init__(self, links: Links, sock: socket.socket | TlsSocket, peer_id: int, instance: int) -> None:
+    def __init__(
+        self, links: Links, sock: socket.socket | TlsSocket, peer_id: int, instance: int, foreign_group: int = 0
+    ) -> None:
+        """`foreign_group`: the group of the other member, if it is not this one's."""
         super().__init__(links.event_loop, sock, links.traffic)
         self.peer_id = peer_id
         self.instance = instance
+        self.foreign_group = foreign_group
+        self._on_message = links.on_foreign_message if foreign_group else links.on_message
         self.heard_ms = now_ms()
         self.gone = trio.Event()
         self._links = links
@@ -81,7 +98,7 @@ class Link(Transport):
         self.heard_ms = self.event_loop.pass_ms
         self.traffic.received_bytes += count
         try:
-            receiver_of, for_group = self._links.receivers.get, self._links.on_message
+            receiver_of, for_group = self._links.receivers.get, self._on_message
             for message in self._parser.feed(bytes(self._links.view[:count])):
                 receiver_of(type(message), for_group)(self.peer_id, message)
             if self._parser.failed:
@@ -148,6 +165,7 @@ class Links:
 
     on_up, on_down, on_message: methods of the replica. `on_message` raises ProtocolError for a message that no member
         of this version sends; that closes the link.
+    on_foreign_up, on_foreign_message: the same for members of other groups (`Groups`).
     """
 
     def __init__(
@@ -157,12 +175,14 @@ class Links:
         on_up: Callable[[int, int, int], None],
         on_down: Callable[[int], None],
         on_message: Callable[[int, PeerMessage], None],
+        on_foreign_up: Callable[[int, int, int], None],
+        on_foreign_message: Callable[[int, PeerMessage], None],
         frame_bytes_max: int,
         queue_bytes_max: int,
         log: Any,
     ) -> None:
         self.event_loop = event_loop
-        self.on_message = on_message
+        self.on_message, self.on_foreign_message = on_message, on_foreign_message
         self.receivers: dict[type, Callable[[int, Any], None]] = {}
         """Type of a message -> who gets it, if that is not `on_message`."""
 
@@ -177,7 +197,7 @@ class Links:
         """Member id -> `heard_ms` of its last link that has closed."""
 
         self.traffic = Traffic()
-        self._on_up = on_up
+        self._on_up, self._on_foreign_up = on_up, on_foreign_up
         self._on_down = on_down
         self._log = log
         self._links: dict[int, Link] = {}
@@ -202,18 +222,22 @@ class Links:
         client_address: str,
         machine_version: int = 1,
         protocol: int = PROTOCOL_VERSION,
+        foreign_group: int = 0,
     ) -> Link:
         """Take over a connection after its handshake. An older link to the same member is closed first."""
         old = self._links.get(peer_id)
         if old is not None:
             old.close("replaced by a newer connection")
-        link = Link(self, sock, peer_id, instance)
+        link = Link(self, sock, peer_id, instance, foreign_group)
         self._links[peer_id] = link
         self.client_addresses[peer_id] = client_address
         self.event_loop.add(link.fd, link, EVENTS)
         self.event_loop.call_soon(link)  # with TLS, its first messages may have come with the handshake
         self._log.info("peer_connected", peer=peer_id)
-        self._on_up(peer_id, machine_version, protocol)
+        if foreign_group:
+            self._on_foreign_up(peer_id, foreign_group, machine_version)
+        else:
+            self._on_up(peer_id, machine_version, protocol)
         for user in self._users:
             user.on_link_up(peer_id)
         return link

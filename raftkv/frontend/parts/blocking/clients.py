@@ -149,7 +149,10 @@ class BlockedClients(FrontendPart[BlockedClient]):
                 self.deadlines = [each for each in self.deadlines if each[1] in self._clients]
                 heapify(self.deadlines)
         no_reply = client.answer_later()
-        (self.reads.begin if only_reads else member.replica.waiting.begin)(waiting.ticket, waiting.database, argv)
+        if only_reads:
+            self.reads.begin(waiting.ticket, waiting.database, argv, resp3=client.resp3)
+        else:
+            member.replica.waiting.begin(waiting.ticket, waiting.database, argv)
         # As in Redis, a client that has closed its sending side does not wait.
         if client.ending and client.waiting is waiting:
             client.close("closed by client")

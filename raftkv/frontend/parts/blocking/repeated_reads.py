@@ -6,7 +6,8 @@
     anybody: XADD s ...             this member applies the entry, reads `s` again for the client, and answers it
 
 The first read goes its usual way, so it is linearizable. The later ones read this member's own state. The log and the
-other members know nothing of these clients.
+other members know nothing of these clients. If another group has the keys, its leader tells which ones change, and all
+reads go there.
 
 As in Redis, only the changed key is read again, however many keys the client waits for. Ten thousand clients can wait
 for the same key, so a pass of the event loop reads at most `READS_PER_PASS` times, and other clients are served in
@@ -16,16 +17,20 @@ between.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
 
-from raftkv.commands.replies import Error, NullArray, Reply
+from raftkv.commands.command import READ
+from raftkv.commands.replies import Encoded, Error, NullArray, Reply
 from raftkv.group.events import KeysChanged
-from raftkv.group.request import refusal_to_wait, waiting_bytes
+from raftkv.group.request import OwnResponder, refusal_to_wait, waiting_bytes
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.machine.internal_commands import LATER_READS, decode_later_reads
 from raftkv.runtime.member import Member
+from raftkv.wire.resp_encode import NULLS, encode
 
 ALL_BYTES_MAX: Final = 256 * 1024 * 1024
 """The most that all waiting reads of this member may count together."""
@@ -33,21 +38,40 @@ ALL_BYTES_MAX: Final = 256 * 1024 * 1024
 READS_PER_PASS: Final = 500
 """A read takes 10 to 50 microseconds, with its answer."""
 
-NOT_HERE: Final = Error("TRYAGAIN This member does not have the keys that the command waits for")
-"""This member would never hear of their changes."""
-
 
 class _Read(msgspec.Struct, eq=False):
     """The read that a client waits for.
 
     commands: key -> the command that reads this key again.
     size_bytes: how much memory this takes, at most.
+    is_asking: whether a read is on its way to another group. due: the commands for the next one.
     """
 
     ticket: int
     database: int
     commands: dict[bytes, list[bytes]]
     size_bytes: int
+    resp3: bool
+    is_asking: bool = False
+    due: list[list[bytes]] = []
+
+
+class _Asking(OwnResponder):
+    """`then` gets the encoded replies, or the error of a group that does not answer."""
+
+    readonly = True
+
+    def __init__(self, resp3: bool, then: Callable[[Sequence[bytes] | Error], None]) -> None:
+        self.resp3, self._then = resp3, then
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self._then([encode(reply, self.resp3) for reply in replies[start:stop]])
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self._then(replies)
+
+    def on_failed(self, error: Error) -> None:
+        self._then(error)
 
 
 class RepeatedReads:
@@ -80,22 +104,25 @@ class RepeatedReads:
 
         self._is_scheduled = False
 
-    def begin(self, ticket: int, database: int, command: list[bytes]) -> None:
+    def begin(self, ticket: int, database: int, command: list[bytes], *, resp3: bool) -> None:
         size_bytes = waiting_bytes(command)
         refusal = refusal_to_wait(size_bytes, self._size_bytes, ALL_BYTES_MAX)
         if refusal is not None:
             return self._answer(ticket, refusal)
-        commands = self._member.replica.keys.later_reads(command, database)
-        if commands is None:
-            return self._answer(ticket, NOT_HERE)
         if not self._reads:
             self._report_changes(self._awaited)
-        read = _Read(ticket, database, commands, size_bytes)
-        self._reads[ticket] = read
+        read = self._reads[ticket] = _Read(ticket, database, {}, size_bytes, resp3)
         self._size_bytes += size_bytes
-        for key in read.commands:
-            self._awaited.setdefault(key, {})[ticket] = read
+        commands = self._member.replica.keys.later_reads(command, database)
+        if commands is None:
+            return self._ask(read, [[LATER_READS, *command]], self._on_later_reads)
+        self._await(read, commands)
         return self._read_again(read, command)  # something may have come since the first read
+
+    def _await(self, read: _Read, commands: dict[bytes, list[bytes]]) -> None:
+        read.commands = commands
+        for key in commands:
+            self._awaited.setdefault(key, {})[read.ticket] = read
 
     def stop(self, ticket: int) -> None:
         read = self._reads.pop(ticket)
@@ -134,8 +161,46 @@ class RepeatedReads:
 
     def _read_again(self, read: _Read, command: list[bytes]) -> None:
         replica, databases = self._member.replica, {0: read.database} if read.database else IN_DATABASE_0
-        [reply] = replica.keys.read_dirty([command], databases, self._member.now_ms()) or [NOT_HERE]
+        replies = replica.keys.read_dirty([command], databases, self._member.now_ms())
+        if replies is None:
+            if command not in read.due:
+                read.due.append(command)
+            self._ask_due(read)
         # An error means that a key holds another type now. Redis lets the client wait for a stream, too.
-        if reply is NOT_HERE or not isinstance(reply, NullArray | Error | None):
-            self.stop(read.ticket)
-            self._answer(read.ticket, reply)
+        elif not isinstance(replies[0], NullArray | Error | None):
+            self._end(read, replies[0])
+
+    def _end(self, read: _Read, reply: Reply) -> None:
+        self.stop(read.ticket)
+        self._answer(read.ticket, reply)
+
+    # ---- keys of another group
+
+    def _ask(self, read: _Read, commands: list[list[bytes]], then: Callable[[_Read, Sequence[bytes]], None]) -> None:
+        read.is_asking = True
+        databases = dict.fromkeys(range(len(commands)), read.database) if read.database else IN_DATABASE_0
+        responder = _Asking(read.resp3, partial(self._on_answered, read, then))
+        self._member.replica.submit(READ, commands, databases, sum(map(len, map(b"".join, commands))), responder)
+
+    def _on_answered(
+        self, read: _Read, then: Callable[[_Read, Sequence[bytes]], None], replies: Sequence[bytes] | Error
+    ) -> None:
+        read.is_asking = False
+        if read.ticket in self._reads:
+            self._end(read, replies) if isinstance(replies, Error) else then(read, replies)
+
+    def _on_later_reads(self, read: _Read, replies: Sequence[bytes]) -> None:
+        if replies[0].startswith(b"-"):
+            return self._end(read, Encoded(replies[0]))
+        self._await(read, decode_later_reads(replies[0].partition(b"\r\n")[2][:-2]))
+        read.due = list(read.commands.values())
+        return self._ask_due(read)
+
+    def _ask_due(self, read: _Read) -> None:
+        if read.due and not read.is_asking:
+            commands, read.due = read.due, []
+            self._ask(read, commands, self._on_read)
+
+    def _on_read(self, read: _Read, replies: Sequence[bytes]) -> None:
+        found = next((reply for reply in replies if reply not in NULLS and not reply.startswith(b"-")), None)
+        self._ask_due(read) if found is None else self._end(read, Encoded(found))

@@ -24,7 +24,7 @@ As in Redis, a message is delivered at most once. If a link breaks, the messages
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Any, Final
 
 import msgspec
@@ -115,6 +115,10 @@ class Broadcast:
             if is_awaited or self._unsent_bytes > FRAME_BYTES:
                 self._send_soon()
 
+    def send_to(self, members: Container[int], publications: list[Publication]) -> None:
+        """Send messages to these members only, and at once."""
+        self._links.send_all([each for frame in _frames(publications) for each in self._send_or_keep(frame, members)])
+
     def on_tick(self) -> None:
         if self.unsent:
             self._send_soon()
@@ -145,7 +149,7 @@ class Broadcast:
         if self.unsent:
             published, self.unsent, self._unsent_bytes = self.unsent, [], 0
             for frame in _frames(published):
-                sends += self._send_or_keep(frame)
+                sends += self._send_or_keep(frame, self._members)
         if sends:
             self._links.send_all(sends)
 
@@ -175,10 +179,12 @@ class Broadcast:
                 size_bytes += len(name) + MESSAGE_BYTES
         return SubscriberCounts(counts)
 
-    def _send_or_keep(self, frame: Publications) -> Iterator[tuple[int, PeerMessage]]:
-        """Yield (member, frame) for the members that can take it now, and keep it for the others."""
+    def _send_or_keep(self, frame: Publications, members: Container[int]) -> Iterator[tuple[int, PeerMessage]]:
+        """Yield (member, frame) for those of `members` that can take it now, and keep it for the others."""
         size_bytes = _size_bytes(frame.messages)
         for peer_id, member in self._members.items():
+            if peer_id not in members:
+                continue
             if not member.waiting and member.in_flight_bytes < WINDOW_BYTES:
                 if not member.in_flight_bytes:
                     member.moved_ms = self._event_loop.pass_ms

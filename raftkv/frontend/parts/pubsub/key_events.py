@@ -2,7 +2,7 @@
 
 The setting `redis.notify_keyspace_events` is the same on all members. But each member makes the messages itself, for
 its own subscribers (`redis/notifications.py`). While none of them can get such a message, the machine makes none, and
-writes cost nothing more.
+writes cost nothing more. With several groups, each leader always makes them, for the members of the other groups.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ Message = tuple[bytes, bytes, bool]
 
 class KeyEvents:
     def __init__(self, member: Member, deliver: Callable[[list[Message]], None]) -> None:
-        """`deliver`: sends messages to the subscribers of this member."""
+        """`deliver`: sends messages to the subscribers of this member, and to the other groups."""
         self._member = member
         self._deliver = deliver
         self._names: set[tuple[NameKind, bytes]] = set()
@@ -43,8 +43,10 @@ class KeyEvents:
             self.look()
 
     def look(self) -> None:
-        """Tell the machine which events to publish. Called when the setting has changed."""
-        wanted = self._member.settings.redis.notify_keyspace_events if self._names else ""
+        """Tell the machine which events to publish. Called when the setting, the leader or the groups have changed."""
+        replica = self._member.replica
+        is_heard = self._names or (replica.leads and replica.groups.are_several)
+        wanted = self._member.settings.redis.notify_keyspace_events if is_heard else ""
         if wanted != self._reported:
             self._reported = wanted
             self._member.replica.machine_view.report_events(wanted, self._on_miss)

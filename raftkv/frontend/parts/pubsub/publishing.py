@@ -66,7 +66,7 @@ class Publishing(FrontendPart[Subscriber]):
         self.audiences = Audiences(self._on_audience_changed)
         self.broadcast = Broadcast(member, self.audiences, self.deliver)
         member.links.add_user(self.broadcast)
-        self.key_events = KeyEvents(member, self.deliver_from_machine)
+        self.key_events = KeyEvents(member, lambda messages: self.on_published(Published(messages, is_own=True)))
         self.leader_watch = LeaderWatch(member, self.deliver)
         self._event_loop = member.event_loop
         self._is_joining = True
@@ -89,9 +89,13 @@ class Publishing(FrontendPart[Subscriber]):
 
     def events(self) -> EventHandlers:
         return {
-            Published: lambda event: self.deliver_from_machine(event.messages),
-            **dict.fromkeys((RoleChanged, MembersChanged, PeerConnected), lambda _: self.leader_watch.look()),
+            Published: self.on_published,
+            **dict.fromkeys((RoleChanged, MembersChanged, PeerConnected), self._on_cluster_changed),
         }
+
+    def _on_cluster_changed(self, _event: object) -> None:
+        self.leader_watch.look()
+        self.key_events.look()
 
     def on_tick(self, now_ms: int) -> bool:  # noqa: ARG002
         self.broadcast.on_tick()
@@ -117,6 +121,7 @@ class Publishing(FrontendPart[Subscriber]):
             member, now_ms = self.member, self.member.now_ms()
             self._joining_until_ms = self._joining_until_ms or now_ms + JOINING_MS
             others = member.replica.status().membership.members - {member.settings.node.id}
+            others |= member.replica.groups.addresses.keys()
             is_connected = all(member.links.get(member_id) is not None for member_id in others)
             self._is_joining = not is_connected and now_ms < self._joining_until_ms
         return self._is_joining
@@ -162,18 +167,24 @@ class Publishing(FrontendPart[Subscriber]):
         if not self._is_scheduled:
             self._send_queued()
 
-    def deliver_from_machine(self, messages: Sequence[tuple[bytes, bytes, bool]]) -> None:
-        """Send what the state machine has published. Every member does this for its own subscribers."""
+    def on_published(self, event: Published) -> None:
+        """Send what the state machine has published. Every member of its group does this for its own subscribers. One
+        tells the other groups."""
+        foreign = self.member.replica.groups.foreign if event.is_own else ()
+        if not foreign and not self.audiences.has_clients:
+            return
+        publications = [
+            Publication(SHARD_CHANNEL if to_shard else CHANNEL, channel, message)
+            for channel, message, to_shard in event.messages
+            if len(channel) <= NAME_BYTES_MAX
+        ]
+        if foreign:
+            self.broadcast.send_to(foreign, publications)
         if self._queued > LOST_FROM:
             if count := self._losses.count(self._event_loop.pass_ms):
                 reason = "the machine publishes more than this member can deliver to its clients"
                 self.member.log.warning("publications_lost", entries=count, reason=reason)
         elif self.audiences.has_clients:
-            publications = [
-                Publication(SHARD_CHANNEL if to_shard else CHANNEL, channel, message)
-                for channel, message, to_shard in messages
-                if len(channel) <= NAME_BYTES_MAX
-            ]
             self.deliver(publications)
 
     @property

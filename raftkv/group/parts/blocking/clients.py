@@ -24,12 +24,13 @@ the client was served.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
+from collections.abc import Callable, Collection
 from typing import Final
 
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error
+from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
 from raftkv.group.callbacks import internal_error
 from raftkv.group.events import ClientServed, WaitEnded, WaitLost
@@ -60,11 +61,13 @@ leader's time."""
 class _Client(msgspec.Struct, eq=False, gc=False):
     """One waiting client.
 
+    command: as it was given to `begin`.
     since_ms: when it began to wait.
     is_reported: whether any leader was told. Only then may an entry serve the client.
     """
 
     waiter: Waiter
+    command: list[bytes]
     since_ms: int
     is_reported: bool = False
 
@@ -88,6 +91,13 @@ class WaitingClients(Part):
         """News for the leader: clients that have begun to wait, and tickets of clients that have stopped."""
 
         self._leader_seen_ms = group.node.now_ms
+        self.on_sent_back: Callable[[int, int, list[bytes]], None] = self.begin
+        """Is called like `begin` for a client that was not served, because another group has its database."""
+
+    @property
+    def tickets(self) -> Collection[int]:
+        """Those of all clients whose fate is not certain yet."""
+        return self._clients.keys()
 
     # ---- the clients
 
@@ -110,7 +120,7 @@ class WaitingClients(Part):
             refusal = self._fault(waiter.command) or refusal_to_wait(size_bytes, self._size_bytes, MEMBER_BYTES_MAX)
         if refusal is None:
             self._size_bytes += size_bytes
-            self._begun[ticket] = self._clients[ticket] = _Client(waiter, self._node.now_ms)
+            self._begun[ticket] = self._clients[ticket] = _Client(waiter, command, self._node.now_ms)
         else:
             group.events.append(WaitEnded(ticket, refusal))
 
@@ -141,7 +151,10 @@ class WaitingClients(Part):
         self._stopped.append(ticket)
 
     def on_applied(self, applied: Applied) -> None:
-        for ticket, reply in applied.context.served:  # they may be clients of any member
+        self.on_served(applied.context.served)
+
+    def on_served(self, served: list[tuple[int, Reply]]) -> None:
+        for ticket, reply in served:  # they may be clients of any member
             self.group.events.append(ClientServed(ticket, reply))
             self._forget(ticket)
 
@@ -162,7 +175,7 @@ class WaitingClients(Part):
     # ---- the leader
 
     def messages(self) -> Handlers:
-        return {WaitsForgotten: self._on_forgotten}
+        return {WaitsForgotten: self.on_forgotten}
 
     def _on_settled(self) -> None:
         """The clients that are still here were certainly not served."""
@@ -170,11 +183,18 @@ class WaitingClients(Part):
         self._begun, self._stopped = OrderedDict(self._clients), deque()
         self.wake()
 
-    def _on_forgotten(self, _leader_id: int, message: WaitsForgotten) -> None:
-        """The leader has forgotten clients that have stopped waiting."""
+    def on_forgotten(self, _leader_id: int, message: WaitsForgotten) -> None:
+        """The leader has forgotten clients that have stopped waiting, or that wait in the wrong group."""
         leader_sync = self._sync_receiver.leader_sync
         if (message.term, message.number) == (leader_sync.term, leader_sync.number):
-            self._sync_receiver.after(message.index, lambda: self._end(message.tickets))
+            self._sync_receiver.after(message.index, lambda: self._on_not_served(message.tickets))
+
+    def _on_not_served(self, tickets: list[int]) -> None:
+        self._end([ticket for ticket in tickets if ticket in self._leaving])
+        for ticket in tickets:
+            if (client := self._clients.get(ticket)) is not None:
+                self._forget(ticket)
+                self.on_sent_back(ticket, client.waiter.database, client.command)
 
     def poll(self) -> bool:
         """Tell the leader who has begun to wait, and who has stopped, as soon as its leader sync is settled."""
@@ -215,7 +235,7 @@ class WaitingClients(Part):
             if part and size_bytes > REPORT_BYTES_MAX:
                 self.group.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, []))
                 part, size_bytes = [], waiting_bytes(client.waiter.command)
-            part.append(NewWaiter(now_ms - client.since_ms, *msgspec.structs.astuple(client.waiter)))
+            part.append(NewWaiter(now_ms - client.since_ms, *msgspec.structs.astuple(client.waiter)[:-1]))
         if part or stopped:
             self.group.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, stopped))
 
@@ -227,7 +247,7 @@ class WaitingClients(Part):
 
     def _lose(self, tickets: list[int], error: Error) -> None:
         for ticket in filter(self._forget, tickets):
-            self.group.events.append(WaitLost(ticket, error))
+            self.group.events.append(WaitLost(ticket, self.group.named(error)))
 
     def on_tick(self, tick: Tick) -> None:
         """Give up clients that have stopped too long ago. Give up all clients if no leader is known for too long."""
@@ -240,4 +260,4 @@ class WaitingClients(Part):
         )
         if self._leader_seen_ms < tick.leaderless_ms or self._node.is_removed:
             self._lose([ticket for ticket, each in self._clients.items() if each.is_reported], OUTCOME_UNKNOWN)
-            self._end(list(self._clients), REMOVED if self._node.is_removed else NO_LEADER)
+            self._end(list(self._clients), REMOVED if self._node.is_removed else self.group.named(NO_LEADER))

@@ -23,6 +23,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import Final
 
@@ -30,7 +31,7 @@ import msgspec
 
 from raftkv.errors import Fatal, ProtocolError
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
-from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
+from raftkv.group.part import Applied, Handlers, OwnerCheck, Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX
 from raftkv.group.parts.blocking.written_keys import KeyFinder
 from raftkv.group.request import WAITER_BYTES_MAX, waiting_bytes
@@ -94,10 +95,12 @@ class _Queue(msgspec.Struct, eq=False):
 class _Reporter(msgspec.Struct):
     """What the leader knows about one member whose clients wait.
 
+    leader_sync: term and number of the one that its reports follow.
     since_ms: when its last reported client began to wait. A later report never gets an earlier time. So messages that
         take different times cannot change the order of one member's clients.
     """
 
+    leader_sync: tuple[int, int]
     since_ms: int = 0
     size_bytes: int = 0
 
@@ -189,8 +192,13 @@ class WaitingQueue(Part):
         if not self._sync_sender.has_synced(member, report.term, report.number):
             return
         self.wake()
-        reporter = self._reporters.setdefault(member, _Reporter())
+        reporter = self._reporters.setdefault(member, _Reporter((report.term, report.number)))
+        check, foreign = self.group.owner_check, member if member in self.group.links.foreign else 0
+        forgotten = report.stopped.copy()
         for new in report.begun:
+            if check is not None and not check.has_database(new.database):
+                forgotten.append(new.ticket)
+                continue
             size_bytes = waiting_bytes(new.command)
             reporter.size_bytes += size_bytes
             is_too_much = size_bytes > WAITER_BYTES_MAX or reporter.size_bytes > REPORTED_BYTES_MAX
@@ -198,15 +206,27 @@ class WaitingQueue(Part):
                 raise ProtocolError(f"a waiting client with ticket {new.ticket} and a command of {size_bytes} bytes")
             reporter.since_ms = max(reporter.since_ms, self._node.now_ms - new.waited_ms)
             self._reported += 1
-            waiter = Waiter(new.ticket, new.database, new.command, new.session, new.seq)
+            waiter = Waiter(new.ticket, new.database, new.command, new.session, new.seq, foreign)
             self._add(_Client(waiter, member, (reporter.since_ms, self._reported)))
-        if report.stopped:
-            for ticket in report.stopped:
-                client = self.clients.get(ticket)
-                if client is not None and client.member == member:
-                    self._forget(client)
-            last_index = self._node.log.last_index
-            self.group.send(member, WaitsForgotten(report.term, report.number, last_index, report.stopped))
+        if forgotten:
+            self._give_up(member, forgotten)
+
+    def _give_up(self, member: int, tickets: list[int]) -> None:
+        for ticket in tickets:
+            client = self.clients.get(ticket)
+            if client is not None and client.member == member:
+                self._forget(client)
+        message = WaitsForgotten(*self._reporters[member].leader_sync, self._node.log.last_index, tickets)
+        self._sync_sender.when_known(member, partial(self.group.send, member, message))
+
+    def send_back(self, check: OwnerCheck) -> None:
+        """Give up the clients whose database has left this group."""
+        tickets: dict[int, list[int]] = {}
+        for ticket, client in self.clients.items():
+            if not check.has_database(client.waiter.database):
+                tickets.setdefault(client.member, []).append(ticket)
+        for member, each in tickets.items():
+            self._give_up(member, each)
 
     def _add(self, client: _Client) -> None:
         waiter = client.waiter
@@ -326,7 +346,7 @@ class WaitingQueue(Part):
                     return
                 chosen[client] = None
                 count -= 1
-                if client.member != self._node.id:
+                if client.member != self._node.id and not client.waiter.member:
                     self._node.on_asked(client.member)
 
     def _has_room(self, client: _Client, chosen: dict[_Client, None]) -> bool:
@@ -346,6 +366,8 @@ class WaitingQueue(Part):
         node = self._node
         if member == node.id:
             return True
+        if member in self.group.links.heard_ms:  # of another group. Its liveness heartbeats are noticed late
+            return node.now_ms - self.group.links.heard_ms[member] < node.settings.election_timeout_ms_max
         progress = node.progress.get(member)
         return (
             progress is not None

@@ -1,0 +1,161 @@
+"""RAFT.GROUP: which groups the cluster has, and which one has a database. `group/system/groups.py` has the entries.
+
+The changes name the state that is wanted, so repeating them is harmless.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NOT_AN_INTEGER, Refused
+from raftkv.commands.replies import OK, Encoded, Error, Reply
+from raftkv.frontend.frontend import ClientState, Frontend
+from raftkv.frontend.handlers.members import Asked
+from raftkv.frontend.no_reply import NO_REPLY, NoReply
+from raftkv.frontend.specs import LocalSpecs
+from raftkv.group.request import BAD_ADDRESS, NO_LEADER, in_group
+from raftkv.group.status import GroupSummary
+from raftkv.group.system.groups import AddGroup, BeginMove, Change, GroupMembers, RemoveGroup
+from raftkv.redis.engine.versions import GROUPS_SINCE
+from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
+
+command: Final = LocalSpecs("server", in_transaction="refused")
+
+MOVE_MS_MAX: Final = 30_000
+"""How long a client waits for a move."""
+
+ONE_GROUP: Final = Error("ERR only the Redis machine can have several groups: raftkv does not know the keys of others")
+NOT_UPGRADED: Final = Error(
+    f"TRYAGAIN Several groups need version {GROUPS_SINCE} of the machine on every member; nothing was changed. Upgrade"
+    " all members first"
+)
+
+
+def summaries(frontend: Frontend) -> list[GroupSummary]:
+    """A cluster that has never had a second group is group 1. A new group knows none until it has heard of group 1."""
+    groups = frontend.replica.groups
+    if groups.routing is not None:
+        return groups.summaries()
+    status, databases = frontend.replica.status(), list(range(frontend.settings.redis.databases))
+    return [GroupSummary(FIRST_GROUP, frontend.cluster_id, status.membership.addresses, status.leader_id, databases)]
+
+
+def fields_of_groups(frontend: Frontend) -> dict[bytes, Reply]:
+    """What RAFT.STATUS says about groups. With one group, that is nothing."""
+    groups = frontend.replica.groups
+    if not groups.are_several:
+        return {}
+    table = groups.table
+    move = None if table is None else table.move
+    return {
+        b"group": groups.number,
+        b"groups": _described(frontend),
+        b"moving": None if move is None else {b"db": move.database, b"from": move.source, b"to": move.target},
+        b"stream_db": None if table is None else table.stream_database,
+    }
+
+
+@command("raft.group|list", 2, "loading stale", acl="admin dangerous")
+def group_list(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    return _described(client.frontend)
+
+
+def _described(frontend: Frontend) -> Reply:
+    return [
+        {
+            b"group": group.number,
+            b"cluster_id": group.cluster_id,
+            b"leader": group.leader_id,
+            b"databases": [*group.databases],
+            b"members": [
+                {
+                    b"id": member,
+                    b"peer_address": address,
+                    b"client_address": frontend.client_address_of(member),
+                    b"connected": int(member == frontend.settings.node.id or frontend.links.get(member) is not None),
+                }
+                for member, address in group.addresses.items()
+            ],
+        }
+        for group in summaries(frontend)
+    ]
+
+
+@command("raft.group|add", 6, "admin noscript")
+def add(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    cluster_id, address = argv[3].decode(errors="replace")[:64], argv[5].decode(errors="replace")
+    try:
+        split_address(address)
+    except ValueError:
+        return BAD_ADDRESS
+    known = summaries(client.frontend)
+    if not known:
+        return in_group(NO_LEADER, FIRST_GROUP)
+    first = GroupMembers(known[0].cluster_id, dict(known[0].addresses))
+    asked = _ask(
+        client, argv, AddGroup(_number(argv[2]), GroupMembers(cluster_id, {_number(argv[4], 1): address}), first)
+    )
+    return client.answer_when(lambda: asked.reply)
+
+
+@command("raft.group|remove", 3, "admin noscript")
+def remove(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    asked = _ask(client, argv, RemoveGroup(_number(argv[2])))
+    return client.answer_when(lambda: asked.reply)
+
+
+@command("raft.group|move", 4, "admin noscript")
+def move_database(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    """The reply comes when the move has ended, and the target serves the database."""
+    frontend, database, target = client.frontend, _number(argv[2]), _number(argv[3])
+    groups, due_ms = frontend.replica.groups, frontend.now_ms() + MOVE_MS_MAX
+    for group in summaries(frontend):  # a move cannot be taken back, so none begins that could not end
+        if group.leader_id is None and (group.number == target or database in group.databases):
+            return in_group(NO_LEADER, group.number)
+    asked = _ask(client, argv, BeginMove(database, target))
+
+    def poll() -> Reply | NoReply:
+        version = parse_integer(asked.reply.data[1:-2]) if isinstance(asked.reply, Encoded) else asked.reply
+        if not isinstance(version, int):
+            return asked.reply
+        if (table := groups.table) is None:
+            return OK
+        owner = table.owner_of(database)
+        if owner.version >= version and (table.move is None or table.move.database != database):
+            return OK if owner.group == target else _has_keys(database, owner.group)
+        return _goes_on(database) if frontend.now_ms() >= due_ms or frontend.is_stopping else NO_REPLY
+
+    return client.answer_when(poll)
+
+
+def _has_keys(database: int, group: int) -> Error:
+    return Error(f"ERR database {database} has keys, so it stays in group {group}. Only an empty database can move")
+
+
+def _goes_on(database: int) -> Error:
+    return Error(
+        f"TIMEOUT The move of database {database} has begun, and goes on by itself when group 1 and both groups of the"
+        " move have leaders"
+    )
+
+
+def _number(text: bytes, least: int = 0) -> int:
+    number = parse_integer(text)
+    if number is None or not least <= number <= ID_MAX:
+        raise Refused(NOT_AN_INTEGER)
+    return number
+
+
+def _ask(client: ClientState, argv: list[bytes], change: Change) -> Asked:
+    replica = client.frontend.replica
+    if not replica.machine_view.can_have_groups:
+        raise Refused(ONE_GROUP)
+    if replica.groups.routing is None and replica.status().machine_version_in_force < GROUPS_SINCE:
+        raise Refused(NOT_UPGRADED)
+    asked = Asked(client, argv)
+    replica.groups.change(change, asked)
+    return asked
+
+
+command.container("raft.group")

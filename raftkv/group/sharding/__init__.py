@@ -1,0 +1,20 @@
+"""Several groups in one cluster: each has a log and databases of its own, and any member serves every database.
+
+A member of another group is *foreign*. All members have links to each other, but Raft's messages stay in their group.
+`group/system/groups.py` has the replicated state.
+
+At the client's member:
+
+    groups.py          the part that joins all this. It does nothing while the cluster has one group
+    placement.py       which group a command needs
+    routing.py         sends each request there, and again if it comes back
+    responders.py      commands that need several requests: pipelines, and what goes to all groups
+    remote_group.py    one other group: its leader, and what is on the way there
+
+At the group that has the database:
+
+    outcomes.py        replies for foreign members, which apply no entry, so that a failover loses none
+    announcements.py   the leader tells foreign members who leads, who has which database, and which keys change
+    sharing.py         the leader copies from group 1 what all groups share, and reports to it
+    moves.py           the leader hands a database over
+"""

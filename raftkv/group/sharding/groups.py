@@ -1,0 +1,213 @@
+"""`Replica.groups`: what a member knows of the other groups, and its links to their members.
+
+It also makes the parts of this folder when the cluster gets its second group, and puts them into the way of commands.
+Until then, a command meets none of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Mapping
+from typing import Final
+
+from raftkv.commands.command import Kind
+from raftkv.commands.replies import Reply
+from raftkv.errors import ProtocolError
+from raftkv.group.events import MembersChanged
+from raftkv.group.forwarding.leader_sync import LeaderSyncSender
+from raftkv.group.part import Applied, Part, ReplicaContext
+from raftkv.group.parts.blocking.clients import WaitingClients
+from raftkv.group.parts.blocking.queue import WaitingQueue
+from raftkv.group.parts.users import UserChanges
+from raftkv.group.proposer import Proposer
+from raftkv.group.request import Responder
+from raftkv.group.sharding.announcements import Announcements
+from raftkv.group.sharding.moves import Moves
+from raftkv.group.sharding.outcomes import Outcomes
+from raftkv.group.sharding.routing import Routing, SubmitHere
+from raftkv.group.sharding.sharing import Sharing
+from raftkv.group.status import GroupSummary
+from raftkv.group.system.groups import Change, GroupTable, groups_command
+from raftkv.machine.interface import IN_DATABASE_0, Batch, Context, changes_of
+from raftkv.settings import FIRST_GROUP
+from raftkv.wire.peer import (
+    ChangesWanted,
+    Forward,
+    GroupState,
+    LeaderSync,
+    PeerMessage,
+    SharedState,
+    SharedWanted,
+    UsersKnown,
+    WaitReport,
+)
+
+_FOR_OWN_GROUP: Final = frozenset({Forward, WaitReport, UsersKnown, ChangesWanted, SharedWanted, SharedState})
+"""What a foreign member may send to this group. All else that it may send is about its own."""
+
+
+class Groups(Part):
+    def __init__(
+        self,
+        group: ReplicaContext,
+        proposer: Proposer,
+        sync_sender: LeaderSyncSender,
+        queue: WaitingQueue,
+        users: UserChanges,
+        waiting: WaitingClients,
+        submit: SubmitHere,
+        on_routing: Callable[[Routing], None],
+    ) -> None:
+        """`on_routing`: is called once, when commands have to be routed from now on."""
+        super().__init__(group)
+        self.number = group.settings.group
+        self.routing: Routing | None = None
+        """None: the cluster has never had a second group."""
+
+        self._proposer, self._sync_sender, self._users, self._waiting = proposer, sync_sender, users, waiting
+        self._queue, self._submit, self._on_routing = queue, submit, on_routing
+        self._parts: tuple[Part, ...] = ()
+        self._seen: GroupTable | None = None
+        self._reported: Container[bytes] | None = None
+
+    @property
+    def table(self) -> GroupTable | None:
+        """What this group's log says. None: it knows of no other group."""
+        return self.group.state.system_machine.groups
+
+    @property
+    def are_several(self) -> bool:
+        return self.number != FIRST_GROUP or (self.table is not None and len(self.table.present) > 1)
+
+    @property
+    def addresses(self) -> dict[int, str]:
+        """Foreign member -> its peer address."""
+        groups = {} if self.table is None else self.table.groups
+        return {
+            member: address
+            for number, group in groups.items()
+            for member, address in group.addresses.items()
+            if number != self.number
+        }
+
+    @property
+    def foreign(self) -> Mapping[int, int]:
+        """Linked foreign member -> its group."""
+        return self.group.links.foreign
+
+    def summaries(self) -> list[GroupSummary]:
+        """One for each group, this one included. Empty while there is no `table`."""
+        table, routing, found = self.table, self.routing, []
+        if table is None or routing is None:
+            return []
+        for number in table.present:
+            leader_id = self.group.node.leader_id if number == self.number else routing.remote_group(number).leader_id
+            databases = [each for each, owner in routing.placement.groups.items() if owner == number]
+            listed = table.groups[number]
+            found.append(GroupSummary(number, listed.cluster_id, listed.addresses, leader_id, databases))
+        return found
+
+    def change(self, change: Change, responder: Responder) -> None:
+        """Submit a change to group 1. It is answered when all members have it."""
+        command = groups_command(change)
+        submit = self._submit if self.routing is None else self.routing.submit
+        submit(Kind.WRITE, [command], IN_DATABASE_0, len(command[1]), responder, system=True)
+
+    def report_changes(self, keys: Container[bytes] | None) -> None:
+        """See `Changes.report_changes`. The event `KeysChanged` tells of them, whichever group has the keys."""
+        self._reported = keys
+        if self.routing is None:
+            changes_of(self.group.state.machine).report_changes(keys)
+        else:
+            self._announcements.report_changes(keys)
+            self.routing.want_changes(keys)
+
+    # ---- the state
+
+    def on_applied(self, applied: Applied) -> None:
+        if applied.is_system:
+            self.follow_state()
+            for part in self._parts:
+                part.on_applied(applied)
+
+    def on_restored(self) -> None:
+        self.follow_state()
+
+    def follow_state(self) -> None:
+        table, seen = self.table, self._seen
+        if self.routing is None and (table is not None or self.number != FIRST_GROUP):
+            self._begin()
+        if table is seen or table is None or self.routing is None:
+            return
+        self._seen = table
+        self.routing.follow_owners()
+        self._users.on_shared(table.shared_index)
+        if seen is None and self.number != FIRST_GROUP:
+            self.routing.on_first_copy()
+        if seen is not None and table.owners != seen.owners:
+            self._queue.send_back(self.routing)
+        if seen is None or table.groups != seen.groups:
+            self.group.events.append(MembersChanged())
+
+    def _begin(self) -> None:
+        group = self.group
+        self.routing = routing = Routing(group, self._submit, self._waiting, self._users)
+        self._announcements = Announcements(group, self._sync_sender)
+        self._outcomes = Outcomes(group, self._sync_sender)
+        self._sharing = Sharing(group, self._proposer, routing)
+        moves = Moves(group, self._proposer, routing)
+        self._parts = (self._announcements, self._outcomes, self._sharing, moves, routing)
+        for part in self._parts:
+            group.handlers.update(part.messages())
+        group.parts = [*group.parts, *self._parts]
+        group.named_group, group.owner_check, group.on_entry = self.number, routing, self._on_entry
+        self._on_routing(routing)
+        self.report_changes(self._reported)
+
+    def _on_entry(self, batch: Batch, context: Context, replies: list[Reply]) -> None:
+        if self.table is not self._seen:
+            self.follow_state()
+        self._announcements.on_entry(context)
+        if batch.origins or context.served:
+            self._outcomes.on_entry(batch, context, replies)
+
+    # ---- links to foreign members
+
+    def on_link_up(self, peer: int, number: int, machine_version: int) -> None:
+        """There is a new link to a member of group `number`. Only while there is `routing`."""
+        assert self.routing is not None
+        self.routing.remote_group(number)
+        self.group.ask_turn()
+        self.group.admission.versions.known[peer] = machine_version
+        self.group.links.on_foreign_up(peer, number, self.group.node.now_ms)
+        self._users.on_link(peer, is_up=True)
+        self._sync_sender.on_link(peer, is_up=True)
+
+    def on_link_down(self, peer: int) -> None:
+        assert self.routing is not None
+        self.routing.remote[self.group.links.foreign[peer]].on_link_down(peer)
+        self.group.links.on_down(peer)
+        self._sync_sender.on_link(peer, is_up=False)
+
+    def on_liveness(self, peer: int, heard_ms: int) -> None:
+        heard = self.group.links.heard_ms
+        if peer in heard:
+            heard[peer] = max(heard[peer], heard_ms)
+
+    def on_message(self, sender: int, message: PeerMessage) -> None:
+        """Raises ProtocolError if the message does not belong between groups."""
+        group, routing, kind = self.group, self.routing, type(message)
+        assert routing is not None
+        if (number := group.links.foreign.get(sender)) is None:
+            return  # the link was closed after this message had arrived
+        group.links.heard_ms[sender] = group.node.now_ms
+        group.ask_turn()
+        if kind in _FOR_OWN_GROUP:
+            group.handlers[kind](sender, message)
+        elif not routing.remote[number].on_message(sender, message):
+            raise ProtocolError(f"a {kind.__name__} does not belong on a link between groups")
+        if kind is LeaderSync and number == FIRST_GROUP:
+            self._sharing.on_first_leader()
+        if kind is GroupState or kind is LeaderSync:
+            routing.follow_owners()
+            routing.remote[number].context.ask_turn()
+            self._sharing.look()

@@ -1,0 +1,205 @@
+"""One other group, as a member sees it: its leader, and the commands and waiting clients that are on their way there.
+
+This works as for the member's own leader (`forwarding/`, `parts/blocking/clients.py`), with two differences.
+
+- The member applies no entry of this group. `Outcome` messages take their place (`outcomes.py`).
+- It takes no part in elections. The leader is whoever has sent the leader sync with the highest term, as long as it is
+  heard and has not stepped down.
+
+While the leader is heard, its own time limits count: it may be busy with a long script.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from raftkv.group.deferral import Submit
+from raftkv.group.events import KeysChanged
+from raftkv.group.forwarding.forwarder import Forwarder
+from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
+from raftkv.group.part import ReplicaContext, Tick
+from raftkv.group.parts.blocking.clients import WaitingClients
+from raftkv.group.parts.users import UserChanges
+from raftkv.group.request import NO_LEADER, PendingRequests
+from raftkv.group.sharding.outcomes import INTERVAL_MS
+from raftkv.group.system.stored_replies import unpack
+from raftkv.wire.peer import (
+    ChangedKeys,
+    ChangesWanted,
+    ForwardRefused,
+    ForwardReply,
+    ForwardUnknown,
+    GroupState,
+    LeaderSync,
+    Outcome,
+    PeerMessage,
+    WaitsForgotten,
+)
+
+NOT_LEADING: Final = GroupState(leads=False)
+
+
+class RemoteGroup:
+    """It is the `KnownLeader` and the `AppliedIndex` of this group."""
+
+    def __init__(
+        self, number: int, own: ReplicaContext, users: UserChanges, submit: Submit, wake: Callable[[], None]
+    ) -> None:
+        """`submit`: takes commands that were deferred. `wake`: makes sure that `poll` is called."""
+        self.number = number
+        self.term = self.applied = 0
+        self.state = NOT_LEADING
+        """What the leader has told last."""
+
+        self.context = context = msgspec.structs.replace(
+            own, pending=PendingRequests(), awake={}, ask_turn=wake, named_group=number
+        )
+        self.wants_changes = False
+        """Whether clients of this member have to hear of changed keys of this group."""
+
+        self._has_asked_changes = False
+        self._links = own.links
+        self._users = users
+        self._submit = submit
+        self._syncer: int | None = None
+        """The sender of the leader sync, while its link lasts and it leads."""
+
+        self._led_ms = self._dropped_ms = own.node.now_ms
+        """When there was last a leader, and when caches were last dropped."""
+
+        self._told: dict[int, GroupState] = {}
+        self._users_needed = 0
+        self._sync_receiver = LeaderSyncReceiver(context, self, self)
+        self._sync_receiver.settling.append(self._on_settled)
+        self.forwarder = Forwarder(own.random, own.settings.message_bytes_max, context.named, is_foreign=True)
+        self.waiting = WaitingClients(context, self, self._sync_receiver)
+
+    @property
+    def leader_id(self) -> int | None:
+        if self._syncer is None:
+            return None
+        silence_ms_max = 2 * INTERVAL_MS + self.context.settings.raft.election_timeout_ms_max
+        return self._syncer if self.context.node.now_ms - self._links.heard_ms[self._syncer] < silence_ms_max else None
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the group has been without a leader for so long that commands do not wait for one."""
+        waited_ms = self.context.node.now_ms - self._led_ms
+        return self.leader_id is None and waited_ms > self.context.settings.no_leader_wait_ms
+
+    # ---- messages
+
+    def on_message(self, sender: int, message: PeerMessage) -> bool:
+        """Return whether this is a message of a leader for a foreign member. Raises ProtocolError."""
+        match message:
+            case Outcome():
+                self._on_outcome(sender, message)
+            case ForwardReply():
+                self.forwarder.on_reply(sender, message, self._submit)
+            case ForwardRefused():
+                self._users_needed = max(self._users_needed, message.users_index)
+                self._users.try_again(self.forwarder.on_refused(sender, message), self.context)
+            case ForwardUnknown():
+                self.forwarder.on_unknown(sender, message)
+            case WaitsForgotten():
+                if sender == self._syncer:
+                    self.applied = max(self.applied, message.index)
+                    self.waiting.on_forgotten(sender, message)
+            case ChangedKeys():
+                self.context.events.append(KeysChanged(message.keys))
+            case GroupState():
+                self._told[sender] = message
+                if sender == self._syncer and message.leads:
+                    self.state = message
+                elif sender == self._syncer:
+                    self._syncer = None
+            case LeaderSync():
+                self._on_leader_sync(sender, message)
+            case _:
+                return False
+        return True
+
+    def _on_outcome(self, sender: int, outcome: Outcome) -> None:
+        """Outcomes are true whoever sends them. But only after a leader sync is none left out."""
+        for number, start, replies in outcome.replies:
+            self.forwarder.on_outcome(number, start, replies, self._submit)
+        if outcome.served:
+            self.waiting.on_served([(ticket, unpack(packed)) for ticket, packed in outcome.served])
+        if sender == self._syncer:
+            self.applied = max(self.applied, outcome.index)
+
+    def _on_leader_sync(self, sender: int, leader_sync: LeaderSync) -> None:
+        if leader_sync.term < self.term:
+            return
+        if leader_sync.kept_after > self.applied:
+            self.forwarder.on_state_replaced()
+            self.waiting.on_restored()
+        self._syncer, self.term, self.applied = sender, leader_sync.term, leader_sync.index
+        self.state = self._told.get(sender, NOT_LEADING)
+        self._users_needed, self._has_asked_changes = 0, False
+        self._sync_receiver.on_leader_sync(sender, leader_sync)
+        self._drop_caches()
+
+    def _on_settled(self) -> None:
+        synced = self._sync_receiver
+        again = self.forwarder.settle(synced.leader_id, synced.leader_sync, {*self._links.foreign})
+        self._users.try_again(again, self.context)
+
+    def on_link_down(self, peer: int) -> None:
+        self._told.pop(peer, None)
+        if peer == self._syncer:
+            self._syncer = None
+
+    def _drop_caches(self) -> None:
+        """This member may have missed changes of keys."""
+        self._dropped_ms = self.context.node.now_ms
+        if self.wants_changes:
+            self.context.events.append(KeysChanged([(None, 0)]))
+
+    # ---- turns and time
+
+    def poll(self) -> bool:
+        """Send what waits. Returns whether anything is left to wait for."""
+        pending, leader_id = self.context.pending, self.leader_id
+        if leader_id is not None and self.wants_changes != self._has_asked_changes:  # before the reads that are cached
+            self._has_asked_changes = self.wants_changes
+            self._links.send(leader_id, ChangesWanted(self.wants_changes))
+        if (
+            leader_id is not None
+            and pending
+            and not self._users.have_changed
+            and self._users.index >= self._users_needed
+        ):
+            context, leader_sync = self.context, self._sync_receiver.leader_sync
+            requests = context.admission.admit_for(leader_id, pending.take_all())
+            now_ms, weight_max = context.node.now_ms, context.settings.entry_bytes_max
+            for message in self.forwarder.forward(
+                requests, leader_id, leader_sync, now_ms, weight_max, wants_replies=False, received=self.applied
+            ):
+                self._links.send(leader_id, message)
+        return self.waiting.poll() or bool(pending or self.forwarder.in_flight)
+
+    def on_tick(self, tick: Tick) -> None:
+        context, leader_id = self.context, self.leader_id
+        since_ms = tick.timed_out_ms
+        if leader_id is not None:
+            self._led_ms = self._links.heard_ms[leader_id]
+            self.forwarder.on_leader_linked(leader_id, tick.now_ms)
+        if self._led_ms >= since_ms:
+            since_ms -= 2 * context.settings.stall_ms_max
+        self.waiting.on_tick(tick._replace(timed_out_ms=since_ms))
+        context.pending.requeue(self.forwarder.give_up_older_than(since_ms))
+        if leader_id is None or self._users.index < self._users_needed:
+            for request in context.pending.give_up_older_than(tick.leaderless_ms):
+                request.responder.on_not_done(context.named(NO_LEADER))
+        if self.is_down:
+            self._on_down(tick)
+
+    def _on_down(self, tick: Tick) -> None:
+        if self._dropped_ms < tick.leaderless_ms:
+            self._drop_caches()
+        if self._syncer is None and not self.forwarder.in_flight and not self.waiting.tickets:
+            self.term = 0  # after `raftkv recover`, the group may go on with a lower one

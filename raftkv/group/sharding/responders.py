@@ -1,0 +1,137 @@
+"""Responders for the commands of one client that take several requests.
+
+`Pipeline`      Its commands need several groups. A part is sent when the one before is answered. So nobody sees a later
+                command without the earlier ones.
+`ToAllGroups`   FLUSHALL, and the commands for scripts and sessions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.replies import Encoded, Error, Reply
+from raftkv.group.deferral import give_replies
+from raftkv.group.request import LEADERSHIP_LOST, NO_LEADER, Request, Responder, in_group, part_of
+from raftkv.group.sharding.placement import unwrapped
+from raftkv.group.system.groups import OpenSession, groups_command
+from raftkv.wire.resp_encode import encode
+
+if TYPE_CHECKING:
+    from raftkv.group.sharding.routing import Routing
+
+
+def innermost(responder: Responder) -> Responder:
+    """Return the first responder of commands that were deferred (`deferral.py`)."""
+    clients: list[Responder] = getattr(responder, "clients", [responder])
+    return clients[0]
+
+
+class Step:
+    """The responder of one of several requests for `client`. `then` gets the replies, or the error for each command.
+
+    group: the request goes to this group, whatever its commands are.
+    """
+
+    remote = False
+
+    def __init__(self, client: Responder, count: int, then: Callable[[list[Reply]], None], group: int = 0) -> None:
+        self.resp3, self.readonly = client.resp3, client.readonly
+        self.account = getattr(innermost(client), "account", None)
+        """See `Accounts` in `frontend/`."""
+
+        self.group = group
+        self._count = count
+        self._then = then
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self._then(replies[start:stop])
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self._then([Encoded(reply) for reply in replies])
+
+    def on_redirect(self, leader_id: int) -> None:
+        self.on_not_done(LEADERSHIP_LOST)
+
+    def on_not_done(self, error: Error) -> None:
+        self._then([error] * self._count)
+
+    def on_unknown(self, error: Error) -> None:
+        self._then([error] * self._count)
+
+
+class Pipeline:
+    """`stops`: the position behind each part."""
+
+    def __init__(self, routing: Routing, request: Request, stops: list[int]) -> None:
+        self._routing = routing
+        self._request = request
+        self._stops = iter(stops)
+        self._replies: list[Reply] = []
+
+    def go_on(self, replies: list[Reply]) -> None:
+        """An error ends only its part, as it ends only its command in Redis."""
+        self._replies += replies
+        request, start, stop = self._request, len(self._replies), next(self._stops, None)
+        if stop is None:
+            give_replies(request.responder, self._replies)
+        else:
+            self._routing.route_soon(part_of(request, start, stop, Step(request.responder, stop - start, self.go_on)))
+
+
+class ToAllGroups:
+    """A command goes to the group of its client's database first. Unless this one refuses it, it goes to all others.
+
+    Only FLUSHALL needs them all. A group that is down is left without a script or a session, and answers NOSCRIPT or
+    NOSESSION later. Clients know these errors.
+    """
+
+    def __init__(self, routing: Routing, request: Request) -> None:
+        self._routing = routing
+        self._request = request
+        self._argv = unwrapped(request.commands[0])
+        self._words = [word.lower() for word in self._argv[:2]]
+        self._is_flush = self._words[0] == b"flushall"
+        self._asked: set[int] = set()
+        self._replies: list[bytes] = []
+
+    def begin(self) -> None:
+        routing, request = self._routing, self._request
+        for group in filter(routing.is_down, routing.placement.with_databases if self._is_flush else ()):
+            return request.responder.on_not_done(in_group(NO_LEADER, group))
+        return self._ask(routing.placement.groups.get(request.databases.get(0, 0), routing.number), request)
+
+    def _ask(self, group: int, request: Request) -> None:
+        self._asked.add(group)
+        step = Step(self._request.responder, 1, self._on_reply, group)
+        self._routing.route_soon(part_of(request, 0, 1, step))
+
+    def _on_reply(self, replies: list[Reply]) -> None:
+        """The owners are looked up again and again: a database may move to a group that was not asked."""
+        routing, request = self._routing, self._request
+        self._replies.append(encode(replies[0], request.responder.resp3))
+        if self._replies[0].startswith(b"-"):
+            return give_replies(request.responder, replies)
+        if len(self._replies) < len(self._asked):
+            return None
+        groups = routing.placement.with_databases if self._is_flush else routing.groups_that_are_up()
+        others = [group for group in groups if group not in self._asked]
+        if not others:
+            return request.responder.on_encoded([self._joined()])
+        if self._words == [b"raft.session", b"open"]:
+            ttl_ms = parse_integer(self._argv[3]) if len(self._argv) > 3 else None
+            command = groups_command(OpenSession(int(self._replies[0][1:]), ttl_ms))
+            request = Request(request.kind, [command], {}, len(command[1]), request.responder, 0, system=True)
+        for group in others:
+            self._ask(group, request)
+        return None
+
+    def _joined(self) -> bytes:
+        errors = [reply for reply in self._replies if reply.startswith(b"-")]
+        if self._is_flush and errors:
+            return b"-UNKNOWN FLUSHALL was carried out in some groups, repeat it for the others: " + errors[0][1:]
+        if self._words != [b"script", b"exists"]:
+            return self._replies[0]
+        arrays = [reply.split(b"\r\n") for reply in self._replies if reply not in errors]
+        return b"\r\n".join(map(min, zip(*arrays, strict=True)))  # ":0" is less than ":1"

@@ -1,0 +1,370 @@
+"""Sends each request of this member to the group that has its database.
+
+The member knows the owners from its own log, and from what the other leaders announce. This is only a hint: **the owner
+checks**, by its own state. It does so for writes before they enter the log, for reads when they are answered, and for
+waiting clients when they are reported. What is not for this group is sent back, as a whole and not executed. Its member
+tries again a moment later, so clients see a pause.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Container, Mapping
+from functools import partial
+from itertools import groupby
+from typing import Final, Protocol
+
+from raftkv.commands.command import WRITE, Kind
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.replies import Error, Reply
+from raftkv.group.deferral import give_replies
+from raftkv.group.events import KeysChanged, WaitEnded
+from raftkv.group.part import Part, ReplicaContext, Tick
+from raftkv.group.parts.blocking.clients import WaitingClients
+from raftkv.group.parts.users import UserChanges
+from raftkv.group.request import (
+    LEADERSHIP_LOST,
+    NO_LEADER,
+    RIGHTS_CHANGED,
+    ErrorResponder,
+    Request,
+    Responder,
+    apart,
+    by_age,
+    part_of,
+)
+from raftkv.group.sharding.placement import ALL_GROUPS, Placement, fixed_group, unwrapped
+from raftkv.group.sharding.remote_group import RemoteGroup
+from raftkv.group.sharding.responders import Pipeline, Step, ToAllGroups, innermost
+from raftkv.group.system.groups import Change, GroupTable, groups_command, keyspace_of
+from raftkv.group.system.machine import PASSWORD
+from raftkv.machine.changes import EVERY_KEY
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.settings import FIRST_GROUP
+from raftkv.wire.peer import Owner
+
+PAUSE_MS: Final = 5
+"""How long a request that has come back waits before its next attempt."""
+
+
+class SubmitHere(Protocol):
+    """`Replica.submit` of a cluster with one group."""
+
+    def __call__(
+        self,
+        kind: Kind,
+        commands: list[list[bytes]],
+        databases: Mapping[int, int],
+        size_bytes: int,
+        responder: Responder,
+        system: bool = False,
+        clients: int = 1,
+        cost: int = 0,
+    ) -> None: ...
+
+
+class Routing(Part):
+    def __init__(self, group: ReplicaContext, submit: SubmitHere, waiting: WaitingClients, users: UserChanges) -> None:
+        super().__init__(group)
+        waiting.on_sent_back, users.requeue = self._wait_again, self.route_again
+        users.holders.append(self.take_older_than)
+        self.number = group.settings.group
+        self.remote: dict[int, RemoteGroup] = {}
+        self._reported: Container[bytes] | None = None
+        self._submit_here = submit
+        self._waiting_here = waiting
+        self._users = users
+        self._node = group.node
+        self._system_machine = group.state.system_machine
+        self._databases = len(keyspace_of(self._system_machine).databases)
+        self.placement = self._own_placement = Placement({}, self._databases)
+        """The hints, and what this group's own state says."""
+
+        self._busy: dict[RemoteGroup, None] = {}
+        self._soon: deque[Request] = deque()
+        self._later: deque[tuple[int, Request]] = deque()
+        """(from when on it may go, a request that has come back)"""
+
+        self._unplaced: dict[int, tuple[int, int, list[bytes]]] = {}
+        """Ticket -> (from when on it may go, database, command) of waiting clients that no group has."""
+
+        self._unshared: deque[tuple[int, int, Callable[[], None]]] = deque()
+        """(`shared_index` that all members need, when to stop waiting for that, what to do then)"""
+
+        self._renewed_ms: dict[int, int] = {}
+        """Session -> when it was last renewed in all groups."""
+
+        self._led_ms = group.node.now_ms
+
+    @property
+    def _table(self) -> GroupTable | None:
+        """None: this is a new group, which has not copied the users and the password yet. So it serves nobody."""
+        return self._system_machine.groups
+
+    def remote_group(self, number: int) -> RemoteGroup:
+        if number not in self.remote:
+            wake = partial(self._wake_group, number)
+            remote = self.remote[number] = RemoteGroup(number, self.group, self._users, self.submit, wake)
+            remote.waiting.on_sent_back, remote.wants_changes = self._wait_again, self._reported is EVERY_KEY
+        return self.remote[number]
+
+    def _wake_group(self, number: int) -> None:
+        self._busy[self.remote[number]] = None
+        self.wake()
+
+    def is_down(self, number: int) -> bool:
+        if number != self.number:
+            return self.remote_group(number).is_down
+        return self._node.leader_id is None and self._node.now_ms - self._led_ms > self.group.settings.no_leader_wait_ms
+
+    def groups_that_are_up(self) -> list[int]:
+        return [number for number in (self._table.present if self._table else ()) if not self.is_down(number)]
+
+    def follow_owners(self) -> None:
+        """Call this when the own state or that of another leader may have other owners."""
+        own = {} if self._table is None else self._table.owners
+        if own != self._own_placement.owners:
+            self._own_placement = Placement(own, self._databases)
+            self.group.events.append(KeysChanged([(None, 0)]))  # reads that wait here may have to wait elsewhere
+        owners: dict[int, Owner] = dict(own)
+        for remote in self.remote.values():
+            for number, owner in remote.state.owners.items():
+                if number not in owners or owner.version > owners[number].version:
+                    owners[number] = owner
+        if owners != self.placement.owners:
+            self.placement = Placement(owners, self._databases)
+            self.group.events.append(KeysChanged([(None, 0)]))
+
+    def on_first_copy(self) -> None:
+        """This new group has let its clients in without knowing the cluster's users and password."""
+        if self._system_machine.users.index or PASSWORD in self._system_machine.settings:
+            for request in self.take_older_than(self._node.now_ms + 1):
+                request.responder.on_not_done(RIGHTS_CHANGED)
+            self.group.events += [WaitEnded(ticket, RIGHTS_CHANGED) for ticket in self._unplaced]
+            self._unplaced.clear()
+
+    def want_changes(self, keys: Container[bytes] | None) -> None:
+        """Clients of this member want to hear of changes of these keys. They have read them. So unless they want to
+        hear of every key, a group tells its changes only from the next request on."""
+        self._reported = keys
+        for number, remote in self.remote.items():
+            if (keys is None and remote.wants_changes) or (keys is EVERY_KEY and not remote.wants_changes):
+                remote.wants_changes = keys is not None
+                self._wake_group(number)
+
+    # ---- requests
+
+    def submit(
+        self,
+        kind: Kind,
+        commands: list[list[bytes]],
+        databases: Mapping[int, int],
+        size_bytes: int,
+        responder: Responder,
+        system: bool = False,
+        clients: int = 1,
+        cost: int = 0,
+    ) -> None:
+        """Takes the place of `Replica.submit`."""
+        is_ready = self._system_machine.groups is not None and kind is not Kind.ADMIN
+        group = self.placement.group_of_plain(commands, databases) if is_ready else None
+        if group == self.number or not commands:
+            return self._submit_here(kind, commands, databases, size_bytes, responder, system, clients, cost)
+        request = Request(
+            kind, commands, databases, size_bytes, responder, self._node.now_ms, system, None, clients, cost
+        )
+        return self.route_soon(request) if group is None else self._send(group, request)
+
+    def submit_change(self, group: int, change: Change, on_end: Callable[[Error | None], None]) -> None:
+        """Submit a change of the groups to the group with this number. `on_end`: see `ErrorResponder`."""
+        command, responder = groups_command(change), ErrorResponder(on_end)
+        step = Step(responder, 1, partial(give_replies, responder), group)
+        self.route_soon(Request(WRITE, [command], IN_DATABASE_0, len(command[1]), step, 0, system=True))
+
+    def route_soon(self, request: Request) -> None:
+        """Send a new request in the next turn. So no responder is called before `submit` has returned."""
+        request.since_ms = self._node.now_ms
+        self._soon.append(request)
+        self.wake()
+
+    def route_again(self, request: Request) -> None:
+        """This request was certainly not executed."""
+        request.refusals = None
+        self._later.append((self._node.now_ms + PAUSE_MS, request))
+        self.wake()
+
+    def _route(self, request: Request) -> None:
+        if not request.commands:
+            self._send(self.number, request)
+        elif request.kind is Kind.ADMIN:
+            self._route_to_member(request)
+        elif self._table is None:
+            self.route_again(request)
+        elif isinstance(step := innermost(request.responder), Step) and step.group:
+            self._send(step.group, request)
+        elif (plain := self.placement.group_of_plain(request.commands, request.databases)) is not None:
+            self._send(plain, request)
+        else:
+            for each in apart(request):
+                self._route_for_client(each)
+
+    def _route_for_client(self, request: Request) -> None:
+        groups = self.placement.groups_of(request)
+        stops: list[int] = []
+        for group, run in groupby(groups):
+            start, count = stops[-1] if stops else 0, len(list(run))
+            is_one_by_one = group == ALL_GROUPS or isinstance(group, Error)
+            stops += range(start + 1, start + count + 1) if is_one_by_one else [start + count]
+        if len(stops) > 1:
+            return Pipeline(self, request, stops).go_on([])
+        group = groups[0]
+        if isinstance(group, Error):
+            return request.responder.on_replies([group], 0, 1)
+        if request.system:
+            self._renew_sessions(request)
+        is_change_of_groups = request.commands[0][0].lower() == b"raft.groups"
+        if group == ALL_GROUPS and not is_change_of_groups:
+            return ToAllGroups(self, request).begin()
+        if is_change_of_groups or any(fixed_group(unwrapped(argv)) == FIRST_GROUP for argv in request.commands):
+            count, group = len(request.commands), FIRST_GROUP
+            step = Step(request.responder, count, partial(self._answer_when_shared, request.responder))
+            request = part_of(request, 0, count, step)
+        return self._send(group, request)
+
+    def _route_to_member(self, request: Request) -> None:
+        """A command of an operator goes to the group of the member that it names."""
+        name, *args = (word.lower() for word in request.commands[0])
+        is_change = name == b"raft.node"
+        named = parse_integer(b"".join(args[is_change : is_change + 1])) or 0
+        listed = None if self._table is None or named in self._node.members else self._table.group_of_member(named)
+        group = listed or self.number
+        if group != self.number and is_change and args[0] == b"add":
+            error = Error(f"ERR member {named} is in group {group}: a member's number is unique in the whole cluster")
+            return request.responder.on_replies([error], 0, 1)
+        return self._send(group, request)
+
+    def _send(self, number: int, request: Request) -> None:
+        if number == self.number:
+            self.group.admission.has_system = self.group.admission.has_system or request.system
+            self.group.pending.requeue([request])
+            self.group.ask_turn()
+            return
+        remote = self.remote.get(number) or self.remote_group(number)
+        remote.wants_changes = self._reported is not None
+        remote.context.pending.requeue([request])
+        self._busy[remote] = None
+        self.wake()
+
+    def _renew_sessions(self, request: Request) -> None:
+        """A numbered command renews its session only in one group. So renew it in all, after a third of its time."""
+        sessions, now_ms = self._system_machine.sessions.table, self._node.now_ms
+        for argv in request.commands:
+            session_id = parse_integer(argv[1]) if len(argv) > 3 and argv[0].lower() == b"raft.once" else None
+            if session_id is None or (session := sessions.get(session_id)) is None:
+                continue
+            if session_id not in self._renewed_ms or now_ms - self._renewed_ms[session_id] > session.ttl_ms // 3:
+                if len(self._renewed_ms) > 2 * len(sessions):
+                    self._renewed_ms = {each: ms for each, ms in self._renewed_ms.items() if each in sessions}
+                self._renewed_ms[session_id] = now_ms
+                for number in self.groups_that_are_up():
+                    step = Step(request.responder, 1, lambda _: None, number)
+                    keepalive = [b"RAFT.SESSION", b"KEEPALIVE", argv[1]]
+                    self.route_soon(Request(WRITE, [keepalive], IN_DATABASE_0, 64, step, 0, system=True))
+
+    def send_back(self, requests: list[Request]) -> None:
+        """The owner's check: take out of `requests` what this group must not execute."""
+        placement, number = self._own_placement, self.number
+        is_ready = self._table is not None
+        wrong = [each for each in requests if each.commands and not (is_ready and placement.is_for(number, each))]
+        for request in wrong:
+            requests.remove(request)
+            if request.responder.remote:
+                request.responder.on_not_done(LEADERSHIP_LOST)
+            else:
+                self._users.try_again([request])
+
+    def has_database(self, database: int) -> bool:
+        """The same check for one database."""
+        return self._table is not None and self._own_placement.groups.get(database) == self.number
+
+    def take_older_than(self, since_ms: int) -> list[Request]:
+        """Take the requests that arrived before `since_ms`, and that have not left this member."""
+        taken, rest = by_age(self._soon, since_ms)
+        taken += [request for _, request in self._later if request.since_ms < since_ms]
+        self._soon = deque(rest)
+        self._later = deque(each for each in self._later if each[1].since_ms >= since_ms)
+        return taken + [each for remote in self._busy for each in remote.context.pending.give_up_older_than(since_ms)]
+
+    # ---- waiting clients
+
+    def begin(self, ticket: int, database: int, command: list[bytes]) -> None:
+        """Takes the place of `WaitingClients.begin`."""
+        number = self.placement.groups[database]
+        if self._table is None:
+            self._wait_again(ticket, database, command)
+        elif number == self.number:
+            self._waiting_here.begin(ticket, database, command)
+        else:
+            self.remote_group(number).waiting.begin(ticket, database, command)
+
+    def stop(self, ticket: int) -> None:
+        if self._unplaced.pop(ticket, None) is not None:
+            self.group.events.append(WaitEnded(ticket))
+            self.wake()
+        for waiting in (self._waiting_here, *(remote.waiting for remote in self.remote.values())):
+            if ticket in waiting.tickets:
+                waiting.stop(ticket)
+
+    def _wait_again(self, ticket: int, database: int, command: list[bytes]) -> None:
+        self._unplaced[ticket] = self._node.now_ms + PAUSE_MS, database, command
+        self.wake()
+
+    # ---- changes of what all groups share
+
+    def _answer_when_shared(self, client: Responder, replies: list[Reply]) -> None:
+        """FUNCTION LOAD may be followed by an FCALL in any group, and CONFIG SET by a CONFIG GET at any member. So
+        answer when all connected members have what group 1 shares now. Groups that are down do not count, and a slow
+        member counts only for a while."""
+        first, table = self.remote.get(FIRST_GROUP), self._table
+        index = max(first.state.shared_index if first else 0, table.shared_index if table else 0)
+        due_ms = self._node.now_ms + self.group.settings.no_leader_wait_ms
+        self._unshared.append((index, due_ms, partial(give_replies, client, replies)))
+        self.wake()
+
+    def _is_shared(self, index: int) -> bool:
+        links, known = self.group.links, self._users.shared_known
+        groups = {**dict.fromkeys((self._node.id, *links.connected), self.number), **links.foreign}
+        present = self.groups_that_are_up()
+        return all(known.get(member, 0) >= index for member, number in groups.items() if number in present)
+
+    # ---- turns and time
+
+    def poll(self) -> bool:
+        now_ms = self._node.now_ms
+        while self._unshared and (now_ms >= self._unshared[0][1] or self._is_shared(self._unshared[0][0])):
+            self._unshared.popleft()[2]()
+        while self._later and self._later[0][0] <= now_ms:
+            self._soon.append(self._later.popleft()[1])
+        while self._soon:
+            self._route(self._soon.popleft())
+        for ticket in (
+            [ticket for ticket, each in self._unplaced.items() if each[0] <= now_ms] if self._unplaced else ()
+        ):
+            self.begin(ticket, *self._unplaced.pop(ticket)[1:])
+        for remote in list(self._busy):
+            if not remote.poll():
+                del self._busy[remote]
+        return bool(self._busy or self._soon or self._later or self._unplaced or self._unshared)
+
+    def on_tick(self, tick: Tick) -> None:
+        if self._node.leader_id is not None:
+            self._led_ms = tick.now_ms
+        for remote in self.remote.values():
+            remote.on_tick(tick)
+        if self._table is None:
+            for request in self.take_older_than(tick.leaderless_ms):
+                request.responder.on_not_done(self.group.named(NO_LEADER))
+
+    def on_settings(self) -> None:
+        for remote in self.remote.values():
+            remote.context.settings = self.group.settings

@@ -1,0 +1,147 @@
+"""The leaders keep what all groups share up to date: the list of groups, users, shared settings and libraries.
+
+**From group 1.** Its leader announces the entry that has changed them last. Another leader whose log has another one
+asks for them, and puts them into its log. The answer is a linearizable read that begins after the last copy was
+applied. So a deposed leader of group 1 cannot bring back a right that a user has lost.
+
+**To group 1.** A leader reports when the list does not have the members of its group, and when a move has ended here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import msgspec
+
+from raftkv.commands.command import Kind
+from raftkv.commands.replies import Error, Reply
+from raftkv.errors import NotDone, ProtocolError
+from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
+from raftkv.group.proposer import Proposer
+from raftkv.group.request import OwnResponder, Request
+from raftkv.group.sharding.routing import Routing
+from raftkv.group.system.groups import Copy, GroupTable, Report, Shared, groups_command, shared_of
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.raft.state import Role
+from raftkv.redis.engine.versions import GROUPS_SINCE
+from raftkv.settings import FIRST_GROUP
+from raftkv.wire.peer import SharedState, SharedWanted
+
+AGAIN_MS: Final = 1000
+"""How long a leader waits for group 1 before it asks or reports again."""
+
+_decode_shared: Final = msgspec.msgpack.Decoder(Shared).decode
+
+
+class Sharing(Part):
+    def __init__(self, group: ReplicaContext, proposer: Proposer, routing: Routing) -> None:
+        super().__init__(group)
+        self._proposer = proposer
+        self._routing = routing
+        self._system_machine = group.state.system_machine
+        self._question = 0
+        """The number of the question whose answer counts. 0: there is none."""
+
+        self._asked_ms: int | None = None
+        self._report: Report | None = None
+        """The report that is on its way, or has just arrived."""
+
+        self._report_due_ms = 0
+
+    def messages(self) -> Handlers:
+        return {SharedWanted: self._on_wanted, SharedState: self._on_shared}
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        self._question, self._asked_ms = 0, None
+
+    def on_tick(self, tick: Tick) -> None:
+        self.look()
+
+    def on_applied(self, applied: Applied) -> None:
+        if applied.is_system:
+            self.look()
+
+    def look(self) -> None:
+        if self.group.may_propose and self._system_machine.version >= GROUPS_SINCE:
+            self._ask()
+            if (table := self._system_machine.groups) is not None:
+                self._report_to_first(table)
+
+    # ---- from group 1
+
+    def _ask(self) -> None:
+        group, table = self.group, self._system_machine.groups
+        first = self._routing.remote.get(FIRST_GROUP)
+        if first is None or first.leader_id is None or first.state.shared_index == (table.shared_index if table else 0):
+            return
+        if self._asked_ms is None or group.node.now_ms - self._asked_ms >= group.settings.request_timeout_ms:
+            self._question, self._asked_ms = 1 + group.random.getrandbits(48), group.node.now_ms
+            group.links.send(first.leader_id, SharedWanted(self._question, table.libraries_index if table else 0))
+            group.ask_turn()
+
+    def on_first_leader(self) -> None:
+        """Group 1 has another leader, which has no question yet."""
+        self._asked_ms = None
+
+    def _on_wanted(self, member: int, wanted: SharedWanted) -> None:
+        group = self.group
+        if group.node.role is Role.LEADER and group.settings.group == FIRST_GROUP:
+            responder = _Confirmation(lambda: self._answer(member, wanted))
+            group.pending.reads.add(Request(Kind.READ, [], IN_DATABASE_0, 0, responder, group.node.now_ms))
+
+    def _answer(self, member: int, wanted: SharedWanted) -> None:
+        if (table := self._system_machine.groups) is None:
+            return
+        shared = shared_of(self._system_machine, table)
+        without = msgspec.structs.replace(shared, libraries=None)
+        data = msgspec.msgpack.encode(without if wanted.libraries_index == table.libraries_index else shared)
+        if len(data) > self.group.settings.message_bytes_max:
+            error = NotDone("the libraries are larger than peer.frame_bytes_max, so the other groups do not get them")
+            self.group.report("sharing function libraries", error)
+            data = msgspec.msgpack.encode(without)
+        self.group.links.send(member, SharedState(wanted.number, data))
+
+    def _on_shared(self, _sender: int, message: SharedState) -> None:
+        if message.number != self._question:
+            return
+        self._question, self._asked_ms = 0, None
+        try:
+            shared = _decode_shared(message.shared)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise ProtocolError(f"what all groups share is not decodable: {error}") from error
+        if self.group.may_propose:
+            self._proposer.propose_alone(groups_command(Copy(self.group.settings.group, shared)))
+
+    # ---- to group 1
+
+    def _report_to_first(self, table: GroupTable) -> None:
+        addresses, move, now_ms = self.group.state.membership.addresses, table.move, self.group.node.now_ms
+        if move is not None:
+            owner = table.owner_of(move.database)
+            move = move if (owner.group, owner.version) == (table.number, move.version) else None
+        listed = table.groups.get(table.number)
+        if listed is None or not listed.addresses or (listed.addresses == addresses and move is None):
+            return
+        report = Report(table.number, addresses, move)
+        if report != self._report or now_ms >= self._report_due_ms:
+            self._report, self._report_due_ms = report, now_ms + AGAIN_MS
+            self._routing.submit_change(FIRST_GROUP, report, lambda _: None)
+
+
+class _Confirmation(OwnResponder):
+    """Calls `then` when a quorum has confirmed this leader. Otherwise the other leader asks again."""
+
+    remote = True
+
+    def __init__(self, then: Callable[[], None]) -> None:
+        self._then = then
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self._then()
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        pass
+
+    def on_failed(self, error: Error) -> None:
+        pass

@@ -1,0 +1,72 @@
+"""What the Redis machine does when a cluster has several groups. `group/system/groups.py` calls these functions while
+it executes an entry, so they follow the rules of handlers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+import msgspec
+
+from raftkv.commands.refusals import Refused
+from raftkv.redis import change_stream
+from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.notifier import StreamSetting
+from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.scripting.host import sha_of
+
+
+class MachineSettings(msgspec.Struct, array_like=True, frozen=True):
+    """What CONFIG SET has changed in the machine."""
+
+    thresholds: Thresholds
+    steps_max: int | None
+    stream_text: bytes
+    stream_length_max: int
+
+
+Libraries = tuple[dict[bytes, bytes], dict[bytes, bytes]]
+"""`ScriptStore.libraries` and `ScriptStore.functions`. Each change makes new dicts."""
+
+
+def settings_of(keyspace: Keyspace) -> MachineSettings:
+    stream = keyspace.stream_setting
+    return MachineSettings(keyspace.thresholds, keyspace.scripts.steps_max, stream.text, stream.length_max)
+
+
+def use_settings(keyspace: Keyspace, settings: MachineSettings) -> None:
+    keyspace.thresholds, keyspace.scripts.steps_max = settings.thresholds, settings.steps_max
+    change_stream.use_setting(keyspace, StreamSetting(settings.stream_text, settings.stream_length_max))
+
+
+def libraries_of(keyspace: Keyspace) -> Libraries:
+    return keyspace.scripts.libraries, keyspace.scripts.functions
+
+
+def use_libraries(keyspace: Keyspace, libraries: Libraries) -> None:
+    """A member translates a library at its first call."""
+    keyspace.scripts.replace_libraries(*libraries)
+
+
+def keep_scripts(keyspace: Keyspace, texts: Iterable[bytes]) -> None:
+    """Keep scripts that clients have loaded in another group, as far as there is room."""
+    for text in texts:
+        with suppress(Refused):
+            keyspace.scripts.add_loaded(sha_of(text), text)
+
+
+def give_up(keyspace: Keyspace, number: int) -> bool:
+    """Let a database leave if it is empty. Returns whether it is. Its watches end, because nobody here will see the
+    changes of its keys."""
+    database = keyspace.databases[number]
+    if database.values:
+        return False
+    keyspace.watches.drop_all(database.watched)
+    database.update_has_observers()
+    return True
+
+
+def take_over(keyspace: Keyspace, watch_version: int) -> None:
+    """A database arrives from a group with this `Watches.version`. A stamp of that group must not fit a watch that
+    begins here."""
+    keyspace.watches.version = max(keyspace.watches.version, watch_version)

@@ -1,0 +1,403 @@
+"""Clients of a cluster with several groups. Members 1 to 3 are group 1, and 4 to 6 group 2, which has database 1."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push, Simple
+from tests.support.cluster import Client, Cluster
+
+QUEUED = Simple("QUEUED")
+EVERYWHERE = pytest.mark.parametrize("at", [1, 2, 4, 5])
+LIBRARY = b"#!lua name=lib\nredis.register_function('put', function(keys) return redis.call('INCR', keys[1]) end)"
+
+
+@pytest.fixture
+def groups(make_cluster) -> Cluster:
+    cluster = make_cluster(voters=3, newest=True)
+    cluster.add_group(2, [4, 5, 6])
+    assert ask(cluster.connect(), "RAFT.GROUP MOVE 1 2") == OK
+    return cluster
+
+
+def wait(client: Client, ms: int = 10_000):
+    """Return the next reply. Time passes until it is there."""
+    for _ in range(0, ms, 10):
+        if client.is_silent:
+            client._cluster.advance(10)
+    assert not client.is_silent
+    return client.receive()
+
+
+def ask(client: Client, line: str):
+    client.send(line.encode().split())
+    return wait(client)
+
+
+def pipeline(client: Client, *lines: str):
+    client.send(*(line.encode().split() for line in lines))
+    return [wait(client) for _ in lines]
+
+
+def connect(cluster: Cluster, at: int, db: int = 1, resp3: bool = False) -> Client:
+    client = cluster.connect(at=at, resp3=resp3)
+    assert client.ask(f"SELECT {db}") == OK
+    return client
+
+
+def keys_at(cluster: Cluster, member: int, db: int) -> list[bytes]:
+    return sorted(cluster.replicas[member].machine.keyspace.databases[db].values)
+
+
+def kill(cluster: Cluster, *members: int) -> None:
+    cluster.cut_off.update(members)
+    for member in members:
+        for other in cluster.replicas.keys() - {member}:
+            cluster.replicas[other].on_link_down(member)
+
+
+def revive(cluster: Cluster, *members: int) -> None:
+    cluster.cut_off.difference_update(members)
+    for member in members:
+        cluster.restart(member)
+    cluster.advance(3000)
+
+
+def says(reply, *texts: str) -> bool:
+    return isinstance(reply, Error) and all(text in reply.text for text in texts)
+
+
+# ---- commands
+
+
+@EVERYWHERE
+def test_every_member_serves_every_database(groups, at) -> None:
+    for db in (0, 1):
+        client = connect(groups, at, db)
+        assert pipeline(client, f"SET k{db} 1", f"INCR k{db}", "DBSIZE") == [OK, 2, 1]
+        assert [ask(client, f"{read} k{db}") for read in ("GET", "DIRTYGET")] == [b"2", b"2"]
+        assert ask(client, f"DIRTYGET k{db} MAXLAG 1000") == b"2"
+    assert [keys_at(groups, member, db) for member in (3, 6) for db in (0, 1)] == [[b"k0"], [], [], [b"k1"]]
+
+
+def test_clients_of_two_groups_share_a_pass(groups) -> None:
+    clients = [connect(groups, 2, db) for db in (0, 1, 0, 1, 2)]
+    for client in clients:
+        client.post([b"INCR", b"n"])
+    groups.run()
+    assert sorted(client.receive() for client in clients) == [1, 1, 1, 2, 2]
+
+
+def test_a_pipeline_keeps_its_order(groups) -> None:
+    client = connect(groups, 1)
+    groups.cut_off = {5, 6}
+    client.send([b"SET", b"job", b"1"], [b"SELECT", b"0"], [b"RPUSH", b"queue", b"job"], [b"SELECT", b"1"], [b"DBSIZE"])
+    groups.advance(100)
+    assert keys_at(groups, 1, 0) == []
+    groups.cut_off = set()
+    assert [wait(client) for _ in range(5)] == [OK, OK, 1, OK, 1]
+
+
+@EVERYWHERE
+def test_transactions(groups, at) -> None:
+    client, other = connect(groups, at), connect(groups, 3)
+    assert pipeline(client, "WATCH k", "MULTI", "INCR k", "PING", "EXEC")[-1] == [1, Simple("PONG")]
+    assert [ask(client, "WATCH k"), ask(other, "INCR k")] == [OK, 2]
+    assert pipeline(client, "MULTI", "INCR k", "EXEC")[-1] == NULL_ARRAY
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["MOVE k 0"],
+        ["COPY k other DB 0"],
+        ["SWAPDB 0 1"],
+        ["SWAPDB 1 0"],
+        ["EVAL redis.call('SELECT',0);redis.call('SET','k',1) 0"],
+        ["EVAL_RO redis.call('SELECT',0) 0"],
+        ["EVAL redis.call('FLUSHALL') 0"],
+        ["MULTI", "DEL k", "SELECT 0", "SET k 1", "EXEC"],
+        ["MULTI", "FLUSHALL", "EXEC"],
+        ["WATCH k", "SELECT 0", "MULTI", "SET k 1", "EXEC"],
+    ],
+    ids=" ".join,
+)
+def test_two_groups_at_once_are_refused(groups, lines) -> None:
+    client = connect(groups, 2)
+    assert ask(client, "SET k 1") == OK
+    assert says(pipeline(client, *lines)[-1], "groups 1 and 2")
+    assert [keys_at(groups, member, db) for member in (1, 4) for db in (0, 1)] == [[], [], [], [b"k"]]
+
+
+def test_two_databases_of_one_group_work_together(groups) -> None:
+    client = connect(groups, 2, db=2)
+    assert pipeline(client, "SET k 1", "MOVE k 3", "SELECT 1", "SWAPDB 3 4") == [OK, 1, OK, OK]
+    assert keys_at(groups, 1, 4) == [b"k"]
+
+
+@EVERYWHERE
+def test_flushall_reaches_all_groups(groups, at) -> None:
+    client = connect(groups, at)
+    assert pipeline(client, "SET a 1", "SELECT 0", "SET b 1", "FLUSHALL", "SET c 1")[3:] == [OK, OK]
+    assert (keys_at(groups, 1, 0), keys_at(groups, 4, 1)) == ([b"c"], [])
+    assert says(ask(client, "FLUSHALL wrong"), "syntax")
+
+
+@EVERYWHERE
+def test_scripts_and_functions_are_loaded_once(groups, at) -> None:
+    client = connect(groups, at, db=0)
+    sha = ask(client, "SCRIPT LOAD return(7)").decode()
+    client.send([b"FUNCTION", b"LOAD", LIBRARY], [b"SELECT", b"1"], [b"FCALL", b"put", b"1", b"n"])
+    assert [wait(client) for _ in range(3)] == [b"lib", OK, 1]
+    assert pipeline(client, f"EVALSHA {sha} 0", f"SCRIPT EXISTS {sha} {'0' * 40}") == [7, [1, 0]]
+    assert pipeline(client, "SCRIPT FLUSH", "FUNCTION DELETE lib", "SELECT 0") == [OK] * 3
+    assert says(ask(client, f"EVALSHA {sha} 0"), "NOSCRIPT")
+    assert says(ask(connect(groups, 6), "FCALL put 1 n"), "not found")
+
+
+def test_a_script_exists_only_if_all_groups_have_it(groups) -> None:
+    client = connect(groups, 1)
+    assert ask(client, "EVAL return(7) 0") == 7
+    [sha] = groups.replicas[4].machine.keyspace.scripts.evaled
+    assert ask(client, f"SCRIPT EXISTS {sha.decode()}") == [0]
+
+
+def test_long_reads_are_spread_over_rounds(groups) -> None:
+    client = connect(groups, 1)
+    assert ask(client, "SETRANGE big 3000000 x") == 3_000_001
+    assert pipeline(client, *["BITCOUNT big"] * 200) == [4] * 200
+
+
+# ---- what all groups share
+
+
+@EVERYWHERE
+def test_settings_and_users_are_set_once(groups, at) -> None:
+    client, others = connect(groups, at), [connect(groups, member) for member in (3, 6)]
+    assert ask(client, "CONFIG SET maxmemory-policy allkeys-lru hash-max-listpack-entries 7") == OK
+    assert ask(client, "ACL SETUSER ann on >secret ~a* +@all") == OK
+    for other in others:
+        assert other.ask("CONFIG GET maxmemory-policy")[1] == b"allkeys-lru"
+        assert other.ask("CONFIG GET hash-max-listpack-entries")[1] == b"7"
+        assert pipeline(other, "AUTH ann secret", "SET a 1") == [OK, OK]
+        assert says(ask(other, "SET b 1"), "NOPERM")
+        assert says(ask(other, "EVAL redis.call('SET','b',1) 0"), "can't access")
+
+
+def test_a_group_with_old_users_gets_nothing_through(groups) -> None:
+    admin, ann = connect(groups, 1), connect(groups, 4, db=0)
+    assert [ask(admin, "ACL SETUSER ann on >secret ~* +@all"), ask(ann, "AUTH ann secret")] == [OK, OK]
+    kill(groups, 5, 6)
+    groups.advance(2000)
+    assert ask(admin, "ACL SETUSER ann -set") == OK
+    assert says(ask(ann, "SET k 1"), "not carried out")
+    assert keys_at(groups, 1, 0) == []
+
+
+def test_a_new_group_gets_what_was_shared_before(make_cluster) -> None:
+    cluster = make_cluster(voters=1, newest=True)
+    client = cluster.connect()
+    assert client.call(b"FUNCTION", b"LOAD", LIBRARY) == b"lib"
+    sha, session = client.ask("SCRIPT LOAD return(7)").decode(), client.ask("RAFT.SESSION OPEN")
+    assert ask(client, "ACL SETUSER ann on >secret ~* +@all") == OK
+    cluster.add_group(2, [2])
+    assert ask(client, "RAFT.GROUP MOVE 1 2") == OK
+    lines = ("AUTH ann secret", "FCALL put 1 n", f"EVALSHA {sha} 0", f"RAFT.ONCE {session} 1 INCR n")
+    assert pipeline(connect(cluster, 2), *lines) == [OK, 1, 7, 2]
+
+
+# ---- waiting, messages and caches
+
+
+@EVERYWHERE
+def test_a_waiting_client_is_served(groups, at) -> None:
+    client = connect(groups, at)
+    client.send([b"BLPOP", b"q", b"0"])
+    groups.advance(2000)
+    assert client.is_silent
+    assert ask(connect(groups, 3), "RPUSH q job") == 1
+    assert wait(client) == [b"q", b"job"]
+    assert ask(client, "BLPOP q 0.1") == NULL_ARRAY
+    assert says(pipeline(client, "SET q 1", "BLPOP q 0")[1], "WRONGTYPE")
+
+
+@EVERYWHERE
+def test_a_waiting_read_gets_only_new_entries(groups, at) -> None:
+    client, writer = connect(groups, at), connect(groups, 3)
+    assert ask(writer, "XADD s 1-1 f old") == b"1-1"
+    client.send(b"XREAD BLOCK 0 STREAMS other s $ $".split())
+    groups.advance(100)
+    assert ask(writer, "XADD s 2-1 f new") == b"2-1"
+    assert wait(client) == [[b"s", [[b"2-1", [b"f", b"new"]]]]]
+    assert ask(client, "XREAD BLOCK 50 STREAMS s $") == NULL_ARRAY
+
+
+@EVERYWHERE
+def test_messages_and_notifications_arrive_once(groups, at) -> None:
+    client, listener = connect(groups, 3), connect(groups, at)
+    groups.open(1), groups.open(4)
+    assert ask(client, "CONFIG SET notify-keyspace-events K$") == OK
+    assert ask(listener, "PSUBSCRIBE *")[2] == 1
+    pipeline(client, "SET k 1", "EVAL redis.call('PUBLISH','news','script') 0", "PUBLISH news plain")
+    groups.advance(100)
+    heard = sorted(listener.receive()[2:] for _ in range(3))
+    assert heard == [[b"__keyspace@1__:k", b"set"], [b"news", b"plain"], [b"news", b"script"]]
+    assert listener.is_silent
+
+
+@pytest.mark.parametrize("mode", ["", " BCAST"])
+def test_caches_hear_of_changes_and_of_a_failover(groups, mode) -> None:
+    client, writer = connect(groups, 2, resp3=True), connect(groups, 5)
+    assert pipeline(client, "CLIENT TRACKING on" + mode, "GET k") == [OK, None]
+    assert ask(writer, "SET k 1") == OK
+    assert wait(client) == Push([b"invalidate", [b"k"]])
+    kill(groups, 4)
+    assert wait(client) == Push([b"invalidate", None])
+    assert [ask(client, "GET k"), ask(writer, "SET k 2")] == [b"1", OK]
+    assert wait(client) == Push([b"invalidate", [b"k"]])
+
+
+def test_each_group_has_a_stream_of_its_changes(groups) -> None:
+    client = connect(groups, 2)
+    client.send([b"CONFIG", b"SET", b"notify-stream", b"changes *"])
+    assert [wait(client), *pipeline(client, "SET k 1", "FLUSHDB")] == [OK] * 3
+    assert [fields[1] for _, fields in ask(client, "XRANGE changes - +")] == [b"set", b"flushdb"]
+    assert pipeline(client, "SELECT 0", "SET j 1", "XLEN changes") == [OK, OK, 1]
+
+
+# ---- sessions
+
+
+@EVERYWHERE
+def test_a_session_works_in_all_groups(groups, at) -> None:
+    client = connect(groups, at)
+    session = ask(client, "RAFT.SESSION OPEN TTL 3000")
+    for seq in range(1, 12):
+        assert pipeline(client, *[f"RAFT.ONCE {session} {seq} INCR n"] * 2) == [seq, seq]
+        groups.advance(500)
+    assert pipeline(client, "SELECT 0", f"RAFT.ONCE {session} 12 INCR n", f"RAFT.SESSION CLOSE {session}") == [
+        OK,
+        1,
+        OK,
+    ]
+    assert says(pipeline(client, "SELECT 1", f"RAFT.ONCE {session} 13 INCR n")[1], "NOSESSION")
+
+
+def test_a_numbered_command_waits_in_another_group(groups) -> None:
+    client = connect(groups, 2)
+    line = f"RAFT.ONCE {ask(client, 'RAFT.SESSION OPEN')} 1 BLPOP q 0"
+    client.send(line.encode().split())
+    assert ask(connect(groups, 1), "RPUSH q a b") == 2
+    assert [wait(client), ask(client, line), ask(client, "LLEN q")] == [[b"q", b"a"], [b"q", b"a"], 1]
+
+
+# ---- failures
+
+
+@pytest.mark.parametrize("steps", range(8))
+def test_a_failover_neither_loses_nor_repeats(groups, steps) -> None:
+    waiter, client = connect(groups, 1), connect(groups, 2)
+    waiter.send([b"BLPOP", b"q", b"0"])
+    client.post([b"RPUSH", b"q", b"job"], [b"INCR", b"n"])
+    for _ in range(steps):
+        groups.step()
+    kill(groups, 4)
+    assert [wait(client), wait(client), wait(waiter)] == [1, 1, [b"q", b"job"]]
+    assert pipeline(client, "GET n", "LLEN q") == [b"1", 0]
+
+
+@pytest.mark.parametrize(("down", "db", "at"), [((4, 5), 1, 1), ((5, 6), 1, 4), ((1, 2), 0, 5), ((1, 2), 0, 3)])
+def test_a_group_without_a_majority_harms_only_its_keys(groups, down, db, at) -> None:
+    harmed, other = connect(groups, at, db), connect(groups, at, 1 - db)
+    kill(groups, *down)
+    groups.advance(5000)
+    for line in ("SET k 1", "GET k", "BLPOP q 0", "XREAD BLOCK 0 STREAMS s $", "FLUSHALL"):
+        assert says(ask(harmed, line), "CLUSTERDOWN", "not carried out", f"(group {db + 1})")
+    other.send([b"INCR", b"n"], [b"SCRIPT", b"LOAD", b"return 1"], [b"RAFT.SESSION", b"OPEN"])
+    assert [type(wait(other, 50)) for _ in range(3)] == [int, bytes, int]
+    revive(groups, *down)
+    assert ask(harmed, "INCR k") == 1
+
+
+def test_a_snapshot_has_the_groups(groups) -> None:
+    groups.does_jobs = True
+    for member in (1, 4):
+        assert ask(groups.connect(at=member), "SAVE") == OK
+    kill(groups, 1, 4)
+    revive(groups, 1, 4)
+    assert says(pipeline(connect(groups, 4), "SET k 1", "MOVE k 0")[1], "groups 1 and 2")
+    for first, second in ((1, 2), (4, 5)):
+        assert groups.replicas[first].system_machine.digest() == groups.replicas[second].system_machine.digest()
+        assert groups.replicas[first].machine.state_hash() == groups.replicas[second].machine.state_hash()
+
+
+# ---- moves
+
+
+@EVERYWHERE
+def test_only_an_empty_database_moves(groups, at) -> None:
+    client = connect(groups, at)
+    assert ask(client, "SET k 1") == OK
+    assert says(ask(client, "RAFT.GROUP MOVE 1 1"), "has keys", "stays in group 2")
+    assert says(ask(client, "RAFT.GROUP REMOVE 2"), "1 database (1)")
+    assert pipeline(client, "RAFT.GROUP MOVE 1 2", "DEL k", "RAFT.GROUP MOVE 1 1", "SET j 1") == [OK, 1, OK, OK]
+    assert (keys_at(groups, 1, 1), keys_at(groups, 4, 1)) == ([b"j"], [])
+    assert ask(client, "RAFT.GROUP REMOVE 2") == OK
+    assert says(ask(groups.connect(), "RAFT.GROUP MOVE 2 2"), "no group 2")
+    assert says(ask(groups.connect(), "RAFT.GROUP ADD 2 other 9 127.0.0.1:1"), "never used again")
+
+
+@EVERYWHERE
+def test_clients_follow_a_move(groups, at) -> None:
+    popper, reader, watcher, client = (connect(groups, at) for _ in range(4))
+    session = ask(client, "RAFT.SESSION OPEN")
+    assert pipeline(client, "RPUSH l x", f"RAFT.ONCE {session} 1 LPOP l") == [1, b"x"]
+    popper.send([b"BLPOP", b"q", b"0"])
+    reader.send(b"XREAD BLOCK 0 STREAMS s $".split())
+    assert [ask(watcher, "WATCH k"), ask(client, "RAFT.GROUP MOVE 1 1")] == [OK, OK]
+    assert pipeline(client, "SET k 1", "WATCH k", "RPUSH q job", "XADD s 1-1 f v") == [OK, OK, 1, b"1-1"]
+    assert [wait(popper), wait(reader)] == [[b"q", b"job"], [[b"s", [[b"1-1", [b"f", b"v"]]]]]]
+    assert pipeline(watcher, "MULTI", "SET k 2", "EXEC")[-1] == NULL_ARRAY
+    assert ask(client, f"RAFT.ONCE {session} 1 LPOP l") == b"x"
+
+
+@pytest.mark.parametrize(
+    ("line", "text"),
+    [
+        ("REMOVE 1", "cannot be removed"),
+        ("REMOVE 3", "no group 3"),
+        ("MOVE 16 2", "out of range"),
+        ("MOVE -1 2", "not an integer"),
+        ("MOVE 0 99999999999999999999", "not an integer"),
+        ("ADD 2 other 9 127.0.0.1:1", "exists already"),
+        ("ADD 3 other 5 127.0.0.1:1", "member 5 is in group 2"),
+        ("ADD 1001 other 9 127.0.0.1:1", "from 2 to 1000"),
+        ("ADD 3 other 9 nowhere", "invalid address"),
+    ],
+)
+def test_wrong_changes_are_refused(groups, line, text) -> None:
+    assert says(ask(groups.connect(at=5), f"RAFT.GROUP {line}"), text)
+
+
+def test_a_second_group_waits_for_the_upgrade(make_cluster) -> None:
+    cluster = make_cluster(voters=3)
+    assert says(cluster.connect().ask("RAFT.GROUP ADD 2 id 4 127.0.0.1:1"), "Upgrade all members")
+
+
+def test_an_operator_reaches_a_member_of_any_group(groups) -> None:
+    client = groups.connect(at=2)
+    assert ask(client, "RAFT.TRANSFER_LEADER 6") == OK
+    assert groups.replicas[6].leads
+    assert says(ask(client, "RAFT.NODE ADD 5 127.0.0.1:1"), "member 5 is in group 2")
+    assert ask(client, "RAFT.NODE REMOVE 5") == OK
+    groups.advance(1000)
+    assert [*groups.replicas[1].groups.addresses] == [4, 6]
+
+
+def test_one_group_has_no_routing(make_cluster) -> None:
+    cluster = make_cluster(newest=True)
+    client = cluster.connect()
+    assert pipeline(client, "RAFT.GROUP MOVE 1 1", "RAFT.GROUP LIST")[0] == OK
+    assert says(ask(client, "RAFT.GROUP MOVE 1 2"), "no group 2")
+    assert cluster.replicas[1].groups.routing is None
+    assert b"groups" not in client.ask("RAFT.STATUS")
