@@ -26,24 +26,29 @@ def helm(*argv, **values):
     return subprocess.run(argv, input=given, capture_output=True, text=True, check=False)
 
 
-def rendered(**values):
-    """Kind -> the first object of this kind."""
+def objects(**values):
+    """(Kind, name) -> object."""
     done = helm("template", "db", **values)
     assert done.returncode == 0, done.stderr
-    return {each["kind"]: each for each in reversed([*yaml.safe_load_all(done.stdout)]) if each}
+    return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(done.stdout) if each}
+
+
+def rendered(**values):
+    """Kind -> the object with the name of the release."""
+    return {kind: each for (kind, name), each in objects(**values).items() if name == "db"}
 
 
 def container(**values):
     return rendered(**values)["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]
 
 
-def settings_of(container):
-    variables = {each["name"]: each.get("value", "secret").replace("$(POD)", "db-2") for each in container["env"]}
+def settings_of(container, pod="db-2"):
+    variables = {each["name"]: each.get("value", "secret").replace("$(POD)", pod) for each in container["env"]}
     return config.load(None, variables, {})
 
 
 def test_helm_finds_no_fault():
-    done = helm("lint", "--strict", alerts=True)
+    done = helm("lint", "--strict", alerts=True, groups=2)
     assert done.returncode == 0, done.stdout
 
 
@@ -65,6 +70,47 @@ def test_the_default_settings():
 
 def test_scaling_and_rendering_again_restart_no_pod():
     assert container(replicas=5) == container()
+
+
+@pytest.fixture(scope="module")
+def groups_1_and_3():
+    return objects(groups=3, removedGroups=[2], metrics=True)
+
+
+def test_a_further_group_changes_no_pod_of_group_1(groups_1_and_3):
+    alone = objects(metrics=True)
+    changed = {kind for (kind, name), each in alone.items() if groups_1_and_3[kind, name] != each}
+    assert changed == {"Service", "NetworkPolicy", "PodMonitor", "Role"}
+    added = {(kind, "db-group3") for kind in ("StatefulSet", "PodDisruptionBudget", "ConfigMap")}
+    assert groups_1_and_3.keys() - alone.keys() == added
+    assert [rule["resourceNames"] for rule in groups_1_and_3["Role", "db"]["rules"]] == 2 * [["db", "db-group3"]]
+
+
+def test_a_further_group_joins_by_group_1_and_by_its_own_pods(groups_1_and_3):
+    pod = groups_1_and_3["StatefulSet", "db-group3"]["spec"]["template"]["spec"]
+    settings = settings_of(pod["containers"][0], "db-group3-2")
+    assert (settings.cluster.group, settings.peer.advertise) == (3, "db-group3-2.db-members.shop.svc:8001")
+    assert {"db-1.db-members.shop.svc:8001", settings.peer.advertise} <= {*settings.cluster.join.split(",")}
+    assert pod["initContainers"][0]["env"] == [{"name": "SECRET", "value": "db"}]
+
+
+def test_the_groups_share_the_network_and_keep_only_their_own_pods_apart(groups_1_and_3):
+    specs = {key: each.get("spec") for key, each in groups_1_and_3.items()}
+    pods = {name: specs["StatefulSet", name]["template"] for name in ("db", "db-group3")}
+
+    def selected(selector):
+        wanted = [(key, [value]) for key, value in selector["matchLabels"].items()]
+        wanted += [(each["key"], each["values"]) for each in selector.get("matchExpressions", ())]
+        return {name for name, pod in pods.items() if all(pod["metadata"]["labels"][k] in v for k, v in wanted)}
+
+    policy = specs["NetworkPolicy", "db"]
+    shared = [{"matchLabels": specs["Service", name]["selector"]} for name in ("db", "db-members")]
+    shared += [policy["podSelector"], policy["ingress"][1]["from"][0]["podSelector"]]
+    assert [*map(selected, [*shared, specs["PodMonitor", "db"]["selector"]])] == 5 * [{*pods}]
+    for name, pod in pods.items():
+        [apart] = pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+        own = [specs[kind, name]["selector"] for kind in ("StatefulSet", "PodDisruptionBudget")]
+        assert [*map(selected, [*own, apart["labelSelector"]])] == 3 * [{name}]
 
 
 @pytest.mark.parametrize(
@@ -94,6 +140,9 @@ def test_probes_outlast_a_busy_member(given):
         ({"image": {"repository": ""}}, "repository"),
         ({"replica": 3}, "replica"),
         ({"replicas": 10}, "replicas"),
+        ({"groups": 0}, "groups"),
+        ({"removedGroups": [1]}, "removedGroups"),
+        ({"settings": {"cluster.group": 2}}, "the chart sets cluster.group itself"),
         ({"resources": {"limits": {"memory": "1GB"}}}, "memory"),
         ({"backup": {"url": "/backups"}}, "url"),
         ({"settings": {"maxmemory": "1"}}, "maxmemory"),

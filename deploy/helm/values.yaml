@@ -3,6 +3,11 @@
 # Three survive the loss of one, and five the loss of two. More members give no more room.
 replicas: 3
 
+# Each group has `replicas` pods, and databases of its own. Before you lower this, run `raftkv group remove`.
+groups: 1
+# The numbers up to `groups` that were removed. A number is never used again.
+removedGroups: []
+
 image:
   # Required. `make image` builds the image.
   repository: ""

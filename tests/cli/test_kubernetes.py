@@ -5,12 +5,13 @@ from __future__ import annotations
 
 import base64
 import os
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 from raftkv import config
-from raftkv.cli.kubernetes import api, secrets, start, stop
+from raftkv.cli.kubernetes import api, begin, secrets, start, stop
 from raftkv.cli.kubernetes import pod as pods
 from raftkv.datadir import data_directory
 from raftkv.errors import NotDone, YourFault
@@ -90,16 +91,42 @@ def test_pod_1_begins_the_cluster_and_then_needs_no_api_server(make_pod):
     assert pod.stored() == began
 
 
-@pytest.mark.parametrize("reason", ["pod 2", "noted", "data", "damaged data", "archive"])
+@pytest.mark.parametrize("reason", ["pod 2", "group 2", "noted", "data", "damaged data", "archive"])
 def test_no_second_cluster_begins(make_pod, monkeypatch, reason):
     monkeypatch.setenv("RAFTKV_BACKUP_DIRECTORY", "archive")
     monkeypatch.setattr(start, "archives_in", lambda *_: ["one"] if reason == "archive" else [])
+    monkeypatch.setenv("RAFTKV_CLUSTER_GROUP", "2" if reason == "group 2" else "1")
     pod = make_pod(2 if reason == "pod 2" else 1)
     if reason == "noted":
         pod.api.note_cluster("old")
     pod.answers[3] = EMPTY | {"data": {b"cluster_id": b"old"}, "damaged data": {b"unusable_data": 1}}.get(reason, {})
     prepare(pod)
     assert pod.stored() is None
+
+
+@pytest.mark.parametrize("group", [1, 2])
+def test_no_new_cluster_begins_beside_other_groups(make_pod, monkeypatch, group):
+    monkeypatch.setenv("RAFTKV_CLUSTER_GROUP", str(group))
+    pod = make_pod()
+    start._note(pod, "old", [1, 2])
+    monkeypatch.setattr(begin, "Pod", lambda: pod)
+    with pytest.raises(YourFault, match="the other groups do not belong"):
+        begin.anew("", "", None, True)
+    assert pod.stored() is None
+
+
+async def test_the_leader_notes_the_groups_only_if_there_have_been_several(make_pod, monkeypatch, autojump_clock):
+    async def at_once(work):
+        return work()
+
+    monkeypatch.setattr(start, "_in_thread", at_once)
+    pod, noted = make_pod(), []
+    for fields in ({}, {"groups": [{"group": 1}, {"group": 2}]}, {}):
+        status = {"role": "leader", "leader": 1, "cluster_id": "c", "peers": [], **fields}
+        with trio.move_on_after(1.5 * start.LOOK_S):
+            await start._look_after(pod, SimpleNamespace(inspect=status.copy), pod.log)
+        noted.append(pod.api.objects["configmaps"].get("groups"))
+    assert noted == [None, "1 2", "1"]
 
 
 def test_pod_1_waits_for_a_pod_that_may_have_data(make_pod):

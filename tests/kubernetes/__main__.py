@@ -109,7 +109,43 @@ def full_memory(db, writer):
         client.delete(*(f"large:{number}" for number in range(400)))
 
 
-DAILY = (install, lost_volumes, scaling, eviction, rolling_update, all_pods_deleted, full_memory)
+def second_group(db, writer):
+    """Group 2 comes, gets database 1, loses its leader's pod and a volume, and goes. No pod of group 1 restarts."""
+
+    def first_pods():
+        return [(pod["metadata"]["uid"], pod["status"]["containerStatuses"]) for pod in db.pods().values()]
+
+    before, second = first_pods(), db.group(2)
+    assert "raftkv move --db 1 --to 2" in db.helm("upgrade", groups=2)
+    second.wait_whole()
+    db.exec(1, "move", "--db", 1, "--to", 2)
+    print(f"  group 2 begins: {writer.report()}", flush=True)
+
+    other = Writer(db, 1)
+    other.go_on()
+    second.delete_pods(next(ordinal for ordinal in (1, 2, 3) if second.status(ordinal)["role"] == "leader"))
+    second.wait_whole()
+    print(f"  its leader's pod is deleted, database 1: {other.report()}", flush=True)
+    old = second.status(1)["id"]
+    second.lose_volumes(1)
+    wait("the member is replaced", lambda: old not in (second.status(2) or {"voters": [old]})["voters"])
+    second.wait_whole()
+    print(f"  it loses a volume, database 1: {other.report()}", flush=True)
+    other.stop()
+
+    with pytest.raises(AssertionError, match="the cluster has group 2"):
+        db.helm("upgrade", groups=1)
+    with db.client(1, db=1) as client:
+        client.flushdb()
+    db.exec(1, "move", "--db", 1, "--to", 1)
+    db.exec(1, "group", "remove", 2)
+    wait("the removal is noted", lambda: get("configmap", "db")["data"]["groups"] == "1")
+    db.helm("upgrade", groups=1)
+    wait("its pods have ended", lambda: not second.pods())
+    assert first_pods() == before
+
+
+DAILY = (install, lost_volumes, scaling, eviction, rolling_update, all_pods_deleted, second_group, full_memory)
 
 
 # ---- most volumes lost

@@ -47,23 +47,33 @@ def put_secret(name, entries):
 
 
 class Release:
-    def __init__(self, name, values):
+    """The methods about pods mean those of one group."""
+
+    def __init__(self, name, values, group=1):
         self.name, self.values = name, {"image": {"repository": "raftkv", "tag": "test"}, **values}
-        self._selector = f"--selector=app.kubernetes.io/instance={name}"
+        suffix = "" if group == 1 else f"-group{group}"
+        self._set = name + suffix
+        self._selector = f"--selector=app.kubernetes.io/instance={name},app.kubernetes.io/name=raftkv{suffix}"
+
+    def group(self, number):
+        return Release(self.name, self.values, number)
 
     def helm(self, verb, *flags, **values):
-        self.values |= values
+        values = self.values | values
         flags = ("--wait", "--timeout", f"{PATIENCE_S}s", "--values", "-", *flags)
-        return run("helm", verb, self.name, CHART, *flags, stdin=json.dumps(self.values)).stdout
+        done = run("helm", verb, self.name, CHART, *flags, stdin=json.dumps(values))
+        self.values = values
+        return done.stdout
 
     def password(self):
         secret = kubectl("get", "secret", self.name, "--output", "jsonpath={.data.password}", check=False)
         return base64.b64decode(secret.stdout).decode()
 
-    def client(self, ordinal=None, password=None):
-        host = self.name if ordinal is None else f"{self.name}-{ordinal}.{self.name}-members"
+    def client(self, ordinal=None, password=None, db=0):
+        host = self.name if ordinal is None else f"{self._set}-{ordinal}.{self.name}-members"
+        password = password or self.password()
         limits = {"socket_timeout": 2, "socket_connect_timeout": 0.5, "retry": Retry(NoBackoff(), 0)}
-        return redis.Redis(host, password=password or self.password(), decode_responses=True, protocol=3, **limits)
+        return redis.Redis(host, db=db, password=password, decode_responses=True, protocol=3, **limits)
 
     def status(self, ordinal=None):
         with suppress(redis.RedisError), self.client(ordinal) as client:
@@ -87,23 +97,23 @@ class Release:
         def is_whole():
             if not self.ready() == set(self.pods()) == set(range(1, count + 1)):
                 return False
-            status = self.status()
+            status = self.status(1)
             return status and (len(status["voters"]), status["learners"], status["outgoing"]) == (count, [], [])
 
-        wait(f"{self.name} has {count} members", is_whole)
+        wait(f"{self._set} has {count} members", is_whole)
 
     def log(self, ordinal):
-        return kubectl("logs", f"{self.name}-{ordinal}", check=False).stdout
+        return kubectl("logs", f"{self._set}-{ordinal}", check=False).stdout
 
     def exec(self, ordinal, *argv, **options):
-        return kubectl("exec", "--stdin", f"{self.name}-{ordinal}", "--", "raftkv", *argv, **options)
+        return kubectl("exec", "--stdin", f"{self._set}-{ordinal}", "--", "raftkv", *argv, **options)
 
     def delete_pods(self, *ordinals, flags=()):
-        kubectl("delete", "pod", *(f"{self.name}-{ordinal}" for ordinal in ordinals), *flags)
+        kubectl("delete", "pod", *(f"{self._set}-{ordinal}" for ordinal in ordinals), *flags)
 
     def lose_volumes(self, *ordinals):
         """The members end without a warning, and the next pods get empty volumes."""
-        kubectl("delete", "pvc", *(f"data-{self.name}-{ordinal}" for ordinal in ordinals), "--wait=false")
+        kubectl("delete", "pvc", *(f"data-{self._set}-{ordinal}" for ordinal in ordinals), "--wait=false")
         for process in [self._process(ordinal) for ordinal in ordinals]:
             os.kill(process, signal.SIGKILL)
         self.delete_pods(*ordinals, flags=("--grace-period=1",))
@@ -128,16 +138,16 @@ class Release:
 class Writer(threading.Thread):
     """Writes one new key after the other. After an error it connects anew."""
 
-    def __init__(self, release):
+    def __init__(self, release, db=0):
         super().__init__(daemon=True)
-        self._release, self._is_over = release, threading.Event()
+        self._release, self._db, self._is_over = release, db, threading.Event()
         self.acknowledged, self._errors, self._longest_s = [], Counter(), 0.0
         self.start()
 
     def run(self):
         password = wait("there is a password", self._release.password)
         number, written_s = 0, None
-        with self._release.client(password=password) as client:
+        with self._release.client(password=password, db=self._db) as client:
             while not self._is_over.wait(0.02):  # the rate of the load
                 number += 1
                 try:
@@ -165,7 +175,7 @@ class Writer(threading.Thread):
         return f"{len(numbers)} writes so far, none missing; longest pause {longest_s:.1f} s; errors {dict(errors)}"
 
     def _read(self, numbers):
-        with suppress(redis.RedisError), self._release.client() as client:
+        with suppress(redis.RedisError), self._release.client(db=self._db) as client:
             return client.mget([f"key:{number}" for number in numbers])
 
     def stop(self):

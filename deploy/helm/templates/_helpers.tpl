@@ -1,6 +1,52 @@
+{{/* The numbers of the groups, with spaces between them. In the templates below, .group is one of them; without it, 1. */}}
+{{- define "raftkv.groups" -}}
+{{- $removed := toStrings (.Values.removedGroups | default list) }}
+{{- $groups := list }}
+{{- range splitList " " (seq (.Values.groups | default 1 | int)) }}
+{{- if not (has . $removed) }}
+{{- $groups = append $groups . }}
+{{- end }}
+{{- end }}
+{{- join " " $groups }}
+{{- end }}
+
+{{/* Ends the names of a group. Group 1 has none, so its objects do not change when a second group comes. */}}
+{{- define "raftkv.suffix" -}}
+{{ if ne (.group | default "1") "1" }}-group{{ .group }}{{ end }}
+{{- end }}
+
+{{- define "raftkv.name" -}}
+{{ .Release.Name }}{{ include "raftkv.suffix" . }}
+{{- end }}
+
+{{/* The pods of one group. A further label would not do: group 1's selector cannot change, and would match all pods. */}}
 {{- define "raftkv.selector" -}}
-app.kubernetes.io/name: raftkv
+app.kubernetes.io/name: raftkv{{ include "raftkv.suffix" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end }}
+
+{{/* The pods of all groups, for a Service, which can only compare labels. */}}
+{{- define "raftkv.serviceSelector" -}}
+{{- if eq (include "raftkv.groups" .) "1" -}}
+{{ include "raftkv.selector" . }}
+{{- else -}}
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end }}
+{{- end }}
+
+{{/* The pods of all groups. */}}
+{{- define "raftkv.podSelector" -}}
+matchLabels:
+  {{- include "raftkv.serviceSelector" . | nindent 2 }}
+{{- if ne (include "raftkv.groups" .) "1" }}
+matchExpressions:
+  - key: app.kubernetes.io/name
+    operator: In
+    values:
+      {{- range splitList " " (include "raftkv.groups" .) }}
+      - raftkv{{ include "raftkv.suffix" (dict "group" .) }}
+      {{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "raftkv.labels" -}}
@@ -10,9 +56,9 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 {{- end }}
 
-{{/* All objects have the name of the release. Only the headless Service has another one. */}}
+{{/* All objects have the name of the release, or of their group. Only the headless Service has another one. */}}
 {{- define "raftkv.metadata" -}}
-name: {{ .Release.Name }}
+name: {{ include "raftkv.name" . }}
 namespace: {{ .Release.Namespace }}
 labels:
   {{- include "raftkv.labels" . | nindent 2 }}
@@ -44,12 +90,17 @@ labels:
 {{- $domain := include "raftkv.domain" . }}
 {{- /* A majority of nine pods has one of the first five. The list does not follow replicas, so scaling restarts no pod. */}}
 {{- $join := list }}
+{{- range $name := uniq (list .Release.Name (include "raftkv.name" .)) }}
 {{- range untilStep 1 6 1 }}
-{{- $join = append $join (printf "%s-%d.%s:8001" $.Release.Name . $domain) }}
+{{- $join = append $join (printf "%s-%d.%s:8001" $name . $domain) }}
+{{- end }}
 {{- end }}
 node.id: auto
 node.data_dir: /data/member
 cluster.join: {{ join "," $join }}
+{{- if ne .group "1" }}
+cluster.group: {{ .group }}
+{{- end }}
 client.host: 0.0.0.0
 client.port: 6379
 client.advertise: $(POD).{{ $domain }}:6379

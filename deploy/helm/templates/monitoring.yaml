@@ -6,8 +6,7 @@ metadata:
   {{- include "raftkv.metadata" . | nindent 2 }}
 spec:
   selector:
-    matchLabels:
-      {{- include "raftkv.selector" . | nindent 6 }}
+    {{- include "raftkv.podSelector" . | nindent 4 }}
   podMetricsEndpoints:
     - port: http
       relabelings:

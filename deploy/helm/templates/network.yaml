@@ -7,7 +7,7 @@ spec:
     - {name: redis, port: 6379, targetPort: redis}
     - {name: http, port: 9001, targetPort: http}
   selector:
-    {{- include "raftkv.selector" . | nindent 4 }}
+    {{- include "raftkv.serviceSelector" . | nindent 4 }}
 ---
 # Gives each pod its name. Members must find each other before they are ready.
 apiVersion: v1
@@ -23,7 +23,7 @@ spec:
   ports:
     - {name: peer, port: 8001, targetPort: peer}
   selector:
-    {{- include "raftkv.selector" . | nindent 4 }}
+    {{- include "raftkv.serviceSelector" . | nindent 4 }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -31,13 +31,11 @@ metadata:
   {{- include "raftkv.metadata" . | nindent 2 }}
 spec:
   podSelector:
-    matchLabels:
-      {{- include "raftkv.selector" . | nindent 6 }}
+    {{- include "raftkv.podSelector" . | nindent 4 }}
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: 6379}, {port: 9001}]
     - ports: [{port: 8001}]
       from:
         - podSelector:
-            matchLabels:
-              {{- include "raftkv.selector" . | nindent 14 }}
+            {{- include "raftkv.podSelector" . | nindent 12 }}

@@ -1,10 +1,19 @@
 # The pods fill the Secret and the ConfigMap. Both stay after `helm uninstall`, as the volumes do.
-{{- range list "Secret" "ConfigMap" }}
 ---
 apiVersion: v1
-kind: {{ . }}
+kind: Secret
 metadata:
-  {{- include "raftkv.metadata" $ | nindent 2 }}
+  {{- include "raftkv.metadata" . | nindent 2 }}
+  annotations: {helm.sh/resource-policy: keep}
+{{- $names := list }}
+{{- range splitList " " (include "raftkv.groups" .) }}
+{{- $group := set (omit $) "group" . }}
+{{- $names = append $names (include "raftkv.name" $group) }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "raftkv.metadata" $group | nindent 2 }}
   annotations: {helm.sh/resource-policy: keep}
 {{- end }}
 ---
@@ -19,8 +28,8 @@ kind: Role
 metadata:
   {{- include "raftkv.metadata" . | nindent 2 }}
 rules:
-  - {apiGroups: [""], resources: [secrets, configmaps], resourceNames: [{{ .Release.Name }}], verbs: [get, patch]}
-  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [{{ .Release.Name }}], verbs: [get]}
+  - {apiGroups: [""], resources: [secrets, configmaps], resourceNames: [{{ join ", " $names }}], verbs: [get, patch]}
+  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [{{ join ", " $names }}], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

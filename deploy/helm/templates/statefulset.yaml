@@ -1,13 +1,23 @@
+{{- $groups := splitList " " (include "raftkv.groups" .) }}
+{{- /* Group 1's leader notes the cluster's groups in its ConfigMap. `helm template` cannot read it. */}}
+{{- range lookup "v1" "ConfigMap" .Release.Namespace .Release.Name | dig "data" "groups" "1" | splitList " " }}
+{{- if not (has . $groups) }}
+{{- fail (printf "groups: the cluster has group %s, and its databases would be out of reach. First move them away, and run: kubectl exec %s-1 -- raftkv group remove %s" . $.Release.Name .) }}
+{{- end }}
+{{- end }}
+{{- range $groups }}
+{{- with set (omit $) "group" . }}
 {{- $name := .Release.Name }}
 {{- $domain := include "raftkv.domain" . }}
 {{- $settings := include "raftkv.settings" . | fromYaml }}
 {{- range $key, $value := .Values.settings }}
-{{- if or (hasKey $settings $key) (has $key (list "client.requirepass" "cluster.members" "cluster.rebuild")) }}
+{{- if or (hasKey $settings $key) (has $key (list "client.requirepass" "cluster.group" "cluster.members" "cluster.rebuild")) }}
 {{- fail (printf "settings: the chart sets %s itself. See values.yaml for the value that changes it, if any" $key) }}
 {{- end }}
 {{- end }}
 {{- $settings = mergeOverwrite (include "raftkv.defaults" . | fromYaml) .Values.settings $settings }}
 {{- $stall := div (get $settings "raft.stall_ms_max" | int64) 1000 | add1 }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -77,6 +87,10 @@ spec:
             {{- $service := printf "%s.%s" $name .Release.Namespace }}
             - --certificate=*.{{ $domain }},{{ $name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.cluster.local,localhost
             {{- end }}
+          {{- if ne .group "1" }}
+          env:
+            - {name: SECRET, value: {{ $name | quote }}}
+          {{- end }}
           volumeMounts:
             - {name: own, mountPath: /own, readOnly: true}
       containers:
@@ -147,3 +161,5 @@ spec:
   selector:
     matchLabels:
       {{- include "raftkv.selector" . | nindent 6 }}
+{{- end }}
+{{- end }}

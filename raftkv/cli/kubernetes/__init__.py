@@ -8,4 +8,6 @@
     begin.py    an operator's ways on after most volumes are lost
 
 The members have `node.id = "auto"`, so they replace a lost volume by themselves (`datadir/auto_id.py`).
+
+Each group is a StatefulSet with a ConfigMap of its own, and a pod looks only at those of its group.
 """

@@ -1,4 +1,5 @@
-"""The Secret, the ConfigMap and the scale of the StatefulSet. All three have the same name."""
+"""The Secret, the ConfigMap and the scale of the StatefulSet. All three have the same name, except that further
+groups use the Secret of group 1."""
 
 from __future__ import annotations
 
@@ -15,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from raftkv.datadir.auto_id import Stored
 from raftkv.errors import NotDone
-from raftkv.settings import join_address
+from raftkv.settings import FIRST_GROUP, join_address
 
 ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 TIMEOUT_S: Final = 5.0
@@ -37,10 +38,12 @@ class Record(NamedTuple):
 
     cluster_id: empty before the first start. So a loss of all volumes differs from a first start.
     given_up: the ids of the clusters and members that an operator has given up (`begin.py`).
+    groups: those of the cluster, in the ConfigMap of group 1. The chart refuses to leave one of them out.
     """
 
     cluster_id: str
     given_up: list[str]
+    groups: list[int]
 
     def has_given_up(self, stored: Stored | None) -> bool:
         return stored is not None and bool({stored.cluster_id, str(stored.member_id)} & {*self.given_up})
@@ -57,11 +60,15 @@ class Api:
 
     def record(self) -> Record:
         data = self._ask("api/v1", f"configmaps/{self._name}").get("data", {})
-        return Record(data.get("cluster", ""), data.get("given-up", "").split())
+        return Record(data.get("cluster", ""), data.get("given-up", "").split(), _groups_in(data))
 
     def note_cluster(self, cluster_id: str) -> None:
         """Name the cluster, unless the ConfigMap names one."""
         self._change("configmaps", lambda data: {} if data.get("cluster") else {"cluster": cluster_id})
+
+    def note_groups(self, groups: list[int]) -> None:
+        text = " ".join(map(str, groups))
+        self._change("configmaps", lambda data: {} if _groups_in(data) == groups else {"groups": text})
 
     def note_new_beginning(self, cluster_id: str, given_up: list[str]) -> None:
         def changed(data: Data) -> Data:
@@ -110,6 +117,10 @@ class Api:
             raise kind(f"the API server answers {error.code} {error.reason} for {path}") from None
         except (OSError, HTTPException, KeyError, ValueError) as error:
             raise NotDone(f"the API server of Kubernetes cannot be asked for {path}: {error}") from None
+
+
+def _groups_in(data: Data) -> list[int]:
+    return [int(word) for word in data.get("groups", "").split()] or [FIRST_GROUP]
 
 
 def open_directly(request: urllib.request.Request | str, context: ssl.SSLContext | None = None) -> Any:

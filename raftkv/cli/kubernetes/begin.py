@@ -2,6 +2,9 @@
 
 The pod's directory is written first, then the ConfigMap, and only then does its member go on (`datadir/hold.py`). The
 ConfigMap names what was given up. So other pods set their old data aside, also if they come back much later.
+
+With several groups, a survivor goes on as its group. The other two ways begin a new cluster, so they are refused: the
+Service would lead to both clusters.
 """
 
 from __future__ import annotations
@@ -30,11 +33,12 @@ from raftkv.server.machine_loading import make_machine
 from raftkv.storage.files import Files
 
 
-def ways_on(pod: Pod) -> list[str]:
+def ways_on(pod: Pod, are_several_groups: bool) -> list[str]:
     command = f"kubectl exec -it {pod.name_of(pod.ordinal)} -- raftkv kubernetes begin"
     survivor = command if pod.stored() else "kubectl exec -it POD-WITH-DATA -- raftkv kubernetes begin"
     archive = pod.settings.backup.directory or "s3://BUCKET/PREFIX"
-    return [f"{survivor} --this-member", f"{command} --from {archive}", f"{command} --empty"]
+    new_cluster = [] if are_several_groups else [f"{command} --from {archive}", f"{command} --empty"]
+    return [f"{survivor} --this-member", *new_cluster]
 
 
 def from_this_member(yes: bool) -> None:
@@ -61,6 +65,11 @@ def from_this_member(yes: bool) -> None:
 def anew(address: str, until: str, key_file: Path | None, yes: bool) -> None:
     """Begin a new cluster with the data at `address`. Empty: without data."""
     pod = Pod()
+    if not pod.is_in_first_group or len(pod.api.record().groups) > 1:
+        raise YourFault(
+            "this would begin a new cluster, to which the other groups do not belong. Nothing was changed. Use"
+            " --this-member, or install a new release with one group, and run the command there"
+        )
     statuses = _statuses_without_leader(pod)
     with ExitStack() as stack:
         replay = None

@@ -22,7 +22,7 @@ from raftkv.runtime.auto_joining import Status
 from raftkv.runtime.joining import ANSWER_S_MAX
 from raftkv.runtime.logs import open_log
 from raftkv.runtime.peers.commands import connect_to_peer
-from raftkv.settings import AUTO_ID, join_address, split_address
+from raftkv.settings import AUTO_ID, FIRST_GROUP, join_address, split_address
 from raftkv.storage.files import Files
 from raftkv.wire.arguments import Argument
 
@@ -38,6 +38,7 @@ class Pod:
         if parts is None or settings.node.id != AUTO_ID:
             raise YourFault("this command works only in a pod of the Helm chart. Run it with kubectl exec")
         self.set_name, self.ordinal, self._rest = parts["name"], int(parts["ordinal"]), parts["rest"]
+        self.is_in_first_group = settings.cluster.group == FIRST_GROUP
         self.api = Api(self.set_name)
         self.log = open_log(settings.log, AUTO_ID)
 

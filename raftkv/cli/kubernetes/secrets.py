@@ -6,6 +6,7 @@ The chart cannot do this: a tool that renders it again, such as Argo CD, would g
 from __future__ import annotations
 
 import base64
+import os
 import socket
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -33,7 +34,8 @@ def fill_secret(directory: Path, needs_password: bool, names: str) -> None:
         return {name: base64.b64encode(value).decode() for name, value in made.items()}
 
     if not all((directory / name).exists() for name in needed):
-        Api(socket.gethostname().partition(".")[0].rpartition("-")[0]).change_secret(missing)
+        set_name = socket.gethostname().partition(".")[0].rpartition("-")[0]
+        Api(os.environ.get("SECRET", set_name)).change_secret(missing)  # the chart sets it in further groups
 
 
 def new_certificate(names: list[str]) -> dict[str, bytes]:

@@ -1,7 +1,8 @@
 """Runs the member of a pod. A member with sound data needs no API server for that.
 
 Pod 1 begins the cluster only if the ConfigMap names none, all other pods say that they have none, and the archive is
-empty. It writes its directory, then the ConfigMap, and only then serves. All other empty pods join.
+empty. It writes its directory, then the ConfigMap, and only then serves. All other empty pods join. The pods of a
+further group only join: group 1's list of groups decides which of them begins the group, once.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from raftkv.datadir.hold import held, is_held
 from raftkv.errors import NotDone, RaftkvError, ServerStopped
 from raftkv.server import app
 from raftkv.server.handle import EmbeddedServer
+from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import archives_in
 from raftkv.storage.files import Files
 from raftkv.storage.stores import store_of
@@ -69,7 +71,7 @@ async def _try_to_prepare(pod: Pod) -> bool:
     stored = pod.stored()
     if stored is not None:
         return stored.is_removed and pod.ordinal <= pod.api.replicas()
-    if pod.ordinal == 1 and await _is_first_start(pod):
+    if pod.is_in_first_group and pod.ordinal == 1 and await _is_first_start(pod):
         begin_empty(pod)
         while (stored := pod.stored()) is not None:
             with suppress(NotDone):
@@ -104,7 +106,8 @@ def _set_aside_if_given_up(pod: Pod) -> None:
 
 async def _look_after(pod: Pod, server: EmbeddedServer, log: Any) -> None:
     """Do what needs the API server while the member runs. With a leader and all members, it is not asked."""
-    pod.log, noted, looks_without_leader, said = log, "", 0, ""
+    pod.log, looks_without_leader, said = log, 0, ""
+    noted: tuple[str, list[int]] | None = None
     while True:
         await trio.sleep(LOOK_S)
         try:
@@ -114,20 +117,29 @@ async def _look_after(pod: Pod, server: EmbeddedServer, log: Any) -> None:
                 reason = (
                     "no pod leads. If pods are only down or starting, wait. If most volumes are lost, choose a way on"
                 )
-                log.error("cluster_down", reason=reason, to_do=ways_on(pod))
+                log.error("cluster_down", reason=reason, to_do=ways_on(pod, "groups" in status))
             if looks_without_leader:
                 await _in_thread(partial(_set_aside_if_given_up, pod))
-            if status["role"] == "leader":
+            if status["role"] != "leader":
+                noted = None  # another leader may note something else
+            else:
                 await _remove_lost_pods(pod, status["peers"])
-            if status["role"] == "leader" and noted != status["cluster_id"]:  # the release may have been made anew
-                await _in_thread(partial(pod.api.note_cluster, status["cluster_id"]))
-                noted = status["cluster_id"]
+                cluster = status["cluster_id"], [each["group"] for each in status.get("groups", ())] or [FIRST_GROUP]
+                if cluster != noted:
+                    await _in_thread(partial(_note, pod, *cluster))
+                    noted = cluster
         except ServerStopped:
             pass
         except Exception as error:
             if str(error) != said:
                 log.warning("kubernetes_failed", reason=str(error), exc_info=not isinstance(error, RaftkvError))
             said = str(error)
+
+
+def _note(pod: Pod, cluster_id: str, groups: list[int]) -> None:
+    pod.api.note_cluster(cluster_id)  # the release may have been made anew
+    if pod.is_in_first_group:
+        pod.api.note_groups(groups)
 
 
 async def _remove_lost_pods(pod: Pod, peers: list[dict[str, Any]]) -> None:
