@@ -69,7 +69,7 @@ def _ask_member(*words: str) -> str:
 
 def _queries(board: Any) -> list[tuple[str, str]]:
     return [
-        (f"{panel['title']}: {target['expr']}", target["expr"].replace("$job", "raftkv"))
+        (f"{panel['title']}: {target['expr']}", target["expr"].replace("$job", "raftkv").replace("$group", ".*"))
         for panel in board["panels"]
         for target in panel["targets"]
         if target["legendFormat"] not in MAY_BE_EMPTY

@@ -1,5 +1,6 @@
 # Alerts for raftkv. `promtool test rules alerts_test.yml` shows when each of them fires.
 # The names of the first four are those that operators know from etcd.
+# The label "group" exists only if the cluster has several groups.
 groups:
   - name: raftkv
     rules:
@@ -12,26 +13,43 @@ groups:
           description: "The cluster works without it, but it survives the loss of fewer further members."
 
       - alert: RaftkvInsufficientMembers
-        expr: sum by (job) (up{job="raftkv"}) < max by (job) (raftkv_quorum)
+        expr: count by (job, group) (raftkv_quorum) < max by (job, group) (raftkv_quorum)
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Too few members are up: writes and reads wait"
+          summary: "Too few members{{ with $labels.group }} of group {{ . }}{{ end }} are up: writes and reads wait"
           description: "Start the missing members. If their data is lost, see docs/troubleshooting.md, \"When a majority is lost\"."
 
       - alert: RaftkvNoLeader
-        expr: max by (job) (raftkv_is_leader) == 0
+        # If all members of a group are down, only the other groups tell of it.
+        expr: max by (job, group) (raftkv_is_leader or label_replace(raftkv_other_group_has_leader, "group", "$1", "other_group", "(.+)")) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No member leads: writes and reads wait"
+          summary: "No member{{ with $labels.group }} of group {{ . }}{{ end }} leads: writes and reads wait"
 
       - alert: RaftkvLeaderChangesOften
-        expr: max by (job) (changes(raftkv_term[15m])) >= 4
+        expr: max by (job, group) (changes(raftkv_term[15m])) >= 4
         labels: {severity: warning}
         annotations:
-          summary: "The leader has changed {{ $value }} times in 15 minutes"
+          summary: "The leader{{ with $labels.group }} of group {{ . }}{{ end }} has changed {{ $value }} times in 15 minutes"
           description: "Look for slow disks (raftkv_disk_sync_duration_seconds), overloaded machines, or a bad network."
+
+      - alert: RaftkvGroupOutOfReach
+        expr: raftkv_other_group_has_leader == 0 and on (job, other_group) label_replace(raftkv_is_leader == 1, "other_group", "$1", "group", "(.+)")
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not reach the leader of group {{ $labels.other_group }}"
+          description: "Its clients cannot use the databases of that group. Look at the network between the peer ports."
+
+      - alert: RaftkvMoveStuck
+        expr: max by (job, db, from, to) (raftkv_database_moving) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The move of {{ $labels.db }} from group {{ $labels.from }} to group {{ $labels.to }} does not end"
+          description: "It goes on by itself when these groups and group 1 have leaders."
 
       - alert: RaftkvFollowerBehind
         expr: raftkv_follower_lag_entries > 10000
@@ -83,11 +101,11 @@ groups:
           summary: "{{ $labels.instance }} cannot write snapshots, so its log grows"
 
       - alert: RaftkvBackupTooOld
-        expr: min by (job) (raftkv_backup_safe_age_seconds) > 600
+        expr: min by (job, group) (raftkv_backup_safe_age_seconds) > 600
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The writes of the last {{ $value | humanizeDuration }} are in no backup"
+          summary: "The writes{{ with $labels.group }} to group {{ . }}{{ end }} of the last {{ $value | humanizeDuration }} are in no backup"
           description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."
 
       - alert: RaftkvCertificateEnds

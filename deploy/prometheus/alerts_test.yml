@@ -9,6 +9,8 @@ tests:
       - {series: 'up{job="raftkv", instance="b"}', values: "1x9 0x50"}
       - {series: 'up{job="raftkv", instance="c"}', values: "1x29 0x30"}
       - {series: 'raftkv_quorum{job="raftkv", instance="a"}', values: "2x60"}
+      - {series: 'raftkv_quorum{job="raftkv", instance="b"}', values: "2x9 stale"}
+      - {series: 'raftkv_quorum{job="raftkv", instance="c"}', values: "2x29 stale"}
       - {series: 'raftkv_is_leader{job="raftkv", instance="a"}', values: "1x29 0x30"}
     alert_rule_test:
       - {eval_time: 4m, alertname: RaftkvMembersDown}
@@ -164,4 +166,77 @@ tests:
           - exp_labels: {severity: critical, job: raftkv}
             exp_annotations:
               summary: "The writes of the last 15m 0s are in no backup"
+              description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."
+
+  - name: group 2 loses its majority, and then its last member. Group 1 works
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_quorum{job="raftkv", instance="a", group="1"}', values: "2x40"}
+      - {series: 'raftkv_quorum{job="raftkv", instance="b", group="1"}', values: "2x40"}
+      - {series: 'raftkv_quorum{job="raftkv", instance="d", group="2"}', values: "2x19 stale"}
+      - {series: 'raftkv_quorum{job="raftkv", instance="e", group="2"}', values: "2x9 stale"}
+      - {series: 'raftkv_is_leader{job="raftkv", instance="a", group="1"}', values: "1x40"}
+      - {series: 'raftkv_is_leader{job="raftkv", instance="d", group="2"}', values: "1x9 0x9 stale"}
+      - {series: 'raftkv_other_group_has_leader{job="raftkv", instance="a", group="1", other_group="2"}', values: "1x9 0x30"}
+      - {series: 'raftkv_other_group_has_leader{job="raftkv", instance="d", group="2", other_group="1"}', values: "1x19 stale"}
+      - {series: 'raftkv_database_moving{job="raftkv", instance="a", group="1", db="db3", from="1", to="2"}', values: "_x10 1x30"}
+      - {series: 'raftkv_database_moving{job="raftkv", instance="b", group="1", db="db3", from="1", to="2"}', values: "_x10 1x30"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: RaftkvInsufficientMembers}
+      - {eval_time: 9m, alertname: RaftkvNoLeader}
+      - eval_time: 15m
+        alertname: RaftkvInsufficientMembers
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Too few members of group 2 are up: writes and reads wait"
+              description: "Start the missing members. If their data is lost, see docs/troubleshooting.md, \"When a majority is lost\"."
+      - eval_time: 15m
+        alertname: RaftkvNoLeader
+        exp_alerts: &no_leader
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations: {summary: "No member of group 2 leads: writes and reads wait"}
+      - {eval_time: 30m, alertname: RaftkvNoLeader, exp_alerts: *no_leader}
+      - {eval_time: 15m, alertname: RaftkvGroupOutOfReach}
+      - {eval_time: 12m, alertname: RaftkvMoveStuck}
+      - eval_time: 20m
+        alertname: RaftkvMoveStuck
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, db: db3, from: "1", to: "2"}
+            exp_annotations:
+              summary: "The move of db3 from group 1 to group 2 does not end"
+              description: "It goes on by itself when these groups and group 1 have leaders."
+
+  - name: one member does not reach group 2, whose leaders change often, and whose archive is gone
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_is_leader{job="raftkv", instance="a", group="1"}', values: "1x20"}
+      - {series: 'raftkv_is_leader{job="raftkv", instance="d", group="2"}', values: "1x20"}
+      - {series: 'raftkv_other_group_has_leader{job="raftkv", instance="a", group="1", other_group="2"}', values: "0x20"}
+      - {series: 'raftkv_term{job="raftkv", instance="a", group="1"}', values: "1x20"}
+      - {series: 'raftkv_term{job="raftkv", instance="d", group="2"}', values: "1 2 3 4 5x16"}
+      - {series: 'raftkv_backup_safe_age_seconds{job="raftkv", instance="a", group="1"}', values: "0x20"}
+      - {series: 'raftkv_backup_safe_age_seconds{job="raftkv", instance="d", group="2"}', values: "0+60x20"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: RaftkvNoLeader}
+      - eval_time: 5m
+        alertname: RaftkvGroupOutOfReach
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, instance: a, group: "1", other_group: "2"}
+            exp_annotations:
+              summary: "a does not reach the leader of group 2"
+              description: "Its clients cannot use the databases of that group. Look at the network between the peer ports."
+      - eval_time: 5m
+        alertname: RaftkvLeaderChangesOften
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "The leader of group 2 has changed 4 times in 15 minutes"
+              description: "Look for slow disks (raftkv_disk_sync_duration_seconds), overloaded machines, or a bad network."
+      - eval_time: 15m
+        alertname: RaftkvBackupTooOld
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "The writes to group 2 of the last 15m 0s are in no backup"
               description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."

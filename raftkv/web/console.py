@@ -274,15 +274,20 @@ class Console:
     # ---- what a page may ask
 
     async def _state(self, session: DashboardSession, address: str) -> dict[str, Any]:
-        """What all members tell. A member that does not answer has only an address and an error."""
+        """What the members of all groups tell. A member that does not answer has only an address and an error."""
         may = {
             name: self._may(session, each)
             for name, each in (("transfer", TRANSFER), ("backup", BACKUP), ("slow", SLOW))
         }
+        may["backup"] &= not self._frontend.replica.groups.are_several
         asked = [*ASKED, SLOW] if may["slow"] else list(ASKED)
         own = await self._ask(session, self._own_address, asked, address)
-        members = {own[0][b"id"]: _plain(own)}
-        others = {peer[b"id"]: peer for peer in own[0][b"peers"]}
+        status = own[0]
+        members = {status[b"id"]: _plain(own)}
+        others = {peer[b"id"]: (peer[b"client_address"], peer[b"address"]) for peer in status[b"peers"]}
+        for group in status.get(b"groups", ()):
+            if group[b"group"] != status[b"group"]:
+                others |= {each[b"id"]: (each[b"client_address"], each[b"peer_address"]) for each in group[b"members"]}
 
         async def ask(peer_id: int, at: str | None) -> None:
             try:
@@ -294,14 +299,13 @@ class Console:
                 members[peer_id] = _plain(replies)
 
         async with trio.open_nursery() as nursery:
-            for peer_id, peer in others.items():
-                at = peer[b"client_address"]
+            for peer_id, (at, _) in others.items():
                 nursery.start_soon(ask, peer_id, None if at is None else at.decode())
-        addresses = {own[0][b"id"]: self._own_address} | {
-            peer_id: (peer[b"client_address"] or peer[b"address"] or b"").decode() for peer_id, peer in others.items()
+        addresses = {status[b"id"]: self._own_address} | {
+            peer_id: (at or peer_address or b"").decode() for peer_id, (at, peer_address) in others.items()
         }
         return {
-            "asked": own[0][b"id"],
+            "asked": status[b"id"],
             "now_ms": clock.wall_ms(),
             "may": may,
             "members": [{"id": each, "address": addresses[each], **members[each]} for each in sorted(members)],
@@ -314,6 +318,8 @@ class Console:
 
     async def _take_backup(self, session: DashboardSession, address: str) -> dict[str, Any]:
         """Take a snapshot of this member's state, and return the address at which the page can fetch it once."""
+        if self._frontend.replica.groups.are_several:
+            raise Refusal(409, "this member has only the databases of its own group. Use raftkv backup")
         with trio.move_on_after(SNAPSHOT_S):
             [index] = await self._ask(session, self._own_address, [BACKUP], address)
             [stored] = await self._ask(session, self._own_address, [("RAFT.SNAPSHOT", "LIST")], address)

@@ -252,7 +252,7 @@ class HttpPort(HttpServer):
 
 def problem_of(frontend: Frontend) -> str:
     """Return why clients and the other members cannot count on this member now. Empty: they can, so a rolling update
-    may stop the next member."""
+    may stop the next member. Whether other groups have a leader does not count: this member's own databases work."""
     status = frontend.replica.status()
     if frontend.is_stopping:
         return "this member is stopping"
@@ -266,6 +266,8 @@ def problem_of(frontend: Frontend) -> str:
         return "this member is still joining"
     if status.member_id not in status.membership.members:
         return "this member does not belong to the cluster"
+    if frontend.replica.groups.are_several and frontend.replica.groups.table is None:
+        return "this member's group has not got the users and settings from group 1 yet"
     if not status.has_disk_room and status.leader_id != status.member_id:  # the leader takes DEL if all disks are full
         return "the disk of this member is full"
     if status.commit - status.applied > ENTRIES_BEHIND_MAX:

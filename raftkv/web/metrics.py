@@ -1,7 +1,7 @@
 """/metrics: the state of this member and of its group as Prometheus reads it.
 
 Most numbers are those of INFO, under names that say their unit. Each member tells what it knows itself. The lag of the
-followers comes from the leader alone.
+followers comes from the leader alone. With several groups, each sample has the label `group`: this member's.
 """
 
 from __future__ import annotations
@@ -36,6 +36,18 @@ LIMITS_S: Final = (
 
 Sample = tuple[Mapping[str, object], float]
 """Labels and value."""
+
+
+class Line(NamedTuple):
+    """A sample as it is written."""
+
+    name: str
+    labels: Mapping[str, object]
+    value: str
+
+
+Lines = Iterator[str | Line]
+"""Those of one metric. A text is a comment."""
 
 
 class FromInfo(NamedTuple):
@@ -100,15 +112,25 @@ FROM_INFO: Final = (*_table("gauge", _GAUGES), *_table("counter", _COUNTERS))
 
 def metrics_of(frontend: Frontend) -> str:
     """Return the whole text."""
-    return "".join(f"{line}\n" for part in _parts(frontend) for line in part)
+    groups = frontend.replica.groups
+    common = {"group": groups.number} if groups.are_several else {}
+    return "".join(
+        f"{line}\n"
+        if isinstance(line, str)
+        else f"raftkv_{line.name}{_spelled({**common, **line.labels})} {line.value}\n"
+        for part in _parts(frontend)
+        for line in part
+    )
 
 
-def _parts(frontend: Frontend) -> Iterator[Iterable[str]]:
+def _parts(frontend: Frontend) -> Iterator[Lines]:
     fields = fields_of(frontend, "server", "clients", "memory", "persistence", "stats", "raft")
     for metric in FROM_INFO:
         if metric.field in fields:
             yield _metric(metric.name, metric.kind, metric.about, [({}, float(str(fields[metric.field])))])
     yield from _group(frontend)
+    if frontend.replica.groups.are_several:
+        yield from _several_groups(frontend)
     yield from _commands(frontend)
     for event, about in EVENTS.items():
         yield _histogram(f"{event.replace('-', '_')}_duration_seconds", about, frontend.meter.events[event])
@@ -118,7 +140,7 @@ def _parts(frontend: Frontend) -> Iterator[Iterable[str]]:
     yield _metric("keys_expiring", "gauge", "Keys with a time to live", expiring)
 
 
-def _group(frontend: Frontend) -> Iterator[Iterable[str]]:
+def _group(frontend: Frontend) -> Iterator[Lines]:
     status, others = frontend.replica.status(), peers(frontend)
     about = {"version": raftkv_version(), "member": status.member_id, "cluster_id": frontend.cluster_id}
     yield _metric("info", "gauge", "This member", [(about, 1)])
@@ -138,7 +160,18 @@ def _group(frontend: Frontend) -> Iterator[Iterable[str]]:
     yield _metric("state_differs", "gauge", "Members whose state differs from that of a majority", differing)
 
 
-def _commands(frontend: Frontend) -> Iterator[Iterable[str]]:
+def _several_groups(frontend: Frontend) -> Iterator[Lines]:
+    groups = frontend.replica.groups
+    known, move = groups.summaries(), None if groups.table is None else groups.table.move
+    led = [({"other_group": each.number}, each.leader_id is not None) for each in known if each.number != groups.number]
+    yield _metric("other_group_has_leader", "gauge", "1 if this member knows a leader of the other group", led)
+    own = [({"db": f"db{db}"}, 1) for each in known if each.number == groups.number for db in each.databases]
+    yield _metric("database_owned", "gauge", "The databases of this member's group", own)
+    moving = [] if move is None else [({"db": f"db{move.database}", "from": move.source, "to": move.target}, 1)]
+    yield _metric("database_moving", "gauge", "The database that is on its way to another group", moving)
+
+
+def _commands(frontend: Frontend) -> Iterator[Lines]:
     figures = {name: each for name, each in frontend.meter.commands.items() if name.isprintable()}
     calls = [({"command": name}, float(each.durations.count)) for name, each in figures.items()]
     yield _metric("commands_total", "counter", "Commands that this member has carried out for clients", calls)
@@ -150,21 +183,21 @@ def _commands(frontend: Frontend) -> Iterator[Iterable[str]]:
     yield _metric("errors_total", "counter", "Error replies by their first word", errors)
 
 
-def _metric(name: str, kind: str, about: str, samples: Iterable[Sample]) -> Iterator[str]:
+def _metric(name: str, kind: str, about: str, samples: Iterable[Sample]) -> Lines:
     yield f"# HELP raftkv_{name} {about}."
     yield f"# TYPE raftkv_{name} {kind}"
     for labels, value in samples:
-        yield f"raftkv_{name}{_spelled(labels)} {float(value):.17g}"
+        yield Line(name, labels, f"{float(value):.17g}")
 
 
-def _histogram(name: str, about: str, durations: Durations) -> Iterator[str]:
+def _histogram(name: str, about: str, durations: Durations) -> Lines:
     yield f"# HELP raftkv_{name} {about}"
     yield f"# TYPE raftkv_{name} histogram"
     for limit_s, count in zip(LIMITS_S, durations.up_to(int(limit_s * 1e9) for limit_s in LIMITS_S), strict=True):
-        yield f'raftkv_{name}_bucket{{le="{limit_s:g}"}} {count}'
-    yield f'raftkv_{name}_bucket{{le="+Inf"}} {durations.count}'
-    yield f"raftkv_{name}_sum {durations.total_ns / 1e9:.9g}"
-    yield f"raftkv_{name}_count {durations.count}"
+        yield Line(f"{name}_bucket", {"le": f"{limit_s:g}"}, str(count))
+    yield Line(f"{name}_bucket", {"le": "+Inf"}, str(durations.count))
+    yield Line(f"{name}_sum", {}, f"{durations.total_ns / 1e9:.9g}")
+    yield Line(f"{name}_count", {}, str(durations.count))
 
 
 def _spelled(labels: Mapping[str, object]) -> str:

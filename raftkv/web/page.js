@@ -148,22 +148,42 @@ const sum = (numbers) => numbers.reduce((all, each) => all + each, 0);
 
 function show(state) {
   const alive = state.members.filter((member) => member.status);
-  const leader = alive.filter((member) => member.status.role === "leader").sort((a, b) => b.status.term - a.status.term)[0];
+  const groups = groupsOf(state);
   for (const member of alive) known.set(member.id, { ...member, seenMs: state.now_ms });
   byId("board").hidden = false;
   byId("backup").hidden = !state.may.backup;
   byId("logout").hidden = !sessionStorage.user;
   byId("board").classList.remove("stale");
-  judge(state.members, alive, leader);
-  showTiles(alive, leader);
+  judge(state.members, alive, groups);
+  showTiles(alive, groups);
   showCharts(alive, state.now_ms / 1000);
-  showMembers(state, leader);
+  showMembers(state, groups);
   showEvents(state.now_ms);
   if (state.may.slow) showSlow(alive, state.now_ms / 1000);
   else byId("slow").replaceChildren(empty("They have keys and values, so they need the right +slowlog|get."));
   showCommands([...known.values()]);
-  showTypes(leader ?? alive[0]);
+  showTypes(sourcesOf(groups));
 }
+
+// A cluster with one group names none, and this group has no number. `source` speaks for the group, unless all are silent.
+function groupsOf(state) {
+  const { status } = state.members.find((member) => member.id === state.asked);
+  const listed = status.groups?.length ? status.groups : [{ group: status.group, members: [] }];
+  const numberOf = (id) => listed.find((each) => each.members.some((member) => member.id === id))?.group ?? status.group;
+  return listed.map(({ group: number, databases = [] }) => {
+    const members = state.members.filter((member) => numberOf(member.id) === number);
+    const alive = members.filter((member) => member.status);
+    const leader = alive.filter((member) => member.status.role === "leader").sort((a, b) => b.status.term - a.status.term)[0];
+    const moving = status.moving?.to === number ? status.moving : null;
+    return { number, databases, moving, members, leader, source: leader ?? alive[0], where: number ? ` in group ${number}` : "" };
+  });
+}
+
+const sourcesOf = (groups) => groups.map((group) => group.source).filter(Boolean);
+
+// `field`: "keys" or "expires".
+const keysOf = ({ info }, field = "keys") =>
+  sum(Object.entries(info).filter(([name]) => /^db\d+$/.test(name)).map(([, value]) => Number(fields(value)[field])));
 
 function setHealth(kind, text) {
   byId("health").className = kind;
@@ -171,20 +191,21 @@ function setHealth(kind, text) {
   document.title = `${kind === "good" ? "" : "! "}raftkv`;
 }
 
-function judge(members, alive, leader) {
+function judge(members, alive, groups) {
   const dead = members.filter((member) => !member.status);
   const full = alive.filter((member) => member.info.disk_is_full === "1");
   const wrong = alive.filter((member) => Math.abs(member.status.clock_offset_ms) > WRONG_CLOCK_MS);
   const ids = (some) => `${some.length === 1 ? "member" : "members"} ${some.map((member) => member.id).join(", ")}`;
-  const { info } = leader ?? alive[0];
+  const unled = groups.filter((group) => !group.leader);
   const problems = [
-    !leader && "no leader: writes wait",
+    ...unled.map(({ where }) => `no leader${where}: ${where && "its "}writes wait`),
     full.length && `disk full: ${ids(full)}`,
     dead.length && `${ids(dead)} ${dead.length === 1 ? "does" : "do"} not answer`,
     wrong.length && `wrong clock: ${ids(wrong)}`,
-    info.backup_problem ? `${backupTrouble(info)}: ${info.backup_problem}` : backupTrouble(info),
+    ...groups.filter(({ source }) => source && backupTrouble(source.info)).map(({ source: { info }, where }) =>
+      `${backupTrouble(info)}${where}${info.backup_problem ? `: ${info.backup_problem}` : ""}`),
   ].filter(Boolean);
-  if (problems.length) setHealth(!leader || full.length ? "bad" : "warn", problems.join(" · "));
+  if (problems.length) setHealth(unled.length || full.length ? "bad" : "warn", problems.join(" · "));
   else setHealth("good", members.length === 1 ? "healthy" : `all ${members.length} members are healthy`);
 }
 
@@ -193,24 +214,26 @@ function backupTrouble(info) {
   return Number(info.backup_safe_age_seconds) > OLD_ARCHIVE_S ? "backups are behind" : "";
 }
 
-function showTiles(alive, leader) {
-  const source = leader ?? alive[0];
-  const last = source.history.at(-1) ?? [0, 0, 0, 0, 0];
-  const databases = Object.entries(source.info).filter(([name]) => /^db\d+$/.test(name));
-  const keys = sum(databases.map(([, value]) => Number(fields(value).keys)));
-  const expiring = sum(databases.map(([, value]) => Number(fields(value).expires)));
-  const limit = Number(source.info.maxmemory);
+function showTiles(alive, groups) {
+  const sources = sourcesOf(groups);
+  const total = (name) => sum(sources.map((member) => Number(member.info[name])));
+  const keys = sum(sources.map((member) => keysOf(member)));
+  const expiring = sum(sources.map((member) => keysOf(member, "expires")));
+  const limit = sources.every((member) => Number(member.info.maxmemory)) && total("maxmemory");
+  const silent = groups.filter((group) => !group.source).map((group) => `without group ${group.number}`).join(", ");
   const hits = sum(alive.map((member) => Number(member.info.keyspace_hits)));
   const lookups = hits + sum(alive.map((member) => Number(member.info.keyspace_misses)));
   const tiles = [
     ["Commands per second", short(sum(alive.map((member) => Number(member.info.instantaneous_ops_per_sec)))),
       `${counted(sum(alive.map((member) => Number(member.info.connected_clients))), "client")}, with this page`],
-    ["Writes, 99 %", time(last[2]), "until a majority has them"],
-    ["Keys", short(keys), expiring ? counted(expiring, "expires", "expire") : "none expires"],
-    ["Memory", bytes(Number(source.info.used_memory)), limit ? `of ${bytes(limit)}` : "no limit"],
+    ["Writes, 99 %", time(Math.max(...sources.map((member) => member.history.at(-1)?.[2] ?? 0))), "until a majority has them"],
+    ["Keys", short(keys), silent || (expiring ? counted(expiring, "expires", "expire") : "none expires")],
+    ["Memory", bytes(total("used_memory")), silent || (limit ? `of ${bytes(limit)}` : "no limit")],
     ["Keys found", lookups ? `${((100 * hits) / lookups).toFixed(hits === lookups ? 0 : 1)} %` : "–", `of ${counted(lookups, "read")}`],
   ];
-  if (source.info.backup_enabled === "1") {
+  const archiving = sources.filter((member) => member.info.backup_enabled === "1");
+  const [source] = archiving.sort((a, b) => a.info.backup_safe_time - b.info.backup_safe_time); // the group that is furthest behind
+  if (source) {
     const safeS = Number(source.info.backup_safe_time);
     const trouble = backupTrouble(source.info);
     const writer = Number(source.info.backup_member) ? `, by member ${source.info.backup_member}` : "";
@@ -314,11 +337,29 @@ function point(chart, event, lines, x, spell, width) {
 
 // ---- members
 
-function showMembers(state, leader) {
+function showMembers(state, groups) {
+  byId("members").replaceChildren(...groups.flatMap((group) => [...(group.number ? [heading(group)] : []), membersTable(state, group)]));
+}
+
+function heading({ number, databases, moving, leader }) {
+  const owned = databases.length ? `${databases.length === 1 ? "database" : "databases"} ${ranges(databases)}` : "no database";
+  return element("h3", {}, `Group ${number}`, element("span", { className: "soft" }, owned),
+    leader ? element("span", { className: "soft" }, `member ${leader.id} leads`) : element("span", { className: "badge bad" }, "no leader"),
+    moving && element("span", { className: "badge warn" }, `database ${moving.db} comes from group ${moving.from}`));
+}
+
+// [0, 2, 3, 4] is "0, 2–4".
+function ranges(numbers) {
+  const all = new Set(numbers);
+  const ends = numbers.filter((each) => !all.has(each + 1));
+  return numbers.filter((each) => !all.has(each - 1)).map((first, place) => (first === ends[place] ? first : `${first}–${ends[place]}`)).join(", ");
+}
+
+function membersTable(state, { members, leader }) {
   const seen = new Map((leader?.status.peers ?? []).map((peer) => [peer.id, peer]));
   const versions = state.members.map((member) => member.info?.raftkv_version).filter(Boolean);
   const newest = versions.sort((a, b) => a.localeCompare(b, "en", { numeric: true })).at(-1);
-  const rows = state.members.map((member) => {
+  const rows = members.map((member) => {
     const name = element("span", {}, element("b", {}, `${member.id} `), element("code", { className: "soft" }, member.address));
     const peer = seen.get(member.id);
     const isUnknown = !member.status && !peer?.match; // a new leader has never heard of this member
@@ -348,7 +389,7 @@ function showMembers(state, leader) {
   });
   const heads = [column("Member"), column(""), column("Version"), column("Behind", true), column("Commands", true),
     column("Memory", true), column("Free disk", true), column("Clock", true), column("Up for", true), column("", true)];
-  byId("members").replaceChildren(table(heads, rows));
+  return table(heads, rows);
 }
 
 function leadButton(id) {
@@ -412,8 +453,16 @@ function showCommands(alive) {
   byId("commands").replaceChildren(rows.length ? table(heads, rows) : empty("No commands yet."));
 }
 
-function showTypes(member) {
-  const types = Object.entries(member.info).filter(([name]) => name.startsWith("type_")).map(([name, count]) => [name.slice(5), Number(count)]);
+function showTypes(sources) {
+  const totals = new Map();
+  let looked = 0;
+  for (const member of sources) { // each has looked at some of its keys
+    const counts = Object.entries(member.info).filter(([name]) => name.startsWith("type_")).map(([name, count]) => [name.slice(5), Number(count)]);
+    const seen = sum(counts.map(([, count]) => count));
+    for (const [name, count] of counts) totals.set(name, (totals.get(name) ?? 0) + count * Math.max(1, keysOf(member) / seen));
+    looked = Math.max(looked, seen);
+  }
+  const types = [...totals];
   const all = sum(types.map(([, count]) => count));
   const shares = types.sort((a, b) => b[1] - a[1]).map(([, count]) => Math.round((100 * count) / all));
   shares[0] = 100 - sum(shares.slice(1)); // rounded one by one, they can have another sum
@@ -422,7 +471,7 @@ function showTypes(member) {
     bar.style.width = `${(100 * count) / all}%`;
     return element("p", { className: "share" }, `${name} `, element("span", { className: "soft" }, `${shares[place] || "< 1"} %`), element("meter-bar", {}, bar));
   });
-  if (all >= 2000) lines.push(empty("Estimated from 2,000 keys."));
+  if (looked >= 2000) lines.push(empty(`Estimated from 2,000 keys${sources.length > 1 ? " of each group" : ""}.`));
   byId("types").replaceChildren(...(lines.length ? lines : [empty("There are no keys.")]));
 }
 

@@ -113,6 +113,17 @@ def test_a_member_that_is_to_vote_is_not_ready_without_its_vote(three: Cluster) 
     assert problem(three, 3) == ""
 
 
+def test_a_new_group_needs_group_1_only_once(three: Cluster) -> None:
+    three.add_group(2, [4])
+    state = three.replicas[4].system_machine
+    table, state.groups = state.groups, None
+    assert problem(three, 4) == "this member's group has not got the users and settings from group 1 yet"
+    state.groups = table
+    three.cut_off.update((1, 2, 3))
+    three.advance(3000)
+    assert [problem(three, member) for member in (2, 4)] == ["this member knows no leader", ""]
+
+
 def test_only_the_leader_is_ready_if_all_disks_are_full(three: Cluster) -> None:
     for replica in three.replicas.values():
         replica.disk_room.on_measured(is_enough=False)

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.commands.replies import OK
+from raftkv.frontend.handlers.info import fields_of
 from raftkv.storage.disk_space import DiskSpace
 from raftkv.web.metrics import metrics_of
 from raftkv.wire.peer import BackupOffer
@@ -27,7 +28,7 @@ ALERT_NAMES = re.findall(r"alert: (\w+)", ALERTS.read_text())
 @pytest.fixture
 def cluster(make_cluster: Callable[..., Cluster], tmp_path: Path) -> Cluster:
     """Three members, which have certificates. The clients are connected to the leader."""
-    cluster = make_cluster(voters=3, **CertificateAuthority(tmp_path).flags("optional"))
+    cluster = make_cluster(voters=3, newest=True, **CertificateAuthority(tmp_path).flags("optional"))
     cluster.frontend.disk_watch.found = DiskSpace(free=50 << 30, reserve=256 << 20, total=100 << 30)
     client = cluster.connect()
     assert client.ask("set a 1") == OK
@@ -47,10 +48,43 @@ def labels_in(series: str) -> tuple[str, frozenset[str]]:
     return name, frozenset(re.findall(r'(\w+)="', labels)) - {"job", "instance"}
 
 
-def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:
+def begin_move_to_a_dead_group(cluster: Cluster) -> None:
+    cluster.cut_off.add(4)
+    cluster.connect().send(b"RAFT.GROUP MOVE 3 2".split())
+    for member in (1, 2, 3):
+        cluster.replicas[member].on_link_down(4)
+    cluster.advance(100)
+
+
+def all_series(cluster: Cluster) -> set[str]:
+    """Also those that only trouble brings, first with one group, and then with two."""
     cluster.replicas[1].consistency.check.alarms = {3: 2}
     cluster.replicas[1].backups.offer(BackupOffer())
-    names = {name for name, _ in map(labels_in, samples_of(cluster))}
+    alone = samples_of(cluster)
+    cluster.add_group(2, [4])
+    begin_move_to_a_dead_group(cluster)
+    return {*alone, *samples_of(cluster)}
+
+
+def test_metrics_and_info_name_groups_only_if_there_are_several(cluster: Cluster) -> None:
+    assert "group" not in metrics_of(cluster.frontend)
+    assert "raft_group" not in fields_of(cluster.frontend, "raft")
+    cluster.add_group(2, [4])
+    cluster.connect().send(b"RAFT.GROUP MOVE 1 2".split())
+    cluster.advance(500)
+    assert fields_of(cluster.frontend, "raft")["raft_group"] == 1
+    samples, leader = samples_of(cluster), 'raftkv_other_group_has_leader{group="1",other_group="2"}'
+    assert [series for series in samples if '{group="1"' not in series] == []
+    assert [db for db in range(3) if f'raftkv_database_owned{{group="1",db="db{db}"}}' in samples] == [0, 2]
+    assert samples[leader] == "1"
+    assert not [series for series in samples if "moving" in series]
+    begin_move_to_a_dead_group(cluster)
+    samples = samples_of(cluster)
+    assert (samples[leader], samples['raftkv_database_moving{group="1",db="db3",from="1",to="2"}']) == ("0", "1")
+
+
+def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:
+    names = {name for name, _ in map(labels_in, all_series(cluster))}
     queries = re.findall(r"expr: (.+)", ALERTS.read_text())
     board = json.loads((DEPLOY / "grafana" / "raftkv.json").read_text())
     queries += [target["expr"] for panel in board["panels"] for target in panel["targets"]]
@@ -60,9 +94,7 @@ def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:
 
 
 def test_the_tests_of_the_alerts_have_real_series(cluster: Cluster) -> None:
-    cluster.replicas[1].consistency.check.alarms = {3: 2}
-    cluster.replicas[1].backups.offer(BackupOffer())
-    real = {labels_in(series) for series in samples_of(cluster)}
+    real = {labels_in(series) for series in all_series(cluster)}
     tested = {labels_in(series) for series in re.findall(r"series: '(raftkv_.+?)'", ALERTS_TEST.read_text())}
     assert tested
     assert tested <= real

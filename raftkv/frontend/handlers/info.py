@@ -432,10 +432,11 @@ def _sentinel(frontend: Frontend) -> Fields:
 
 
 def _raft(frontend: Frontend) -> Fields:
-    status = frontend.replica.status()
+    status, groups = frontend.replica.status(), frontend.replica.groups
     offsets_ms, membership = status.clock_offsets_ms, status.membership
     return {
         "raft_id": status.member_id,
+        **({"raft_group": groups.number} if groups.are_several else {}),
         "raft_role": status.role,
         "raft_term": status.term,
         "raft_leader_id": "" if status.leader_id is None else status.leader_id,
