@@ -912,12 +912,33 @@ def murmur64a(data):
     return hashed ^ hashed >> 47
 
 
-# ---- DUMP (redis/rdb/listpack.py and crc64.py)
+# ---- DUMP (redis/rdb/fields.py, listpack.py and crc64.py)
 
 cdef enum:
     LISTPACK_HEADER_BYTES = 6
     SHORT = 64
     COUNT_MAX = 0xFFFF
+
+
+def encoded_string(text):
+    cdef unsigned char out[SHORT]
+    cdef Py_ssize_t at, size
+    cdef int64_t number
+    if type(text) is not bytes or not 0 < PyBytes_Size(text) < SHORT:
+        return python["encoded_string"](text)
+    size = PyBytes_Size(text)
+    if <unsigned char>PyBytes_AsString(text)[0] > c'9':
+        out[0] = size
+        memcpy(out + 1, PyBytes_AsString(text), size)
+    else:
+        number = _natural(text)
+        if not 0 <= number < 1LL << 31:
+            return python["encoded_string"](text)
+        size = 1 if number < 1 << 7 else 2 if number < 1 << 15 else 4
+        out[0] = 0xC0 + size // 2
+        for at in range(size):
+            out[1 + at] = number >> 8 * at & 255
+    return PyBytes_FromStringAndSize(<char *>out, 1 + size)
 
 
 cdef Py_ssize_t _element_bytes(bytes element):

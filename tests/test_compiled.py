@@ -461,6 +461,18 @@ def test_checksums(data: bytes, before: int) -> None:
     check("crc64", data, before)
 
 
+NEAR_LIMITS = st.builds(
+    lambda bits, more: b"%d" % (2**bits + more), st.sampled_from([0, 7, 15, 31, 63]), st.integers(-2, 1)
+)
+
+
+@given(st.binary(max_size=70) | NEAR_LIMITS | st.text("0123456789-+ a", max_size=12).map(str.encode))
+@example(b"a" * 63)
+@example(b"a" * 64)
+def test_strings_of_payloads(text: bytes) -> None:
+    check("encoded_string", text)
+
+
 RUNS = st.one_of(
     st.binary(min_size=1, max_size=32).map(lambda text: (bytes([len(text) - 1]) + text, len(text))),
     st.builds(lambda kind, back: (bytes([kind << 5, back]), kind + 2), st.integers(1, 6), st.integers(0, 40)),

@@ -38,7 +38,10 @@ def parse_integer(text: bytes) -> int | None:
 def signed_size(number: int, sizes: Iterable[int]) -> int | None:
     """Return the first of these `sizes` in bytes that can hold the signed integer, or None if none can."""
     bits = (number if number >= 0 else ~number).bit_length() + 1
-    return next((size for size in sizes if bits <= 8 * size), None)
+    for size in sizes:  # hot in DUMP, and a generator takes twice as long
+        if bits <= 8 * size:
+            return size
+    return None
 
 
 def shortest_text(number: float) -> bytes:

@@ -40,6 +40,7 @@ def tiny(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bitmaps, "BLOCK_BYTES", 8)
     monkeypatch.setattr(bitmaps, "_ZEROS", bytes(8))
     monkeypatch.setattr(bitmaps, "_ONES", b"\xff" * 8)
+    monkeypatch.setattr(bitmaps, "_BLOCKS_COMBINED", 2)
     monkeypatch.setattr(strings, "COPIED_BYTES_MAX", 5)
 
 

@@ -30,7 +30,10 @@ from raftkv.redis.types.string import STRING_BYTES_MAX, string_at, string_for_wr
 command: Final = Specs("bitmap", acl="bitmap")
 
 BLOCK_BYTES: Final = CHUNK_BYTES
-"""Bits are counted, searched and combined in blocks of this size."""
+"""Bits are counted and searched in blocks of this size."""
+
+_BLOCKS_COMBINED: Final = 16
+"""BITOP takes so many blocks in one step."""
 
 _ZEROS: Final = bytes(BLOCK_BYTES)
 _ONES: Final = b"\xff" * BLOCK_BYTES
@@ -249,14 +252,15 @@ def bitop(db: Database, argv: list[bytes]) -> Reply:
 
 
 def _combined_blocks(operation: bytes, strings: list[String], length: int) -> Iterator[bytes]:
-    of_zeros = _ONES if operation == b"NOT" else _ZEROS
+    zeros = _ZEROS * _BLOCKS_COMBINED
+    of_zeros = _ONES * _BLOCKS_COMBINED if operation == b"NOT" else zeros
     strings = [strings[0], *sorted(strings[1:], key=len, reverse=True)]  # only the place of the first one matters
-    for at in range(0, length, BLOCK_BYTES):
+    for at in range(0, length, len(zeros)):
         while len(strings) > 2 and len(strings[-2]) <= at:  # one string that has ended stands for any number of them
             strings.pop()
-        blocks: list[bytes] = [*map(itemgetter(slice(at, at + BLOCK_BYTES)), strings)]
+        blocks: list[bytes] = [*map(itemgetter(slice(at, at + len(zeros))), strings)]
         # Most long strings have many zeros.
-        yield of_zeros if blocks.count(_ZEROS) + blocks.count(b"") == len(blocks) else _result(operation, blocks)
+        yield of_zeros if blocks.count(zeros) + blocks.count(b"") == len(blocks) else _result(operation, blocks)
 
 
 def _result(operation: bytes, blocks: list[bytes]) -> bytes:

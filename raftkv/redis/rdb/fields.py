@@ -10,12 +10,13 @@ for each byte, and the member serves nobody in this time. Compressed strings can
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from math import inf
 from struct import Struct
 from typing import Final, TypeVar
 
-from raftkv.commands.numbers import parse_integer, signed_size
+from raftkv.commands.numbers import parse_integer
+from raftkv.compiled import has_compiled
 from raftkv.redis.engine.versions import NEWEST
 from raftkv.redis.rdb import TOO_MANY_MEMBERS, Malformed
 from raftkv.redis.rdb.lzf import decompress
@@ -23,6 +24,11 @@ from raftkv.redis.types.string import STRING_BYTES_MAX
 
 _INTEGER_MARKS: Final = {1: 0xC0, 2: 0xC1, 4: 0xC2}
 """Size of an integer in bytes -> the byte that announces it."""
+
+_INTEGER_FORMS: Final = tuple(
+    (1 << 8 * size - 1, mark, Struct("<B" + code).pack)
+    for (size, mark), code in zip(_INTEGER_MARKS.items(), "bhi", strict=True)
+)
 
 _LZF: Final = 0xC3
 _LENGTH32, _LENGTH64 = 0x80, 0x81
@@ -49,6 +55,9 @@ class FieldWriter:
     def put_string(self, text: bytes) -> None:
         self.parts.append(encoded_string(text))
 
+    def put_strings(self, texts: Iterable[bytes]) -> None:
+        self.parts += map(encoded_string, texts)
+
     def put_double(self, number: float) -> None:
         self.parts.append(_DOUBLE.pack(number))
 
@@ -57,8 +66,17 @@ class FieldWriter:
         self.parts.append((time_ms + self.date_ahead_ms).to_bytes(8, "little", signed=True))
 
 
+@has_compiled
 def encoded_string(text: bytes) -> bytes:
-    return _short_integer(text) or encoded_length(len(text)) + text
+    """An integer of at most 32 bits has a special form. Hot: DUMP is charged a microsecond for each member."""
+    length = len(text)
+    if 0 < length <= _INTEGER_TEXT_MAX and text[0] <= 0x39:  # most texts begin with a letter
+        number = parse_integer(text)
+        if number is not None:
+            for limit, mark, pack in _INTEGER_FORMS:
+                if -limit <= number < limit:
+                    return pack(mark, number)
+    return encoded_length(length) + text
 
 
 def encoded_length(length: int) -> bytes:
@@ -69,18 +87,6 @@ def encoded_length(length: int) -> bytes:
     if length < 1 << 32:
         return bytes((_LENGTH32,)) + length.to_bytes(4, "big")
     return bytes((_LENGTH64,)) + length.to_bytes(8, "big")
-
-
-def _short_integer(text: bytes) -> bytes | None:
-    """Return the special form of a string that is an integer of at most 32 bits, or None for any other string."""
-    # Most texts begin with a letter and need no closer look.
-    if not 0 < len(text) <= _INTEGER_TEXT_MAX or text[0] > 0x39:
-        return None
-    number = parse_integer(text)
-    if number is None:
-        return None
-    size = signed_size(number, _INTEGER_MARKS)
-    return None if size is None else bytes((_INTEGER_MARKS[size],)) + number.to_bytes(size, "little", signed=True)
 
 
 M = TypeVar("M")

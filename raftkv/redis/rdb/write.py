@@ -59,9 +59,7 @@ def _hash(writer: FieldWriter, value: Hash) -> int:
         writer.put_string(listpack.pack(chain.from_iterable(value.members.items())))
         return type_numbers.HASH_LISTPACK
     writer.put_length(len(value))
-    for field, content in value.members.items():
-        writer.put_string(field)
-        writer.put_string(content)
+    writer.put_strings(chain.from_iterable(value.members.items()))
     return type_numbers.HASH
 
 
@@ -70,8 +68,7 @@ def _set(writer: FieldWriter, value: Set) -> int:
         writer.put_string(intset.pack(list(map(int, value.listed()))))
         return type_numbers.SET_INTSET
     writer.put_length(len(value))
-    for member in value.members:
-        writer.put_string(member)
+    writer.put_strings(value.members)
     return type_numbers.SET
 
 
