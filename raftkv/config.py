@@ -28,6 +28,7 @@ from raftkv.errors import ConfigError, Unavailable, YourFault
 from raftkv.settings import (
     AUTO_ID,
     BY_NAME,
+    FIRST_GROUP,
     FRAME_SLACK_BYTES,
     ID_MAX,
     SETTINGS,
@@ -347,6 +348,9 @@ def _broken_members(settings: Settings) -> Iterator[tuple[tuple[str, ...], str]]
     if settings.cluster.wait and members.keys() - {own_id}:
         reason = f"with cluster.wait, cluster.members must be empty. It names other members: {sorted(members)}"
         yield ("cluster.wait", "cluster.members"), reason
+    if settings.cluster.group != FIRST_GROUP and members.keys() - {own_id}:
+        reason = "only group 1 begins with cluster.members. The members of other groups come with cluster.join"
+        yield ("cluster.group", "cluster.members"), reason
     if settings.cluster.min_majority > len(members):
         reason = f"cluster.min_majority must be at most the number of members ({len(members)})"
         yield ("cluster.min_majority", "cluster.members"), reason

@@ -7,6 +7,8 @@
 4. Data that cannot be used is set aside only after a leader with the same history has accepted the new number.
 5. A member that was removed comes back only if the cluster still has a member at its address. Then it was replaced.
    Otherwise an operator wants it gone.
+6. Only an empty directory begins a group other than 1. It keeps its number from then on, because the list of groups
+   may have it.
 
 `runtime/auto_joining.py` asks the cluster.
 """
@@ -34,7 +36,7 @@ NUMBERS: Final = range(100_000_000, 1_000_000_000)
 class Stored(msgspec.Struct, frozen=True):
     """What a data directory says about its member. A field is 0 or empty if it cannot be read.
 
-    began: None if there is a `problem`.
+    began: None if there is a `problem`, or if the member has still to ask for its group to be listed.
     problem: why the member cannot go on with this data.
     """
 
@@ -56,7 +58,7 @@ class ClusterView(msgspec.Struct, frozen=True):
 
 def examine(files: Files, data_dir: str, problem: str = "") -> Stored | None:
     """Read the small files of a directory. None: it has no data. `problem`: what is known to be wrong with the rest."""
-    began, identity, is_removed = None, None, False
+    began, identity, is_removed, known_problem = None, None, False, problem
     try:
         began = origin.load(files, data_dir)
     except StorageCorrupt as error:
@@ -70,6 +72,8 @@ def examine(files: Files, data_dir: str, problem: str = "") -> Stored | None:
         data_directory.check_not_removed(files, data_dir)
     except Removed as removed:
         problem, is_removed = f"member {removed.member_id} was removed", True
+    if began is not None and began.is_unlisted and identity is None and problem == known_problem:
+        return Stored(_number_in(began))
     history = "" if began is None else began.history
     if not (problem or identity or history or snapshot_paths(files, data_dir)):
         return None

@@ -45,6 +45,13 @@ class ClusterOrigin(msgspec.Struct, frozen=True):
     first_cluster_id: str = ""
     """In another group than 1, all other fields are about this group, and this is the `cluster_id` of group 1."""
 
+    is_unlisted: bool = False
+    """This member begins its group, and does not know yet whether the cluster's list has it (`runtime/joining.py`).
+    The mark goes when the log is there, so a member with the mark has never voted."""
+
+
+_ABOUT_GROUPS = ("group", "first_cluster_id", "is_unlisted")
+
 
 def first_membership(members: Mapping[int, str], *, began_empty: int | None) -> Membership:
     """Return the voters at the beginning of the log. A member that began empty is never one of them."""
@@ -68,14 +75,24 @@ def load(files: Files, data_dir: str) -> ClusterOrigin | None:
 def store(files: Files, data_dir: str, origin: ClusterOrigin) -> None:
     """Write the file CLUSTER. It is durable on return. Raises OSError."""
     files.make_directory(data_dir)
-    files.replace_whole(data_dir, FILE, msgspec.json.encode(origin) + b"\n")
+    fields = msgspec.structs.asdict(origin)
+    if origin.group == FIRST_GROUP:
+        fields = {name: value for name, value in fields.items() if name not in _ABOUT_GROUPS}
+    files.replace_whole(data_dir, FILE, msgspec.json.encode(fields) + b"\n")
 
 
 def store_if_new(files: Files, data_dir: str, origin: ClusterOrigin) -> None:
-    """Write the file CLUSTER unless there is one. From then on the directory belongs to this cluster, whatever the
-    settings say."""
-    if FILE not in files.list(data_dir):
+    """Write the file CLUSTER unless there is one without the mark `is_unlisted`. From then on the directory belongs
+    to this cluster, whatever the settings say."""
+    found = load(files, data_dir)
+    if found is None or found.is_unlisted:
         store(files, data_dir, origin)
+
+
+def give_up_unlisted(files: Files, data_dir: str) -> None:
+    """Remove the file CLUSTER if it has the mark `is_unlisted`. Raises OSError and StorageCorrupt."""
+    if (found := load(files, data_dir)) is not None and found.is_unlisted:
+        files.unlink(f"{data_dir}/{FILE}")
 
 
 def note_history(files: Files, data_dir: str, history: str) -> None:

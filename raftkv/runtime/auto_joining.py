@@ -7,7 +7,7 @@ leader, the member waits for ever.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -18,18 +18,22 @@ from raftkv.datadir.auto_id import ClusterView, Stored
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import ConfigError, Fatal, NotDone, RaftkvError, Removed
 from raftkv.raft.node import Node
-from raftkv.runtime.cluster_setup import SetupRequest, UnassignedMember
+from raftkv.runtime.cluster_setup import Joiner, SetupRequest
 from raftkv.runtime.joining import (
+    NoSuchGroup,
+    Refusal,
     addresses_in,
     ask_to_be_added,
     blamed_on_settings,
     check_machine,
-    cluster_id_at,
     connected,
+    group_begun_at,
     origin_in,
+    own_group_at,
     peer_address,
     status_of,
 )
+from raftkv.runtime.joining import Status as Status
 from raftkv.settings import Settings
 from raftkv.storage.files import Files
 
@@ -38,8 +42,6 @@ LOOK_S: Final = 2.0
 """A member without a leader asks after this time whether it still belongs to the cluster. A leader that was deposed
 before this member was added has stepped down by then."""
 
-Status = dict[bytes, Any]
-
 
 def addresses_in_status(status: Status) -> dict[int, str]:
     """The peer addresses of the other members, from RAFT.STATUS."""
@@ -47,8 +49,9 @@ def addresses_in_status(status: Status) -> dict[int, str]:
 
 
 async def find_leader(settings: Settings, address: str, log: Any) -> tuple[str, Status]:
-    """Return the address and the RAFT.STATUS of the leader of the member at `address`. Raises RaftkvError."""
-    status = await status_of(settings, address, log)
+    """Return the address and the RAFT.STATUS of the leader of this member's group, by the member at `address`. Raises
+    RaftkvError."""
+    address, status = await own_group_at(settings, address, log)
     if status[b"role"] != b"leader" and (address := addresses_in_status(status).get(status[b"leader"], "")):
         status = await status_of(settings, address, log)
     if status[b"role"] != b"leader":
@@ -61,7 +64,7 @@ def _view_of(address: str, status: Status) -> ClusterView:
     return ClusterView(status[b"cluster_id"].decode(), status.get(b"history", b"").decode(), addresses)
 
 
-class AutoJoiner(UnassignedMember):
+class AutoJoiner(Joiner):
     """For a member with a new number. `stored`: the data in its directory, which it cannot use."""
 
     def __init__(self, settings: Settings, stored: Stored | None, machine: str, log: Any) -> None:
@@ -76,25 +79,17 @@ class AutoJoiner(UnassignedMember):
             self.has_unusable_data = True
             self.problem += f", because it cannot use its data: {stored.problem}"
 
-    async def run(self) -> None:
-        """Return when a leader has accepted this member, or a command has given it a cluster. Raises Removed, and
-        ConfigError for another state machine."""
-        async with trio.open_nursery() as nursery:
-
-            async def first(work: Callable[[], Awaitable[None]]) -> None:
-                await work()
-                nursery.cancel_scope.cancel()
-
-            nursery.start_soon(first, super().run)
-            nursery.start_soon(first, self._look_for_leader)
-
-    async def _look_for_leader(self) -> None:
+    async def _look(self) -> None:
+        """Return when a leader has accepted this member. Raises Removed, and ConfigError if it does not fit."""
         while True:
             for address in addresses_in(self._settings.cluster.join):
                 try:
                     began = await self._ask_for_place(address)
                 except (ConfigError, Fatal):
                     raise
+                except Refusal:
+                    with blamed_on_settings(self._settings):
+                        raise
                 except Exception as error:  # another server may say anything
                     if self._reasons.get(address) != str(error):
                         self._log.info("joining_delayed", by=address, reason=str(error))
@@ -105,16 +100,23 @@ class AutoJoiner(UnassignedMember):
 
     async def _ask_for_place(self, address: str) -> ClusterOrigin:
         settings, own_address = self._settings, peer_address(self._settings)
-        address, status = await find_leader(settings, address, self._log)
-        view = _view_of(address, status)
-        auto_id.check_may_join(self._stored, own_address, view, is_forced=settings.cluster.rebuild)
-        with blamed_on_settings(settings):
-            check_machine(self._machine, status)
+        stored = self._stored
+        if stored is None and (begun := await group_begun_at(settings, address, self._log)) is not None:
+            return begun
+        try:
+            address, status = await find_leader(settings, address, self._log)
+        except NoSuchGroup:
+            if stored is not None and stored.is_removed:
+                raise Removed(stored.member_id, stored.cluster_id) from None
+            raise
+        view, began = _view_of(address, status), origin_in(status, settings.node.id)
+        auto_id.check_may_join(stored, own_address, view, is_forced=settings.cluster.rebuild)
+        check_machine(self._machine, status)
         if view.addresses.get(settings.node.id, own_address) != own_address:
             raise NotDone(f"another member has the number {settings.node.id}. Restart this one")
         async with connected(settings, address, self._log) as leader:
             await leader.call("RAFT.NODE", "ADD", settings.node.id, own_address, "LEARNER")
-        return origin_in(status, settings.node.id)
+        return began
 
     async def _begin(self, request: SetupRequest) -> ClusterOrigin:
         """A command must neither give up data, nor begin a second cluster."""
@@ -123,7 +125,7 @@ class AutoJoiner(UnassignedMember):
         for address in [] if request.addresses else addresses_in(self._settings.cluster.join):
             other_id = ""
             with suppress(Exception):
-                other_id = await cluster_id_at(self._settings, address, self._log)
+                other_id = (await status_of(self._settings, address, self._log))[b"cluster_id"].decode()
             if other_id:
                 raise NotDone(f"the member at {address} belongs to cluster {other_id}, so no other one was begun")
         return await super()._begin(request)
@@ -133,9 +135,6 @@ class AutoJoiner(UnassignedMember):
         if self._stored is not None:
             kept = data_directory.set_aside_once(files, data_dir)
             self._log.warning("data_set_aside", data_dir=data_dir, kept_as=kept, reason=self._stored.problem)
-        data_directory.end_joining(files, data_dir)
-        if began.began_empty:
-            data_directory.begin_joining(files, self._settings)
         super()._store(began)
 
 

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from raftkv.raft.node import Node
 from raftkv.raft.state import Role
-from raftkv.settings import Settings
+from raftkv.settings import FIRST_GROUP, Settings
 
 QUIET_MS: Final = 2000
 """Members that start together find each other within this time, and a late one catches up with a small cluster."""
@@ -72,4 +72,5 @@ class BootstrapLog:
                 to_do=f"start them. If they have data, {SEE}",
             )
         else:
-            self._log.info("bootstrapped", members=sorted(node.voters), reason="a new cluster begins, without data")
+            what = "cluster" if self._settings.cluster.group == FIRST_GROUP else "group"
+            self._log.info("bootstrapped", members=sorted(node.voters), reason=f"a new {what} begins, without data")

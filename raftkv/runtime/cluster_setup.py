@@ -1,4 +1,5 @@
 """RAFT.CLUSTER INIT and JOIN, at a member with a cluster (`ClusterSetup`) and at one without (`UnassignedMember`).
+A `Joiner` also asks the members in `cluster.join` by itself.
 
 A task executes such a command, because it may have to ask other members. The client waits until `SetupRequest.reply`
 is there. A command that gives the member its cluster outlives the member's incarnation without one: the next
@@ -7,6 +8,7 @@ incarnation completes it, so that OK means that the member serves.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -14,13 +16,21 @@ import msgspec
 import trio
 
 from raftkv.commands.replies import OK, Error, Simple
-from raftkv.datadir import origin
+from raftkv.datadir import data_directory, origin
 from raftkv.datadir.origin import ClusterOrigin
-from raftkv.errors import CommandError, RaftkvError
+from raftkv.errors import CommandError, NotDone, RaftkvError, Unavailable
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
-from raftkv.runtime.joining import ask_to_be_added, ask_to_join, cluster_id_at, peer_address
-from raftkv.settings import Settings
+from raftkv.runtime.joining import (
+    PATIENCE_S,
+    addresses_in,
+    ask_to_be_added,
+    ask_to_join,
+    blamed_on_settings,
+    cluster_id_at,
+    peer_address,
+)
+from raftkv.settings import FIRST_GROUP, Settings
 from raftkv.storage.files import Files
 
 REQUESTS_MAX: Final = 8
@@ -133,7 +143,7 @@ class UnassignedMember(SetupRequests):
             try:
                 await self._decide(request, await self._begin(request))
             except (OSError, RaftkvError) as error:
-                request.reply = Error(f"ERR {error}")
+                request.reply = Error(f"ERR {str(error).removeprefix('ERR ')}")
             finally:
                 if self.decided is not None and self.decided[0] is not request:
                     request.reply = DECIDED
@@ -157,4 +167,38 @@ class UnassignedMember(SetupRequests):
         settings = self._settings
         if request.addresses:
             return await ask_to_join(settings, request.addresses, JOIN_S_MAX, self._log)
+        if (group := settings.cluster.group) != FIRST_GROUP:
+            raise NotDone(f"a cluster begins with group 1, and this member is for group {group}: use RAFT.CLUSTER JOIN")
         return ClusterOrigin(clock.new_cluster_id(), {settings.node.id: peer_address(settings)})
+
+
+class Joiner(UnassignedMember):
+    """For a new member of another group than 1. It waits for ever, because the cluster may be in an upgrade, or the
+    member that begins the group may be late."""
+
+    problem = "this member looks for its group in cluster.join"
+
+    async def run(self) -> None:
+        """Return when `_look` or a command has given this member its cluster. Raises what `_look` raises."""
+        async with trio.open_nursery() as nursery:
+
+            async def first(work: Callable[[], Awaitable[None]]) -> None:
+                await work()
+                nursery.cancel_scope.cancel()
+
+            nursery.start_soon(first, super().run)
+            nursery.start_soon(first, self._look)
+
+    async def _look(self) -> None:
+        """Raises ConfigError if the cluster refuses this member."""
+        settings = self._settings
+        while self.decided is None:
+            with suppress(Unavailable), blamed_on_settings(settings):
+                began = await ask_to_join(settings, addresses_in(settings.cluster.join), PATIENCE_S, self._log)
+                await self._decide(None, began)
+
+    def _store(self, began: ClusterOrigin) -> None:
+        data_directory.end_joining(Files(), self._settings.node.data_dir)
+        if began.began_empty:
+            data_directory.begin_joining(Files(), self._settings)
+        super()._store(began)

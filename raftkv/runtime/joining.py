@@ -6,6 +6,9 @@
    and makes it a voter when it has caught up.
 
 A member that restarts does neither: its own data says where it belongs.
+
+With several groups, the member joins its own group in this way. Any member tells where that is (`own_group_at`). If the
+list of groups lacks it, the member begins it (`group_begun_at`).
 """
 
 from __future__ import annotations
@@ -18,12 +21,16 @@ from typing import Any
 import trio
 
 from raftkv.client.client import Client, connect
+from raftkv.datadir import origin
 from raftkv.datadir.origin import ClusterOrigin
-from raftkv.errors import CommandError, ConfigError, NotDone, Unavailable, YourFault
+from raftkv.errors import CommandError, ConfigError, NotDone, RaftkvError, Unavailable, YourFault
 from raftkv.net.dialling import time_limit
+from raftkv.redis.engine.versions import GROUPS_SINCE
+from raftkv.runtime import clock
 from raftkv.runtime.certificates import context_for_asking
 from raftkv.runtime.peers.commands import PeerClient, connect_to_peer, is_peer_port
-from raftkv.settings import Settings
+from raftkv.settings import FIRST_GROUP, Settings
+from raftkv.storage.files import Files
 from raftkv.wire.arguments import Argument
 
 PATIENCE_S = 30
@@ -31,6 +38,17 @@ PATIENCE_S = 30
 
 RETRY_S = 0.5
 ANSWER_S_MAX = 5
+
+Status = dict[bytes, Any]
+"""The reply to RAFT.STATUS."""
+
+
+class Refusal(CommandError):
+    """This member does not fit into the cluster. To ask again, or to ask another member, would not help."""
+
+
+class NoSuchGroup(NotDone):
+    """The asked member does not know the group of this one."""
 
 
 def peer_address(settings: Settings) -> str:
@@ -59,7 +77,9 @@ def blamed_on_settings(settings: Settings) -> Iterator[None]:
 
 
 async def ask_to_join(settings: Settings, addresses: Sequence[str], patience_s: float, log: Any) -> ClusterOrigin:
-    """Ask the addresses in turn how their cluster began. Raises NotDone if none gives a good answer in `patience_s`."""
+    """Ask the addresses in turn how their cluster began. Raises Refusal, and NotDone if none gives a good answer in
+    `patience_s`."""
+    reasons: dict[str, str] = {}
     last: Exception | None = None
     refusal: YourFault | None = None
     """Says more than the silence of another member, which may have come later."""
@@ -69,13 +89,16 @@ async def ask_to_join(settings: Settings, addresses: Sequence[str], patience_s: 
             for address in addresses:
                 try:
                     began = await cluster_at(settings, address, log)
+                except Refusal:
+                    raise
                 except Exception as error:  # another server may say anything: that must not end this member
-                    if str(error) != str(last):
+                    if str(error) != reasons.get(address):
                         log.warning("joining_delayed", by=address, reason=str(error))
-                    last = error
+                    last, reasons[address] = error, str(error)
                     refusal = error if isinstance(error, YourFault) else refusal
                 else:
-                    log.info("joining", cluster_id=began.cluster_id, by=address)
+                    if began.began_empty:
+                        log.info("joining", cluster_id=began.cluster_id, by=address)
                     return began
             await trio.sleep(RETRY_S)
     reason = refusal or last
@@ -87,11 +110,14 @@ def _no_answer(addresses: Sequence[str]) -> NotDone:
 
 
 async def cluster_at(settings: Settings, address: str, log: Any) -> ClusterOrigin:
-    """The cluster of the member at `address`, for this member to join without data.
+    """The cluster of the member at `address`, for this member to join without data. With several groups:
+    its group in this cluster.
 
     Raises RaftkvError. Among these is YourFault if this member's number has a vote in that cluster, or is in use there.
     """
-    fields = await status_of(settings, address, log)
+    if (begun := await group_begun_at(settings, address, log)) is not None:
+        return begun
+    _, fields = await own_group_at(settings, address, log)
     _check_nobody_else_is(settings.node.id, fields)
     own_id, cluster_id = settings.node.id, fields[b"cluster_id"].decode()
     if own_id in fields[b"voters"]:
@@ -105,13 +131,16 @@ async def cluster_at(settings: Settings, address: str, log: Any) -> ClusterOrigi
     return origin_in(fields, own_id)
 
 
-def origin_in(status: dict[bytes, Any], own_id: int) -> ClusterOrigin:
-    """How the cluster with this RAFT.STATUS began, for a member that joins it."""
+def origin_in(status: Status, own_id: int) -> ClusterOrigin:
+    """How the cluster with this RAFT.STATUS began, for a member that joins it. Raises NotDone."""
     founders = {int(member_id): peer.decode() for member_id, peer in status[b"founders"].items()}
-    return ClusterOrigin(status[b"cluster_id"].decode(), founders, began_empty=own_id)
+    group = _group_of(status)
+    first_id = "" if group == FIRST_GROUP else _id_of_group(status, FIRST_GROUP)
+    cluster_id = status[b"cluster_id"].decode()
+    return ClusterOrigin(cluster_id, founders, began_empty=own_id, group=group, first_cluster_id=first_id)
 
 
-def _check_nobody_else_is(own_id: int, fields: dict[bytes, Any], own_address: str = "") -> None:
+def _check_nobody_else_is(own_id: int, fields: Status, own_address: str = "") -> None:
     """Raise CommandError if another process is connected to the cluster as this member.
 
     fields: RAFT.STATUS of a member of the cluster.
@@ -137,12 +166,12 @@ async def connected(settings: Settings, address: str, log: Any) -> AsyncIterator
             yield client
 
 
-async def status_of(settings: Settings, address: str, log: Any) -> dict[bytes, Any]:
+async def status_of(settings: Settings, address: str, log: Any) -> Status:
     """RAFT.STATUS of the cluster at `address`. Raises RaftkvError."""
     try:
         with time_limit(ANSWER_S_MAX, "no answer"):
             async with connected(settings, address, log) as client:
-                fields: dict[bytes, Any] = await client.call("RAFT.STATUS")
+                fields: Status = await client.call("RAFT.STATUS")
     except trio.TooSlowError as error:
         raise _no_answer([address]) from error
     if not fields[b"cluster_id"]:
@@ -151,8 +180,8 @@ async def status_of(settings: Settings, address: str, log: Any) -> dict[bytes, A
 
 
 async def cluster_id_at(settings: Settings, address: str, log: Any) -> str:
-    """Raises RaftkvError."""
-    return str((await status_of(settings, address, log))[b"cluster_id"].decode())
+    """The id of this member's group in the cluster at `address`. Raises RaftkvError."""
+    return _id_of_group(await status_of(settings, address, log), settings.cluster.group)
 
 
 async def check_same_cluster(settings: Settings, addresses: Sequence[str], cluster_id: str, log: Any) -> None:
@@ -193,7 +222,7 @@ async def _ask(
     addresses: Sequence[str],
     command: Sequence[Argument],
     log: Any,
-    check: Callable[[dict[bytes, Any]], None] = lambda _: None,
+    check: Callable[[Status], None] = lambda _: None,
 ) -> None:
     """Send a command to one member after the other, until one has done it. To repeat it is harmless. Before the
     command, `check` gets the member's RAFT.STATUS.
@@ -201,12 +230,13 @@ async def _ask(
     Two members may have got the same number by mistake. If the second one took the place of the first, it would vote
     without the entries that the first has acknowledged. So it must find out: before the command, and, if both began at
     the same moment, after it."""
-    own_id, own_address, last = settings.node.id, settings.client.address, ""
+    own_id, own_address = settings.node.id, settings.client.address
+    reasons: dict[str, str] = {}
     while True:
         for address in addresses:
             try:
-                async with connected(settings, address, log) as client:
-                    status = await client.call("RAFT.STATUS")
+                member, status = await own_group_at(settings, address, log)
+                async with connected(settings, member, log) as client:
                     _check_nobody_else_is(own_id, status, own_address)
                     check(status)
                     await client.call(*command)
@@ -214,15 +244,15 @@ async def _ask(
             except Exception as error:
                 if isinstance(error, CommandError) and error.code == "ERR":
                     raise
-                if str(error) != last:
+                if str(error) != reasons.get(address):
                     log.warning("joining_delayed", by=address, reason=str(error))
-                last = str(error)
+                reasons[address] = str(error)
             else:
                 return
         await trio.sleep(RETRY_S)
 
 
-def _check_cluster(cluster_id: str, machine: str, status: dict[bytes, Any]) -> None:
+def _check_cluster(cluster_id: str, machine: str, status: Status) -> None:
     """Raises NotDone for a member of another cluster. This may be a member that has lost its data, and must not stop
     others. Also raises as `check_machine`."""
     if status[b"cluster_id"].decode() != cluster_id:
@@ -230,12 +260,119 @@ def _check_cluster(cluster_id: str, machine: str, status: dict[bytes, Any]) -> N
     check_machine(machine, status)
 
 
-def check_machine(machine: str, status: dict[bytes, Any]) -> None:
-    """Raises CommandError if the cluster has another machine. A member with this one would execute nothing of the log,
+def check_machine(machine: str, status: Status) -> None:
+    """Raises Refusal if the cluster has another machine. A member with this one would execute nothing of the log,
     and could still lead."""
     other = status[b"machine"].decode()
     if other != machine:
-        raise CommandError(
+        raise Refusal(
             f"ERR the cluster has the state machine {other!r}, and this member has {machine!r}: set machine.class as on"
             " the other members, and begin with an empty data directory"
         )
+
+
+# ---- several groups
+
+
+def _group_of(status: Status) -> int:
+    return int(status.get(b"group", FIRST_GROUP))
+
+
+def _listed(status: Status, group: int) -> dict[bytes, Any]:
+    """What the list of groups says about one. Raises NoSuchGroup, and NotDone if the member has no list yet."""
+    groups: list[dict[bytes, Any]] | None = status.get(b"groups")
+    if groups == []:
+        raise NotDone(f"group {_group_of(status)} has not heard of group 1 yet")
+    for listed in groups or ():
+        if listed[b"group"] == group:
+            return listed
+    raise NoSuchGroup(f"the cluster has no group {group}")
+
+
+def _id_of_group(status: Status, group: int) -> str:
+    """Raises as `_listed`."""
+    return str((status if _group_of(status) == group else _listed(status, group))[b"cluster_id"].decode())
+
+
+async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str, Status]:
+    """Return the address and the status of a member of this member's group. That is the one at `address`, or one that
+    it lists. Raises RaftkvError, such as NoSuchGroup and Refusal."""
+    status, group, own_id = await status_of(settings, address, log), settings.cluster.group, settings.node.id
+    _check_fits(settings, status.get(b"groups") or [])
+    if _group_of(status) == group:
+        return address, status
+    listed = _listed(status, group)
+    others = [member for member in listed[b"members"] if member[b"id"] != own_id]
+    if not others:
+        raise Refusal(
+            f"ERR member {own_id} is the only member of group {group}, so nobody can send it the data of this group."
+            " Start it with its old data directory, or restore a backup"
+        )
+    for member in sorted(others, key=lambda each: (each[b"id"] != listed[b"leader"], not each[b"connected"])):
+        with suppress(RaftkvError):
+            found = await status_of(settings, member[b"peer_address"].decode(), log)
+            if found[b"cluster_id"] == listed[b"cluster_id"]:
+                return member[b"peer_address"].decode(), found
+    raise NotDone(f"no member of group {group} answers at the peer addresses that the cluster lists")
+
+
+def _check_fits(settings: Settings, groups: list[dict[bytes, Any]]) -> None:
+    """Raises Refusal if this member does not fit into a cluster with this list of groups."""
+    own_id, databases = settings.node.id, sum(len(listed[b"databases"]) for listed in groups)
+    for listed in groups:
+        if listed[b"group"] != settings.cluster.group and any(each[b"id"] == own_id for each in listed[b"members"]):
+            raise Refusal(
+                f"ERR member {own_id} is in group {listed[b'group']}, and a member's number is unique in the whole"
+                " cluster. Give this member another number (node.id), or its own group (cluster.group)"
+            )
+    if groups and databases != settings.redis.databases:
+        raise Refusal(
+            f"ERR the cluster has {databases} databases, and this member has {settings.redis.databases}: set"
+            " redis.databases as on the other members"
+        )
+
+
+async def group_begun_at(settings: Settings, address: str, log: Any) -> ClusterOrigin | None:
+    """Begin this member's group in the cluster at `address`. None: the group is there, and the member has to join it.
+    Raises RaftkvError and OSError."""
+    group = settings.cluster.group
+    if group == FIRST_GROUP:
+        return None
+    status, begun = await status_of(settings, address, log), origin.load(Files(), settings.node.data_dir)
+    with suppress(NoSuchGroup):
+        if _id_of_group(status, group) != (begun and begun.cluster_id):
+            return None
+    check_machine(settings.machine.class_, status)
+    if status[b"machine_version_effective"] < GROUPS_SINCE:
+        raise NotDone("several groups need a leader, and a newer version of raftkv on all members of the cluster")
+    async with connected(settings, address, log) as client:
+        _check_fits(settings, await client.call("RAFT.GROUP", "LIST"))
+        return await _begin_group(settings, client, _id_of_group(status, FIRST_GROUP))
+
+
+async def _begin_group(settings: Settings, client: Client | PeerClient, first_id: str) -> ClusterOrigin | None:
+    """Ask group 1 to list a new group with this member. None: another member was first.
+
+    The directory has the group's id before the question goes out, so the member asks the same again after a crash. A
+    member that has lost its directory draws another id, which is refused. So a group never begins twice."""
+    files, data_dir, own_id, group = Files(), settings.node.data_dir, settings.node.id, settings.cluster.group
+    begun = origin.load(files, data_dir)
+    if begun is None:
+        members = {own_id: peer_address(settings)}
+        begun = ClusterOrigin(clock.new_cluster_id(), members, group=group, first_cluster_id=first_id, is_unlisted=True)
+        origin.store(files, data_dir, begun)
+    if not begun.is_unlisted or own_id not in begun.members or begun.first_cluster_id != first_id:
+        raise Refusal(
+            f"ERR {data_dir} belongs to member {min(begun.members)} of cluster {begun.first_cluster_id}. Start that"
+            " member with it, or use an empty data directory"
+        )
+    try:
+        await client.call("RAFT.GROUP", "ADD", group, begun.cluster_id, own_id, begun.members[own_id])
+    except CommandError as error:
+        if error.code not in ("BUSYGROUP", "ERR"):
+            raise
+        origin.give_up_unlisted(files, data_dir)
+        if error.code == "ERR":
+            raise Refusal(str(error)) from error
+        return None
+    return begun

@@ -51,7 +51,7 @@ from raftkv.runtime.auto_joining import AutoJoiner, ask_for_vote, keep_place
 from raftkv.runtime.backups import BackupWriter
 from raftkv.runtime.bootstrap_log import BootstrapLog
 from raftkv.runtime.certificates import Certificates
-from raftkv.runtime.cluster_setup import SetupRequest, UnassignedMember
+from raftkv.runtime.cluster_setup import Joiner, SetupRequest, UnassignedMember
 from raftkv.runtime.counter_log import CounterLog
 from raftkv.runtime.disk_thread import DiskThread
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, TICK_INTERVAL_MS, Driver
@@ -247,6 +247,8 @@ class Incarnation:
         )
         if plan.is_auto and plan.waits:
             self.frontend.cluster_setup = AutoJoiner(plan.settings, plan.unusable, machine.name, plan.log)
+        elif plan.settings.cluster.join and plan.waits:
+            self.frontend.cluster_setup = Joiner(plan.settings, plan.log)
         self.client_port = ClientPort(self.frontend)
         if isinstance(store, Wal):
             self.frontend.shared.use_directory(plan.settings.node.data_dir, self._jobs.submit)

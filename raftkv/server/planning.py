@@ -9,7 +9,7 @@ import msgspec
 
 from raftkv.datadir import auto_id, data_directory, origin
 from raftkv.datadir.secret import find as find_secret
-from raftkv.errors import CommandError, ConfigError
+from raftkv.errors import CommandError, ConfigError, StorageCorrupt
 from raftkv.net.listeners import Listeners
 from raftkv.runtime import audit, clock
 from raftkv.runtime.certificates import Certificates
@@ -24,7 +24,7 @@ from raftkv.runtime.joining import (
 )
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.server.incarnation import MemberPlan
-from raftkv.settings import AUTO_ID, Settings
+from raftkv.settings import AUTO_ID, FIRST_GROUP, Settings
 from raftkv.storage.directory import DirectoryLock
 from raftkv.storage.files import Files
 
@@ -33,6 +33,7 @@ async def first_plan(settings: Settings, ports: Listeners, log: Any) -> MemberPl
     files, is_auto = Files(), settings.node.id == AUTO_ID
     if not is_auto:
         data_directory.check_not_removed(files, settings.node.data_dir)
+    _check_group(settings, files)
     secret = find_secret(settings, clock.new_secret, log, files)
     certificates = Certificates(settings, log)
     if settings.audit.file:
@@ -53,6 +54,21 @@ async def first_plan(settings: Settings, ports: Listeners, log: Any) -> MemberPl
     settings = dataclasses.replace(settings, client=client)
     plan = MemberPlan(settings, identity, clock.new_random(), certificates, log, is_auto)
     return auto_plan(plan, is_forced=settings.cluster.rebuild) if is_auto else plan.begun(began)
+
+
+def _check_group(settings: Settings, files: Files) -> None:
+    """Raises ConfigError if the state machine or the data directory do not fit `cluster.group`."""
+    group, data_dir = settings.cluster.group, settings.node.data_dir
+    if group != FIRST_GROUP and settings.machine.class_ != "redis":
+        reason = "needs machine.class = redis: raftkv does not know the keys of other state machines"
+        raise ConfigError("cluster", "group", group, reason)
+    try:
+        stored = origin.load(files, data_dir)
+    except StorageCorrupt:
+        return  # reported later, unless the member replaces its data
+    if stored is not None and stored.group != group:
+        reason = f"{data_dir} has the data of group {stored.group}. Set cluster.group = {stored.group}"
+        raise ConfigError("cluster", "group", group, f"{reason}, or use an empty data directory")
 
 
 def auto_plan(plan: MemberPlan, problem: str = "", *, is_forced: bool = False) -> MemberPlan:
@@ -91,6 +107,8 @@ async def _find_cluster(settings: Settings, files: Files, log: Any) -> tuple[Set
     stored = origin.load(files, settings.node.data_dir)
     began = origin.choose_origin(settings, stored)
     has_data = data_directory.has_data(files, settings.node.data_dir)
+    if settings.cluster.group != FIRST_GROUP:
+        return settings, _place_in_group(settings, stored, has_data)
     if settings.cluster.wait and not has_data:
         began = NOWHERE
     elif began is not None and list(began.members) == [settings.node.id] and not (stored or has_data):
@@ -102,6 +120,21 @@ async def _find_cluster(settings: Settings, files: Files, log: Any) -> tuple[Set
             began = await ask_to_join(settings, addresses_in(settings.cluster.join), PATIENCE_S, log)
         data_directory.begin_joining(files, settings)
     return settings, began
+
+
+def _place_in_group(settings: Settings, stored: origin.ClusterOrigin | None, has_data: bool) -> origin.ClusterOrigin:
+    """Only its directory or the cluster can tell a member of another group than 1 where it belongs. Until then, it runs
+    without a cluster (`Joiner`)."""
+    if stored is not None and not stored.is_unlisted:
+        return stored
+    data_dir, cluster = settings.node.data_dir, settings.cluster
+    if stored is None and has_data:
+        reason = f"{data_dir} has data, but no file {origin.FILE} that names its group. Use an empty data directory"
+    elif not (cluster.join or cluster.wait):
+        reason = "a new member of this group needs cluster.join: the address of any member of the cluster"
+    else:
+        return NOWHERE
+    raise ConfigError("cluster", "group", cluster.group, reason)
 
 
 async def _begin_anew(settings: Settings, files: Files, log: Any) -> None:

@@ -47,7 +47,7 @@ from raftkv.runtime import clock as clock
 from raftkv.runtime.cluster_setup import SetupRequest
 from raftkv.server.incarnation import Held, Incarnation, MemberPlan, open_stores
 from raftkv.server.planning import auto_plan
-from raftkv.settings import SupervisionSettings
+from raftkv.settings import FIRST_GROUP, SupervisionSettings
 from raftkv.storage.directory import DirectoryLock
 from raftkv.storage.files import Files
 from raftkv.web.loading import health_checks
@@ -165,10 +165,11 @@ class Supervisor:
 
     @contextmanager
     def _locking(self) -> Iterator[None]:
-        """A member with `node.id = "auto"` needs its directory also while it has no log, which would lock it."""
+        """A member with `node.id = "auto"`, or of another group than 1, needs its directory also while it has no log,
+        which would lock it."""
         plan = self._plan
         with ExitStack() as stack:
-            if plan.is_auto and plan.waits:
+            if plan.waits and (plan.is_auto or plan.settings.cluster.group != FIRST_GROUP):
                 Files().make_directory(plan.settings.node.data_dir)
                 lock = DirectoryLock(Files(), plan.settings.node.data_dir)
                 stack.callback(lock.release)

@@ -38,8 +38,8 @@ class ReplyError(Exception):
 class Client:
     """A small RESP client: one socket, one command at a time. An error reply is raised as an exception."""
 
-    def __init__(self, port: int, timeout_s: float = 15.0) -> None:
-        self.sock = socket.create_connection(("127.0.0.1", port), timeout=timeout_s)
+    def __init__(self, port: int, timeout_s: float = 15.0, host: str = "127.0.0.1") -> None:
+        self.sock = socket.create_connection((host, port), timeout=timeout_s)
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.reader = hiredis.Reader(replyError=ReplyError)
 
