@@ -1,4 +1,7 @@
-"""Servers that are killed in the middle of each test, and a table of all accounts at the end."""
+"""Servers that are killed in the middle of each test, and a table of all accounts at the end.
+
+With the option `--groups`, the data is in group 2, whose leader is killed, and applications use members of group 1.
+"""
 
 from __future__ import annotations
 
@@ -7,11 +10,30 @@ from typing import Any
 
 import pytest
 
-from tests.applications.failover import PATIENCE_S, Failover, RedisServer
-from tests.integration.cluster import Client, Cluster
+from tests.applications.failover import PATIENCE_S, Failover, Members, RedisServer
+from tests.integration.cluster import Client
+from tests.integration.groups import GroupedCluster
 from tests.support.waiting import wait_until
 
 _ACCOUNTS: list[str] = []
+_OWN_SERVER_LIVES = {"failover": "follower", "own": 1, "dies": "another"}
+"""The values of parameters with which an application does not lose its own server."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--groups", action="store_true", help="keep the data in group 2, and connect to group 1")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """With two groups, an application's own server is never the one that dies."""
+    if config.getoption("--groups", default=False):
+        config.hook.pytest_deselected(items=[item for item in items if not _own_server_lives(item)])
+        items[:] = filter(_own_server_lives, items)
+
+
+def _own_server_lives(item: pytest.Item) -> bool:
+    given = item.callspec.params if hasattr(item, "callspec") else {}
+    return all(given.get(name, value) == value for name, value in _OWN_SERVER_LIVES.items())
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -20,9 +42,15 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture(scope="session")
-def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
-        yield cluster
+def sizes(pytestconfig: pytest.Config) -> tuple[int, ...]:
+    """How many members each group has."""
+    return (3, 3) if pytestconfig.getoption("--groups") else (3,)
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory: pytest.TempPathFactory, sizes: tuple[int, ...]) -> Iterator[Members]:
+    with GroupedCluster(tmp_path_factory.mktemp("cluster"), sizes) as cluster:
+        yield Members(cluster)
 
 
 @pytest.fixture(scope="session")
@@ -43,12 +71,9 @@ def failover(request: pytest.FixtureRequest) -> Iterator[Failover]:
         made = Failover(server, server, lambda: wait_until("redis-server answers", server.status, PATIENCE_S))
         made.wait_ready()
     else:
-        cluster: Cluster = request.getfixturevalue("members")
-        cluster.wait_linked(PATIENCE_S)
-        leader = cluster.wait_leader()
-        follower = next(member for member in cluster if member is not leader)
-        member = leader if request.param == "leader" else follower
-        made = Failover(leader, member, lambda: cluster.wait_linked(PATIENCE_S))
+        members: Members = request.getfixturevalue("running")
+        leader, follower, *_ = members.wait_ready()
+        made = Failover(leader, leader if request.param == "leader" else follower, members.wait_ready)
     with Client(made.port) as client:
         client("FLUSHALL")
     yield made

@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
-from tests.integration.cluster import Client, ReplyError, free_ports
+from tests.integration.cluster import Client, Member, ReplyError, free_ports
+from tests.integration.groups import GroupedCluster
 from tests.support.waiting import wait_until
 
 PATIENCE_S = 120
@@ -51,6 +52,32 @@ class RedisServer:
         with contextlib.suppress(OSError, ReplyError), Client(self.port) as client:
             return client("PING")
         return None
+
+
+class Members:
+    """The members that applications use, with database 0. With two groups, this database is in group 2, and
+    applications are connected to group 1."""
+
+    def __init__(self, cluster: GroupedCluster) -> None:
+        self._cluster = cluster
+        self._owner = cluster.groups[len(cluster.groups)]
+        self.connected = list(cluster.groups[1])
+        if len(cluster.groups) > 1:
+            cluster.move(0, 2)
+
+    def wait_ready(self) -> list[Member]:
+        """Wait until all members are connected. Returns the leader that has the data, and other members for
+        applications."""
+        self._cluster.wait_whole()
+        self._owner.wait_linked(PATIENCE_S)
+        leader = self._owner.wait_leader()
+        return [leader, *(member for member in self.connected if member is not leader)]
+
+    def fail_over(self) -> None:
+        leader = self._owner.wait_leader()
+        leader.kill()
+        leader.start()
+        self.wait_ready()
 
 
 @dataclass

@@ -11,13 +11,15 @@ import os
 import signal
 import subprocess
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.integration.cluster import Cluster, Member
+from tests.applications.failover import Members
+from tests.integration.cluster import Member
+from tests.integration.groups import GroupedCluster
 from tests.integration.test_verify import verify
 from tests.support.certificates import CertificateAuthority, certificate_of
 from tests.support.node import install
@@ -35,31 +37,17 @@ def scripts(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return install(SCRIPTS, tmp_path_factory.mktemp("node") / "node")
 
 
-@pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
-        yield cluster
-
-
 @pytest.fixture
-def members(running: Cluster) -> list[Member]:
-    """Three members without data. The first one leads."""
-    running.wait_linked(PATIENCE_S)
-    leader = running.wait_leader()
-    with leader.client() as client:
+def members(running: Members) -> list[Member]:
+    """Members without data. The first one leads."""
+    members = running.wait_ready()
+    with members[0].client() as client:
         client("FLUSHALL")
-    return [leader, *(member for member in running if member is not leader)]
+    return members
 
 
 def ports_of(members: Iterable[Member]) -> str:
     return ",".join(str(member.port) for member in members)
-
-
-def fail_over(cluster: Cluster) -> None:
-    leader = cluster.wait_leader()
-    leader.kill()
-    leader.start()
-    cluster.wait_linked(PATIENCE_S)
 
 
 def execute(scripts: Path, name: str, *argv: object, **answers: Callable[[], object]) -> dict[str, Any]:
@@ -91,9 +79,9 @@ def execute(scripts: Path, name: str, *argv: object, **answers: Callable[[], obj
 
 
 @pytest.mark.parametrize("own", [1, 0], ids=["follower", "leader"])
-def test_rate_limiter(scripts: Path, running: Cluster, members: list[Member], own: int) -> None:
+def test_rate_limiter(scripts: Path, running: Members, members: list[Member], own: int) -> None:
     """Nobody may do more than is allowed, and every visit counts."""
-    account = execute(scripts, "rate_limiter.mjs", members[own].port, failover=lambda: fail_over(running))
+    account = execute(scripts, "rate_limiter.mjs", members[own].port, failover=running.fail_over)
     assert own == 0 or not account["errors"]
     *complete, _last = account["visitors"]
     assert len(complete) >= 2
@@ -103,16 +91,16 @@ def test_rate_limiter(scripts: Path, running: Cluster, members: list[Member], ow
         assert answered <= visitor["counted"] <= answered + visitor["uncertain"] + account["interruptions"]
 
 
-def test_locks(scripts: Path, running: Cluster, members: list[Member]) -> None:
-    account = execute(scripts, "redlock.mjs", ports_of(members), failover=lambda: fail_over(running))
+def test_locks(scripts: Path, running: Members, members: list[Member]) -> None:
+    account = execute(scripts, "redlock.mjs", ports_of(members[-3:]), failover=running.fail_over)
     assert account["wrong"] == 0
     assert account["taken"] >= 80
 
 
 @pytest.mark.parametrize("own", [1, 0], ids=["follower", "leader"])
-def test_jobs(scripts: Path, running: Cluster, members: list[Member], own: int) -> None:
+def test_jobs(scripts: Path, running: Members, members: list[Member], own: int) -> None:
     """Every job that was added is executed, and has its result."""
-    account = execute(scripts, "bullmq.mjs", members[own].port, failover=lambda: fail_over(running))
+    account = execute(scripts, "bullmq.mjs", members[own].port, failover=running.fail_over)
     assert account["missing"] == []
     assert account["failed"] == 0
     assert own == 0 or (account["errors"], account["twice"]) == ({}, 0)
@@ -131,11 +119,11 @@ def test_scripts_of_bullmq(scripts: Path, members: list[Member]) -> None:
 @pytest.mark.parametrize("dies", ["another", "sender", "receiver"])
 @pytest.mark.parametrize("adapter", ["ioredis", "node-redis", "sharded", "streams"])
 def test_messages_between_servers(
-    scripts: Path, running: Cluster, members: list[Member], adapter: str, dies: str
+    scripts: Path, running: Members, members: list[Member], adapter: str, dies: str
 ) -> None:
     sender, receiver = {"another": (1, 2), "sender": (0, 1), "receiver": (1, 0)}[dies]
     ports = members[sender].port, members[receiver].port
-    account = execute(scripts, "socket_io.mjs", adapter, *ports, failover=lambda: fail_over(running))
+    account = execute(scripts, "socket_io.mjs", adapter, *ports, failover=running.fail_over)
     if dies != "sender":  # ioredis repeats a command that was in flight when its connection ended
         assert account["inOrder"]
         assert account["twice"] == 0
@@ -144,12 +132,13 @@ def test_messages_between_servers(
         assert not account["errors"]
 
 
-def test_tls(scripts: Path, tmp_path: Path) -> None:
+def test_tls(scripts: Path, tmp_path: Path, sizes: tuple[int, ...]) -> None:
     """No client loses its connection when the members get other certificates, and no write in a failover."""
     ca = CertificateAuthority(tmp_path)
     flags = ca.flags("optional", tls_auth_clients="optional")
     argv = [arg for name, value in flags.items() for arg in (f"--{name.replace('_', '-')}", value)]
-    with Cluster(tmp_path, 3, *argv) as cluster:
+    with GroupedCluster(tmp_path, sizes, *argv) as cluster:
+        running = Members(cluster)
 
         def exchange(name: str, tell: Callable[[Member], object]) -> None:
             ca.issue("member", name)
@@ -170,9 +159,9 @@ def test_tls(scripts: Path, tmp_path: Path) -> None:
 
         account = execute(
             scripts,
-            *("tls.mjs", ports_of(cluster), ca.ca_file, ca.client_file),
+            *("tls.mjs", ports_of(running.connected), ca.ca_file, ca.client_file),
             certificates=exchange_certificates,
-            failover=lambda: fail_over(cluster),
+            failover=running.fail_over,
         )
     assert account["clients"] == 12
     assert account["disconnected"] == []

@@ -16,8 +16,7 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import Error
-from tests.applications.failover import RedisServer
-from tests.integration.cluster import Cluster
+from tests.applications.failover import Members, RedisServer
 from tests.integration.test_verify import verify
 from tests.support.redis_server import RespConnection
 from tests.support.waiting import wait_until
@@ -63,10 +62,8 @@ def scripts_of(package: str) -> Iterator[bytes]:
 
 
 @pytest.mark.parametrize("package", PACKAGES)
-def test_scripts_do_the_same_as_on_redis(package: str, members: Cluster, redis_server: RedisServer) -> None:
-    members.wait_linked()
-    leader = members.wait_leader()
-    follower = next(member for member in members if member is not leader)
+def test_scripts_do_the_same_as_on_redis(package: str, running: Members, redis_server: RedisServer) -> None:
+    leader, follower, *_ = running.wait_ready()
     scripts = list(scripts_of(package))
     assert scripts
     with RespConnection(follower.port) as ours, RespConnection(redis_server.port) as theirs:
