@@ -42,10 +42,27 @@ class Program(TyperGroup):
     def list_commands(self, ctx: Any) -> list[str]:
         """typer would list the commands with subcommands behind all others."""
         names = super().list_commands(ctx)
-        for name, next_name in (("member", "password"), ("wal", "help"), ("kubernetes", "help")):
+        for name, next_name in (("member", "password"), ("group", "password"), ("wal", "help"), ("kubernetes", "help")):
             names.remove(name)
             names.insert(names.index(next_name), name)
         return names
+
+
+class WithoutGuess(TyperCommand):
+    """Refuses an option that has two values. Usually the last one counts, and the first is dropped without a word."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        options = [each for each in self.get_params(ctx) if each.param_type_name == "option" and not each.multiple]
+        single = {name for each in options if not getattr(each, "is_flag", False) for name in each.opts}
+        given: dict[str, str] = {}
+        words = iter(args)
+        for word in words:
+            name, has_value, value = word.partition("=")
+            if name in single and name != "--password":
+                value = value if has_value else next(words, "")
+                if given.setdefault(name, value) != value:
+                    raise typer.BadParameter(f"{name} is there twice: {given[name]!r} and {value!r}. Leave out one")
+        return super().parse_args(ctx, args)
 
 
 app = typer.Typer(
@@ -56,7 +73,7 @@ app = typer.Typer(
     context_settings={
         "help_option_names": ["-h", "--help"],
         "max_content_width": 100,
-        "default_map": {**NOT_GIVEN, "member": NOT_GIVEN, "wal": NOT_GIVEN, "kubernetes": NOT_GIVEN},
+        "default_map": {**NOT_GIVEN, **dict.fromkeys(("member", "group", "wal", "kubernetes"), NOT_GIVEN)},
     },
     pretty_exceptions_enable=False,  # the pretty traceback shows local variables, and one of them may be the password
 )
@@ -127,7 +144,10 @@ def dev(
         list[str] | None,
         typer.Argument(metavar="-- SERVE_FLAGS", help="Flags that each member's raftkv serve gets."),
     ] = None,
-    nodes: Annotated[int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of members.")] = 3,
+    nodes: Annotated[int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of members in each group.")] = 3,
+    groups: Annotated[
+        int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of groups. Each can have databases of its own.")
+    ] = 1,
     data: Annotated[
         Path,
         typer.Option(metavar="DIR", help="Data of all members. It stays when the cluster stops."),
@@ -158,12 +178,13 @@ def dev(
     \b
     Examples:
       raftkv dev
+      raftkv dev --groups 2 --data two --base-port 7201
       raftkv dev --nodes 5 --data five --base-port 7101 -- --log-level debug
     """
     from raftkv.cli.dev import BasePorts, run_cluster
 
     ports = BasePorts.from_client(base_port, peer_base_port, http_base_port)
-    raise typer.Exit(run_cluster(nodes, data, ports, machine, serve_flags or [], is_verbose=verbose))
+    raise typer.Exit(run_cluster(nodes, data, ports, machine, serve_flags or [], groups, is_verbose=verbose))
 
 
 # ---- ask and change a running cluster
@@ -186,7 +207,7 @@ def status(
 
     One member is enough: it knows the others. Name several in case that one is down.
 
-    Exit code 0: a leader is known. 1: no leader is known. 2: the input is wrong.
+    Exit code 0: a leader is known. 1: no leader is known, or none of some group. 2: the input is wrong.
 
     \b
     Examples:
@@ -209,7 +230,8 @@ def transfer(
 ) -> None:
     """Make another member the leader.
 
-    Without ID, the member with the newest log becomes the leader. No acknowledged write is lost or repeated.
+    Without ID, the member with the newest log becomes the leader, in each group. No acknowledged write is lost or
+    repeated.
 
     \b
     Examples:
@@ -219,6 +241,29 @@ def transfer(
     from raftkv.cli import member
 
     member.transfer(member_id, at, password)
+
+
+@app.command(cls=WithoutGuess)
+def move(
+    db: Annotated[int, typer.Option(min=0, metavar="NUMBER", help="The database. It must be empty.")],
+    to: Annotated[int, typer.Option(min=1, metavar="GROUP", help="The group that is to have it.")],
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Also if that group has fewer voters, or notify-stream is set.")
+    ] = False,
+    at: At = HERE,
+    password: Password = "",
+) -> None:
+    """Give an empty database to another group.
+
+    Clients go on using it at any member. If the command is interrupted, give it again.
+
+    \b
+    Example, beside raftkv dev --groups 2:
+      raftkv move --db 1 --to 2
+    """
+    from raftkv.cli import group
+
+    group.move(db, to, at, password, yes=yes)
 
 
 members = typer.Typer(help="List, add, remove or compare the members of a cluster.", no_args_is_help=True)
@@ -245,6 +290,9 @@ def member_add(
         str, typer.Argument(metavar="HOST:PORT", help="Peer port of the new member, as the other members reach it.")
     ],
     learner: Annotated[bool, typer.Option("--learner", help="The member receives the log, but never votes.")] = False,
+    group: Annotated[
+        int | None, typer.Option(min=1, metavar="NUMBER", help="Its group, if the cluster has several.")
+    ] = None,
     at: At = HERE,
     password: Password = "",
 ) -> None:
@@ -260,7 +308,7 @@ def member_add(
     """
     from raftkv.cli import member
 
-    member.add(member_id, address, learner, at, password)
+    member.add(member_id, address, learner, at, password, group)
 
 
 @members.command("remove")
@@ -321,6 +369,42 @@ def member_verify(at: At = HERE, password: Password = "") -> None:
     from raftkv.cli import member
 
     raise typer.Exit(0 if member.verify(at, password) else 1)
+
+
+groups_ = typer.Typer(help="List or remove the groups of a cluster.", no_args_is_help=True)
+app.add_typer(groups_, name="group")
+
+
+@groups_.command("list")
+def group_list(at: At = HERE, password: Password = "", json: Json = False) -> None:
+    """Show all groups with their members and databases.
+
+    \b
+    Example:
+      raftkv group list --at :7001
+    """
+    from raftkv.cli import group
+
+    group.show_groups(at, password, as_json=json)
+
+
+@groups_.command("remove")
+def group_remove(
+    number: Annotated[int, typer.Argument(metavar="GROUP", min=1, help="Number of the group.")],
+    at: At = HERE,
+    password: Password = "",
+) -> None:
+    """Remove a group that has no database, for ever.
+
+    Its members stop. No other group can have its number later.
+
+    \b
+    Example, beside raftkv dev --groups 2:
+      raftkv group remove 2 --at :7001
+    """
+    from raftkv.cli import group
+
+    group.remove(number, at, password)
 
 
 @app.command()
@@ -384,23 +468,6 @@ def backup(
     if not address or not file:
         raise typer.BadParameter("name a member and a file (HOST:PORT FILE), or a backup to check (--verify FILE)")
     make_backup(address, file, force, password, " ".join(encrypt_to or ()))
-
-
-class WithoutGuess(TyperCommand):
-    """Refuses an option that has two values. Usually the last one counts, and the first is dropped without a word."""
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        options = [each for each in self.get_params(ctx) if each.param_type_name == "option" and not each.multiple]
-        single = {name for each in options if not getattr(each, "is_flag", False) for name in each.opts}
-        given: dict[str, str] = {}
-        words = iter(args)
-        for word in words:
-            name, has_value, value = word.partition("=")
-            if name in single and name != "--password":
-                value = value if has_value else next(words, "")
-                if given.setdefault(name, value) != value:
-                    raise typer.BadParameter(f"{name} is there twice: {given[name]!r} and {value!r}. Leave out one")
-        return super().parse_args(ctx, args)
 
 
 @app.command(cls=WithoutGuess)

@@ -20,6 +20,7 @@ from raftkv.cli.local_cluster import HOST, LocalCluster, LocalMember, raftkv_com
 from raftkv.cli.tables import escape
 from raftkv.config import with_home
 from raftkv.datadir import origin
+from raftkv.datadir.data_directory import REMOVED
 from raftkv.errors import YourFault
 from raftkv.net.linux import require_linux
 from raftkv.storage.directory import load_identity
@@ -42,17 +43,28 @@ class BasePorts(NamedTuple):
 
 
 def run_cluster(
-    nodes: int, data: Path, base_ports: BasePorts, machine: str, serve_flags: list[str], *, is_verbose: bool
+    nodes: int,
+    data: Path,
+    base_ports: BasePorts,
+    machine: str,
+    serve_flags: list[str],
+    groups: int = 1,
+    *,
+    is_verbose: bool,
 ) -> int:
-    """Run a cluster until a signal, or until all members have ended. Returns the exit code."""
+    """Run a cluster until a signal, or until all members have ended. Returns the exit code. `nodes`: how many members
+    each group has."""
     require_linux()
+    if groups > 1 and machine != "redis":
+        raise YourFault("--groups needs the machine redis: raftkv does not know the keys of other state machines")
     data = Path(with_home(str(data)))
-    members = plan(nodes, data, base_ports, ["--machine", machine, *serve_flags])
-    check_directories(data, nodes)
+    members = plan(nodes, data, base_ports, ["--machine", machine, *serve_flags], groups)
+    check_directories(data, nodes, groups)
     check_owner(data, members, machine)
     check_ports(members)
     console = Console(highlight=False, soft_wrap=True)
-    console.print(f"Starting {counted(nodes, 'member')}, with data in {escape(str(data.resolve()))}")
+    in_groups = f" in {groups} groups" if groups > 1 else ""
+    console.print(f"Starting {counted(len(members), 'member')}{in_groups}, with data in {escape(str(data.resolve()))}")
     # Whoever chooses a level or a format wants to see the log.
     is_verbose |= any(flag.startswith(("--log-level", "--log-format")) for flag in serve_flags)
     is_verbose |= "RAFTKV_LOG_LEVEL" in os.environ
@@ -60,32 +72,41 @@ def run_cluster(
     return trio.run(LocalCluster(members, console, password, greeting=_greeting(members), is_verbose=is_verbose).run)
 
 
-def plan(nodes: int, data: Path, base_ports: BasePorts, serve_flags: list[str]) -> list[LocalMember]:
+def plan(nodes: int, data: Path, base_ports: BasePorts, serve_flags: list[str], groups: int = 1) -> list[LocalMember]:
     """The members with their ports and flags. Raises YourFault if the ports overlap or are too high."""
-    if max(base_ports) + nodes - 1 > 65535:
-        raise YourFault(f"{nodes} members from port {max(base_ports)} on need ports above 65535. Choose lower ones")
-    ports, peer_ports, http_ports = (range(first, first + nodes) for first in base_ports)
-    if len({*ports, *peer_ports, *http_ports}) < 3 * nodes:
+    count = nodes * groups
+    if max(base_ports) + count - 1 > 65535:
+        raise YourFault(f"{count} members from port {max(base_ports)} on need ports above 65535. Choose lower ones")
+    ports, peer_ports, http_ports = (range(first, first + count) for first in base_ports)
+    if len({*ports, *peer_ports, *http_ports}) < 3 * count:
         raise YourFault("the members' ports overlap. Choose another --base-port, --peer-base-port or --http-base-port")
-    table = ",".join(f"{number}={HOST}:{port}" for number, port in enumerate(peer_ports, 1))
+    table = ",".join(f"{number}={HOST}:{port}" for number, port in enumerate(peer_ports[:nodes], 1))
+    join = ",".join(f"{HOST}:{port}" for port in peer_ports[:nodes])
     return [
         LocalMember(
             number=number,
             port=port,
             peer_port=peer_port,
             http_port=http_port,
+            group=(group := _group_of(number, nodes)),
             flags=(
                 *("--id", str(number), "--port", str(port), "--peer-port", str(peer_port)),
                 *("--http-port", str(http_port)),
-                *("--data", str(data / f"node{number}"), "--members", table, *serve_flags),
+                *("--data", str(data / f"node{number}")),
+                *(("--members", table) if group == 1 else ("--group", str(group), "--join", join)),
+                *serve_flags,
             ),
         )
         for number, (port, peer_port, http_port) in enumerate(zip(ports, peer_ports, http_ports, strict=True), 1)
     ]
 
 
-def check_directories(data: Path, nodes: int) -> None:
-    """Raise YourFault if `data` belongs to a cluster with another number of members.
+def _group_of(number: int, nodes: int) -> int:
+    return (number - 1) // nodes + 1
+
+
+def check_directories(data: Path, nodes: int, groups: int = 1) -> None:
+    """Raise YourFault if `data` belongs to a cluster with another number of members. Only groups can be added.
 
     Suppose that three members became five because two empty ones are started. Then the two empty members and one old
     member that is behind are a majority. They could elect a leader that lacks acknowledged writes.
@@ -95,10 +116,16 @@ def check_directories(data: Path, nodes: int) -> None:
         found = {int(m[1]) for path in data.iterdir() if (m := re.fullmatch(r"node(\d+)", path.name))}
     except OSError as error:
         raise YourFault(f"{data} cannot be used: {error.strerror}. Choose another directory with --data") from error
-    if found and found != set(range(1, nodes + 1)):
+    origins = {number: origin.load(Files(), str(data / f"node{number}")) for number in found}
+    stored = {number: began.group for number, began in origins.items() if began is not None}
+    found -= {number for number, group in stored.items() if group > 1 and (data / f"node{number}" / REMOVED).exists()}
+    fits = set(range(1, nodes + 1)) <= found <= set(range(1, nodes * groups + 1))
+    if found and not (fits and all(group == _group_of(number, nodes) for number, group in stored.items())):
+        last = max(stored.get(number, 1) for number in found)
+        flags = f"--nodes {max(found)}" if last == 1 else f"--nodes {list(stored.values()).count(1)} --groups {last}"
         raise YourFault(
             f"{data} has the data of other members ({', '.join(f'node{n}' for n in sorted(found))}), and this command"
-            f" cannot change the number of members. Use --nodes {max(found)}, or another directory (--data). To add a"
+            f" cannot change the number of members. Use {flags}, or another directory (--data). To add a"
             " member to a running cluster, use raftkv serve --join"
         )
 
@@ -150,9 +177,11 @@ def _greeting(members: list[LocalMember]) -> str:
     """How to connect, as markup for rich."""
     first, last = members[0], members[-1]
     others = f"   [dim](or any port up to {last.port})[/]" if last is not first else ""
+    move = f"{escape(raftkv_command())} move --db 1 --to 2 --at :{first.port}   [dim](then redis-cli -n 1)[/]"
     return (
         f"  connect    [bold]redis-cli -p {first.port}[/]{others}\n"
         f"  dashboard  http://{HOST}:{first.http_port}/\n"
         f"  status     {escape(raftkv_command())} status :{first.port}\n"
-        "  stop       Ctrl-C   [dim](the data stays)[/]\n"
+        + (f"  group 2    {move}\n" if last.group > 1 else "")
+        + "  stop       Ctrl-C   [dim](the data stays)[/]\n"
     )

@@ -16,8 +16,8 @@ from raftkv.wire.visible import visible
 from raftkv.wording import counted
 
 LEVEL_STYLES: Final = {"warning": "yellow", "error": "red", "critical": "red"}
-TOLD_OTHERWISE: Final = {"peer_disconnected", "peer_unreachable"}
-"""All other members warn of a member that has ended. One line says that."""
+TOLD_OTHERWISE: Final = {"peer_disconnected", "peer_unreachable", "joining_delayed"}
+"""All other members warn of a member that has ended. One line says that. And other groups wait for group 1 at first."""
 
 EXPLAINING: Final = ("reason", "hint", "to_do")
 """The fields of the log that have sentences."""
@@ -85,8 +85,17 @@ def _state_of(answers: Sequence[Status | RaftkvError]) -> str:
     return ""
 
 
-def summary_of(answers: Answers) -> tuple[str, bool]:
-    """The last line of the terminal, and whether all is well.
+def summary_of_groups(groups: Mapping[int, Answers]) -> tuple[str, bool]:
+    """The last line of the terminal, and whether all is well."""
+    if len(groups) == 1:
+        return summary_of(*groups.values())
+    summaries = {group: summary_of(answers, is_short=True) for group, answers in groups.items()}
+    line = "; ".join(f"group {group}: {text}" for group, (text, _) in summaries.items())
+    return line, all(is_well for _, is_well in summaries.values())
+
+
+def summary_of(answers: Answers, *, is_short: bool = False) -> tuple[str, bool]:
+    """The same for one group.
 
     A member answers nothing while it executes a long command. It still leads then, and the others know it.
     """
@@ -103,6 +112,8 @@ def summary_of(answers: Answers) -> tuple[str, bool]:
     leader = leader_of(heard) or max(
         (answer for answer in heard if answer["leader"]), key=lambda answer: int(answer["term"]), default=None
     )
+    if leader is not None and is_short:
+        return f"node{leader['leader']} leads{f', {more}' if absent else ''}", True
     if leader is not None:
         return f"{_who_leads(leader)}, {more}, {counted(leader['commit'], 'entry', 'entries')} committed", True
     return f"{'waiting' if any_is_busy and not heard else 'no leader'}, {more}", False

@@ -28,7 +28,7 @@ from rich.console import Console
 from rich.live import Live
 from rich.text import Text
 
-from raftkv.cli.dev_news import Answers, ClusterNews, is_busy, plain_line, summary_of
+from raftkv.cli.dev_news import Answers, ClusterNews, is_busy, plain_line, summary_of_groups
 from raftkv.cli.status import fetch_all, leader_of
 
 HOST = "127.0.0.1"
@@ -54,6 +54,7 @@ class LocalMember:
     peer_port: int
     http_port: int
     flags: tuple[str, ...]
+    group: int = 1
 
     @property
     def name(self) -> str:
@@ -214,16 +215,22 @@ class LocalCluster:
         if not self._stopping:
             heading = "[yellow]raftkv is not ready yet" if patience.cancelled_caught else "[green]raftkv is ready"
             self._write(Text.from_markup(f"\n[bold]{heading}[/][/]\n{self._greeting}"))
-        news = ClusterNews()
+        news = {member.group: ClusterNews() for member in self._members}
         while True:
             answers = await trio.to_thread.run_sync(self._ask, abandon_on_cancel=True)
             if self._stopping:
                 return
-            for line in news.lines(answers):
-                self._say(line)
-            line, is_well = summary_of(answers)
+            groups = {
+                group: {each.name: answers[each.name] for each in self._members if each.group == group}
+                for group in news
+            }
+            for group, own in groups.items():
+                for line in news[group].lines(own):
+                    self._say(f"group {group}: {line}" if len(groups) > 1 else line)
+            line, is_well = summary_of_groups(groups)
             self._show_live(line, is_well=is_well)
-            await trio.sleep(POLL_SECONDS if leader_of(answers.values()) else POLL_SECONDS / 4)
+            are_led = all(leader_of(own.values()) for own in groups.values())
+            await trio.sleep(POLL_SECONDS if are_led else POLL_SECONDS / 4)
 
     def _ask(self) -> Answers:
         answers = fetch_all([f"{HOST}:{member.port}" for member in self._members], self._password, POLL_SECONDS)

@@ -2,22 +2,27 @@
 
 Each command can be sent to any member. `member_asking.py` waits until the change is done. Meanwhile a spinner on the
 terminal shows how much of the log the changed member has.
+
+With several groups, a command that names a member concerns its group. The others go over all groups.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 import typer
 from rich.text import Text
 
-from raftkv.cli.member_asking import REACH_S, execute
+from raftkv.cli.member_asking import REACH_S, address_in, execute, groups_at
 from raftkv.cli.options import full_address
-from raftkv.cli.status import Status, fetch, print_json
+from raftkv.cli.status import Groups, Status, fetch, groups_of, print_json
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
+from raftkv.errors import NotDone, OutcomeUnknown, YourFault
+from raftkv.settings import FIRST_GROUP
 from raftkv.wording import counted
 
 VERDICT_STYLES = {"equal": "green", "differs": "bold red"}
@@ -28,31 +33,85 @@ OUTCOMES = {
 }
 
 
-def add(member_id: int, address: str, learner: bool, at: str, password: str) -> None:
-    """Add a member, and wait until it has all data. `address`: its peer address."""
+def add(member_id: int, address: str, learner: bool, at: str, password: str, group: int | None = None) -> None:
+    """Add a member, and wait until it has all data. `address`: its peer address. `group`: None if it is not named."""
     command = ["RAFT.NODE", "ADD", str(member_id), full_address(address), *(["LEARNER"] if learner else [])]
-    _change(command, member_id, at, password)
+    groups = groups_at(full_address(at), password)
+    group = group or _group_with(groups, member_id)
+    if groups and group is None:
+        raise YourFault(f"the cluster has several groups. Say with --group which one member {member_id} is for")
+    if group not in (groups or (None, FIRST_GROUP)):
+        raise YourFault(f"there is no group {group}")
+    _change(command, member_id, address_in(groups[group]) if groups and group else at, password)
     typer.echo(f"member {member_id} is a {'learner' if learner else 'voter'} at {full_address(address)}")
 
 
 def change(action: str, member_id: int, at: str, password: str) -> None:
     """`action`: one of OUTCOMES."""
-    _change(["RAFT.NODE", action, str(member_id)], member_id, at, password)
+    _change(["RAFT.NODE", action, str(member_id)], member_id, _near(member_id, at, password), password)
     typer.echo(f"member {member_id} {OUTCOMES[action]}")
+
+
+def _group_with(groups: Groups, member_id: int) -> int | None:
+    return next(
+        (number for number, group in groups.items() for each in group["members"] if each["id"] == member_id), None
+    )
+
+
+def _near(member_id: int, at: str, password: str) -> str:
+    """The address of a member in the same group as this one."""
+    groups = groups_at(full_address(at), password)
+    group = _group_with(groups, member_id)
+    return at if group is None else address_in(groups[group])
+
+
+def _in_each_group(at: str, password: str, work: Callable[[str], object]) -> list[object]:
+    """Call `work` with an address in each group, and return the results. A group that is down does not keep the others
+    from their turn: its error is raised at the end."""
+    groups = groups_at(full_address(at), password)
+    if not groups:
+        return [work(at)]
+    results, failures = [], []
+    for number, group in groups.items():
+        print_line(f"group {number}" if number == min(groups) else f"\ngroup {number}", "bold")
+        try:
+            results.append(work(address_in(group)))
+        except (NotDone, OutcomeUnknown) as error:
+            print_line("failed", "red")
+            failures.append(f"group {number}: {error}")
+    if failures:
+        raise NotDone("\n".join(failures))
+    return results
 
 
 def show_members(at: str, password: str, *, as_json: bool = False) -> None:
     """Print a table of all members, as the leader sees them, or as the member at `at` does if no leader answers."""
     here = full_address(at)
-    leader = fetch(here, password, REACH_S).get("leader_address") or here
+    status = fetch(here, password, REACH_S)
     try:
-        rows = _rows(leader, password)
+        rows = _rows(status.get("leader_address") or here, password)
     except Unreachable:
         rows = _rows(here, password)
+    if groups := groups_of(status):
+        rows = [
+            {"group": number, **row}
+            for number, group in groups.items()
+            for row in (rows if number == status["group"] else _rows_of_other_group(group, password))
+        ]
     if as_json:
         print_json(rows)
     else:
         _show_rows(rows)
+
+
+def _rows_of_other_group(group: Status, password: str) -> list[dict[str, Any]]:
+    """If no member of the group answers, the list of groups tells all but the roles."""
+    for member in sorted(group["members"], key=lambda each: each["id"] != group["leader"]):
+        with suppress(Unreachable):
+            if member["connected"] and member["client_address"]:
+                return _rows(member["client_address"], password)
+    unknown = {"role": "unknown", "match": None}
+    return [{**member, "leads": int(member["id"] == group["leader"]), **unknown} for member in group["members"]]
 
 
 def _rows(address: str, password: str) -> list[dict[str, Any]]:
@@ -63,6 +122,10 @@ def _rows(address: str, password: str) -> list[dict[str, Any]]:
 
 def verify(at: str, password: str) -> bool:
     """Compare the data of all members at one entry of the log, and print the result. Returns whether it is equal."""
+    return all(_in_each_group(at, password, lambda address: _verify(address, password)))
+
+
+def _verify(at: str, password: str) -> bool:
     verdict = _change(["RAFT.VERIFY"], None, at, password)
     members, index = verdict["members"], verdict["index"]
     compared = [each for each in members if each["digest"]]
@@ -77,6 +140,13 @@ def verify(at: str, password: str) -> bool:
 
 def transfer(member_id: int | None, at: str, password: str) -> None:
     """Make another member the leader. None: the one with the newest log."""
+    if member_id is None:
+        _in_each_group(at, password, lambda address: _transfer(None, address, password))
+    else:
+        _transfer(member_id, _near(member_id, at, password), password)
+
+
+def _transfer(member_id: int | None, at: str, password: str) -> None:
     command = ["RAFT.TRANSFER_LEADER", *([] if member_id is None else [str(member_id)])]
     _change(command, member_id, at, password)
     leader = member_id or fetch(full_address(at), password, REACH_S).get("leader")
@@ -101,10 +171,11 @@ def progress(status: Status, member_id: int | None) -> str:
 
 
 def _show_rows(rows: Sequence[Mapping[str, Any]]) -> None:
-    columns = ("id", "role", "leads", "peer address", "client address", "connected", "match")
+    group = ["group"] if rows and "group" in rows[0] else []
+    columns = (*group, "id", "role", "leads", "peer address", "client address", "connected", "match")
     cells = [
         (
-            str(row["id"]),
+            *(str(row[name]) for name in (*group, "id")),
             str(row["role"]),
             Text("leads", "bold green") if row["leads"] else "-",
             row["peer_address"] or "-",
@@ -114,7 +185,7 @@ def _show_rows(rows: Sequence[Mapping[str, Any]]) -> None:
         )
         for row in rows
     ]
-    print_table(columns, cells, right=("id", "match"))
+    print_table(columns, cells, right=("group", "id", "match"))
 
 
 def _show_verdicts(members: Sequence[Mapping[str, Any]]) -> None:

@@ -6,6 +6,8 @@ having closed its connections is noticed.
 
 A command names the state to reach ("member 4 is a voter"), so it may safely be repeated: after a reply that says to try
 again, and at another member when the first one is lost. That happens: a member that is removed stops.
+
+With several groups, the command goes to a member of the group that it concerns (`groups_at`, `address_in`).
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from raftkv.cli.status import Status, fetch
+from raftkv.cli.status import Groups, Status, fetch, groups_of
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Moved, Unreachable
 from raftkv.errors import NotDone, OutcomeUnknown, RaftkvError
@@ -42,6 +44,32 @@ def execute(command: Sequence[str], at: str, password: str, tell: Tell) -> Any:
     return _Request(command, at, password, tell).until_done()
 
 
+def groups_at(at: str, password: str) -> Groups:
+    """The groups of the cluster at `at`. Empty: it has only one. Raises NotDone, and the errors of the member.
+
+    The asked member has the client address `at`, and is the first of its group: it is known to answer there."""
+    try:
+        status = fetch(at, password, REACH_S)
+    except Unreachable as error:
+        raise NotDone(f"nothing was done: {error}") from error
+    groups = groups_of(status)
+    if "group" in status and status["group"] not in groups:
+        raise NotDone(f"nothing was done: the member at {at} is in no group that it knows. Ask another member")
+    for group in groups.values():
+        group["members"].sort(key=lambda each: (each["id"] != status["id"], not each["connected"]))
+        if group["members"][0]["id"] == status["id"]:
+            group["members"][0]["client_address"] = at
+    return groups
+
+
+def address_in(group: Status) -> str:
+    """The client address of a member of one of `groups_at`. Raises NotDone if there is none."""
+    address: str | None = next(filter(None, (member["client_address"] for member in group["members"])), None)
+    if address is None:
+        raise NotDone(f"nothing was done: no member of group {group['group']} is connected to the asked member")
+    return address
+
+
 def leaders_view(status: Status, password: str) -> Status:
     """The status of the leader that `status` names. `status` itself if that leader does not answer."""
     address = status.get("leader_address")
@@ -61,7 +89,7 @@ class _Request:
 
         self._was_sent = False
         self._may_be_done = False
-        """Whether an attempt ended in another way than with CLUSTERDOWN, which promises that nothing was done."""
+        """Whether an attempt ended in another way than with an error that promises that nothing was done."""
 
         self._patient_until = time.monotonic() + PATIENCE_S
 
@@ -78,7 +106,8 @@ class _Request:
                 self._addresses.rotate(-1)
             except (NotDone, OutcomeUnknown) as error:
                 reason = f"{address}: {error}"
-                self._may_be_done |= not str(error).startswith(("CLUSTERDOWN ", "MOVED "))
+                is_certain = str(error).startswith(("CLUSTERDOWN ", "MOVED ")) or "nothing was changed" in str(error)
+                self._may_be_done |= not is_certain
                 if isinstance(error, Moved) and error.leader:
                     self._learn(error.leader)
                     self._addresses.rotate(-self._addresses.index(error.leader))
@@ -111,7 +140,8 @@ class _Request:
     def _failure(self, reason: str) -> RaftkvError:
         if not self._may_be_done:
             return NotDone(f"nothing was done: {reason}")
+        listing = "raftkv group list" if self._command[0] == "RAFT.GROUP" else "raftkv member list"
         return OutcomeUnknown(
-            f"it is not certain whether this was done, or will still be done ({reason}). See `raftkv member list`. It"
+            f"it is not certain whether this was done, or will still be done ({reason}). See `{listing}`. It"
             " is harmless to give the same command again"
         )

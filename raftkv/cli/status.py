@@ -3,6 +3,8 @@
 The first table shows each member as it sees itself. The second shows the followers as the leader sees them. Members
 that the user has not named are found through the others. Each member is asked in a thread of its own, so several
 members that do not answer cost no more time than one.
+
+With several groups, each group gets these tables, below a line with its databases.
 """
 
 from __future__ import annotations
@@ -11,6 +13,7 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
+from itertools import groupby
 from typing import Any
 
 import typer
@@ -28,10 +31,12 @@ OLD_ARCHIVE_S = 300
 """An archive that lacks the writes of a longer time is behind. web/page.js has the same number."""
 
 Status = Mapping[str, Any]
+Groups = Mapping[int, Status]
+"""Number -> what RAFT.GROUP LIST says about this group."""
 
 
 def show_status(addresses: Sequence[str], password: str, timeout_s: float, *, as_json: bool = False) -> bool:
-    """Print the state of all members. Returns whether a member knows a leader."""
+    """Print the state of all members. Returns whether a leader of each group is known to a member."""
     answers = fetch_all([full_address(address) for address in addresses], password, timeout_s, with_archive=True)
     answers |= fetch_all(unasked(answers), password, timeout_s, with_archive=True)
     if as_json:
@@ -40,7 +45,21 @@ def show_status(addresses: Sequence[str], password: str, timeout_s: float, *, as
         )
     else:
         show_tables(answers)
-    return any(isinstance(each, Mapping) and each.get("leader") for each in answers.values())
+    statuses = [each for each in answers.values() if isinstance(each, Mapping)]
+    if groups := [group for status in statuses for group in groups_of(status).values()]:
+        return {group["group"] for group in groups} == {group["group"] for group in groups if group["leader"]}
+    return any(each.get("leader") for each in statuses)
+
+
+def groups_of(status: Status) -> Groups:
+    """Empty if the cluster has one group."""
+    return {group["group"]: group for group in status.get("groups", ())}
+
+
+def as_ranges(numbers: Iterable[int]) -> str:
+    """Such as "0, 2-15"."""
+    runs = [[number for _, number in run] for _, run in groupby(enumerate(numbers), lambda each: each[1] - each[0])]
+    return ", ".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs)
 
 
 def print_json(value: object) -> None:
@@ -48,6 +67,43 @@ def print_json(value: object) -> None:
 
 
 def show_tables(answers: Mapping[str, Status | RaftkvError]) -> None:
+    knowing = [each for each in answers.values() if isinstance(each, Mapping) and each.get("groups")]
+    if knowing:
+        _show_groups(answers, knowing)
+    else:
+        _show_group(answers)
+    if all(isinstance(answer, Unreachable) for answer in answers.values()):
+        typer.secho(
+            "No member answers. If one runs at another address, name its client port (HOST:PORT). `raftkv dev` starts a"
+            " cluster on this machine",
+            err=True,
+            fg="red",
+        )
+
+
+def _show_groups(answers: Mapping[str, Status | RaftkvError], knowing: Sequence[Status]) -> None:
+    """`knowing`: the answers that have a list of groups. That of the leader of group 1 is the newest."""
+    newest = min(knowing, key=lambda status: (status["group"], status["role"] != "leader"))
+    listed = [group for status in knowing for group in status["groups"]]
+    numbers = {member["client_address"]: group["group"] for group in listed for member in group["members"]}
+    numbers |= {at: each["group"] for at, each in answers.items() if isinstance(each, Mapping) and "group" in each}
+    rest = dict(answers)
+    for number, group in groups_of(newest).items():
+        databases = group["databases"]
+        has = f"database{'s' * (len(databases) > 1)} {as_ranges(databases)}" if databases else "no database"
+        is_led = any(each["leader"] for each in listed if each["group"] == number)
+        title = f"group {number}: {has}{'' if is_led else '; no leader'}"
+        print_line(title if group is newest["groups"][0] else f"\n{title}", "bold" if is_led else "bold red")
+        if own := {at: rest.pop(at) for at in answers if numbers.get(at) == number}:
+            _show_group(own)
+    if rest:
+        print_line("\nin no group", "bold")
+        _show_members(rest)
+    if move := newest["moving"]:
+        print_line(f"\ndatabase {move['db']} is on its way from group {move['from']} to group {move['to']}", "yellow")
+
+
+def _show_group(answers: Mapping[str, Status | RaftkvError]) -> None:
     _show_members(answers)
     leader = leader_of(answers.values())
     if leader is not None and leader.get("peers"):
@@ -56,13 +112,6 @@ def show_tables(answers: Mapping[str, Status | RaftkvError]) -> None:
     archives = (each.get("archive") for each in (leader, *answers.values()) if isinstance(each, Mapping))
     if archive := next(filter(None, archives), None):
         _show_archive(archive)
-    if all(isinstance(answer, Unreachable) for answer in answers.values()):
-        typer.secho(
-            "No member answers. If one runs at another address, name its client port (HOST:PORT). `raftkv dev` starts a"
-            " cluster on this machine",
-            err=True,
-            fg="red",
-        )
 
 
 def fetch(address: str, password: str, timeout_s: float, *, with_archive: bool = False) -> Status:
@@ -114,8 +163,10 @@ def unasked(answers: Mapping[str, Status | RaftkvError]) -> list[str]:
     """Client addresses of members that the answers name, and that have not answered themselves."""
     statuses = [each for each in answers.values() if isinstance(each, Mapping)]
     known = {each.get("id") for each in statuses}
-    peers = {peer.get("id"): peer.get("client_address") for each in statuses for peer in each.get("peers", ())}
-    return [address for number, address in peers.items() if number not in known and address and address not in answers]
+    named = [member for each in statuses for group in each.get("groups", ()) for member in group["members"]]
+    named += [peer for each in statuses for peer in each.get("peers", ())]
+    peers = {peer.get("id"): peer.get("client_address") for peer in named if peer.get("client_address")}
+    return [address for number, address in peers.items() if number not in known and address not in answers]
 
 
 def leader_of(answers: Iterable[Status | RaftkvError]) -> Status | None:

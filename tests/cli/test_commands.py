@@ -52,8 +52,12 @@ def end_of_main(monkeypatch: pytest.MonkeyPatch, *arguments: str) -> object:
     return caught.value.code
 
 
-GROUPS = {"wal": ["dump", "verify"], "member": ["add", "remove", "promote", "demote", "list"]}
-COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "backup", "restore", "history", "recover"]
+GROUPS = {
+    "wal": ["dump", "verify"],
+    "member": ["add", "remove", "promote", "demote", "list"],
+    "group": ["list", "remove"],
+}
+COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "move", "backup", "restore", "history", "recover"]
 
 
 @pytest.mark.slow
@@ -88,7 +92,7 @@ def test_the_list_of_commands_is_complete_and_in_order() -> None:
     output = CliRunner(env={"COLUMNS": "80"}).invoke(app, ["--help"]).output
     names = [line.split()[0] for line in output.partition("Commands:")[2].splitlines() if line.strip()]
     assert names == [
-        *("serve", "dev", "status", "transfer", "member", "password"),
+        *("serve", "dev", "status", "transfer", "move", "member", "group", "password"),
         *("backup", "restore", "history", "import", "export", "recover", "secret", "wal", "kubernetes"),
         *("help", "settings"),
     ]
