@@ -267,8 +267,14 @@ class ClientBatch(msgspec.Struct, eq=False):
             clients[position].send(joined(data)[sent:])
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
-        for client, share in zip(self.clients, self._shares(replies), strict=True):
-            client.on_encoded(share)
+        """Hot with several groups."""
+        if sum(map(len, replies)) > BATCH_BYTES_MAX:  # some may have to be sent in pieces
+            for client, share in zip(self.clients, self._shares(replies), strict=True):
+                client.on_encoded(share)
+            return
+        is_one_each = len(replies) == len(self.clients)
+        self.encoded = list(replies if is_one_each else map(b"".join, self._shares(replies)))
+        self.event_loop.send_at_end(self)
 
     def on_redirect(self, leader_id: int) -> None:
         for client, _ in self.each():

@@ -19,6 +19,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from operator import itemgetter
 from typing import Final, Protocol, TypeVar, cast
 
 import msgspec
@@ -276,6 +277,11 @@ def part_of(request: Request, start: int, stop: int, responder: Responder) -> Re
         between(start, stop, request.refusals or {}) or None,
         cost=cost,
     )
+
+
+def names_of(commands: list[list[bytes]]) -> Iterator[bytes]:
+    """The names of these commands, in lower case. Most have the same one."""
+    return map(bytes.lower, set(map(itemgetter(0), commands)))
 
 
 def databases_of(commands: list[list[bytes]], databases: Mapping[int, int]) -> set[int]:

@@ -22,7 +22,7 @@ NEWER_LEFT_OUT: Final = {
     "vector sets, arrays, search, JSON, time series, Bloom filters, HIMPORT": "each is a project of its own",
     "BACKUP": "use `raftkv backup`",
     "CLIENT IMPORT-SOURCE": "`raftkv import` does not need it",
-    "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT": "the cluster is one group, and each member has all slots",
+    "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT": "a database is whole in one group, which has all its slots",
     "CLUSTER SYNCSLOTS, TRIMSLOTS, XIDMPRECORD": "servers use them among themselves",
     "EXEC with conditions": "Valkey 9.1 does not have it yet; use WATCH or a script",
 }
@@ -869,7 +869,7 @@ NEWER_DIFFERENCES: Final = (
     KeyDifference(
         "CLUSTER GETSLOTMIGRATIONS, CLUSTER MIGRATION",
         "the lists of migrations are always empty",
-        "the cluster is one group, and each member has all slots",
+        "a database is whole in one group, which has all its slots",
     ),
     KeyDifference(
         "CLIENT CAPA",

@@ -43,7 +43,7 @@ command: Final = LocalSpecs("cluster")
 
 NO_CLUSTER: Final = Error("ERR This instance has cluster support disabled")
 NOT_A_MASTER: Final = Error("ERR The specified node is not a master")
-NO_MOVES: Final = Error("ERR slots cannot move here: the cluster is one group, and each of its members has all slots")
+NO_MOVES: Final = Error("ERR slots cannot move here: a database is whole in one group, which has all its slots")
 
 _SCAN_CURSOR: Final = re.compile(rb"0|0-\{[^}]+\}-([0-9]{1,20})")
 _SCAN_COUNT_MAX: Final = 10_000

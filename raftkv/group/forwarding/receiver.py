@@ -10,7 +10,7 @@ from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.reads import ROUND_WEIGHT_MAX, LeaderReads
-from raftkv.group.request import BYTES_PER_COST, Request, between, split_weight
+from raftkv.group.request import BYTES_PER_COST, Request, between, names_of, split_weight
 from raftkv.raft.state import Role
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
 
@@ -77,6 +77,8 @@ class ForwardReceiver(Part):
         weight. The reads of one round share a limit of work, so those beyond it are deferred."""
         state, check, weight = self.group.state, self.group.owner_check, message.weight
         assert check is not None
+        if not message.system and state.machine.long_commands.isdisjoint(names_of(message.commands)):
+            return message.commands, weight
         inner, cost_of = state.system_machine.inner, state.machine.steps_of
         for position, argv in enumerate(message.commands):
             database = message.databases.get(position, 0)

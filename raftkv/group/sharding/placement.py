@@ -7,7 +7,6 @@ database of another group: MOVE, COPY, SWAPDB, and SELECT or FLUSHALL in a scrip
 from __future__ import annotations
 
 from collections.abc import Mapping
-from operator import itemgetter
 from typing import Final
 
 import msgspec
@@ -15,7 +14,7 @@ import msgspec
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import across_groups
 from raftkv.commands.replies import Error
-from raftkv.group.request import Request, databases_of
+from raftkv.group.request import Request, databases_of, names_of
 from raftkv.machine.internal_commands import as_sent, decode_transaction
 from raftkv.settings import FIRST_GROUP
 from raftkv.wire.peer import Owner
@@ -33,7 +32,6 @@ _FIXED_SUBCOMMANDS: Final = {
     b"raft.session": dict.fromkeys((b"open", b"keepalive", b"close"), ALL_GROUPS),
 }
 _SPECIAL: Final = frozenset({*_FIXED, *_FIXED_SUBCOMMANDS, b"exec", b"swapdb", b"onbehalf", b"raft.once"})
-_name_of: Final = itemgetter(0)
 
 
 def unwrapped(argv: list[bytes]) -> list[bytes]:
@@ -62,7 +60,7 @@ class Placement:
 
     def group_of_plain(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> int | None:
         """Return the group of all these commands, if it is one and their databases tell it. Hot."""
-        if not _SPECIAL.isdisjoint(map(bytes.lower, map(_name_of, commands))):
+        if not _SPECIAL.isdisjoint(names_of(commands)):
             return None
         groups = set(map(self.groups.get, databases_of(commands, databases)))
         return groups.pop() if len(groups) == 1 else None
