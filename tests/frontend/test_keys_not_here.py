@@ -53,7 +53,9 @@ def submitted(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> list[tuple[K
 def test_all_questions_are_covered(cluster: Cluster) -> None:
     keys = cluster.frontend.replica.keys
     assert isinstance(keys, KeyView)
-    assert {name for name in dir(keys) if name[0] != "_"} == {name for name in dir(Elsewhere) if name[0] != "_"}
+    assert {name for name in dir(keys) if name[0] != "_"} - {"limit_to"} == {
+        name for name in dir(Elsewhere) if name[0] != "_"
+    }
 
 
 @pytest.mark.parametrize("line", ["DIRTYGET k", "DIRTYGET k MAXLAG 100"])

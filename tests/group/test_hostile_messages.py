@@ -119,6 +119,12 @@ MESSAGES: dict[type, st.SearchStrategy[Any]] = {
         st.lists(u63, max_size=3),
     ),
     peer.WaitsForgotten: st.builds(peer.WaitsForgotten, u63, u63, u63, st.lists(u63, max_size=3)),
+    peer.GroupState: st.builds(peer.GroupState, st.booleans(), st.just({1: peer.Owner(2, 1)}), number),
+    peer.Outcome: st.builds(peer.Outcome, number, st.just([(1, 0, [b""])]), st.just([(1, b"")])),
+    peer.ChangesWanted: st.builds(peer.ChangesWanted, st.booleans()),
+    peer.ChangedKeys: st.just(peer.ChangedKeys([(None, 0)])),
+    peer.SharedWanted: st.builds(peer.SharedWanted, number, number),
+    peer.SharedState: st.builds(peer.SharedState, number, st.binary(max_size=3)),
     peer.Health: st.builds(peer.Health, st.integers(0, 2**53), st.integers(0, 2**53), st.booleans()),
 }
 

@@ -21,6 +21,7 @@ class WritingReplica:
     events = ()
     node = SimpleNamespace(awaits_heartbeat_replies=False)
     effects = SimpleNamespace(has_input=False)
+    groups = SimpleNamespace(routing=None)
 
     def __init__(self, done: list[str], *, answers_writes: bool) -> None:
         self.done = done
