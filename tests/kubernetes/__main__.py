@@ -118,7 +118,7 @@ def second_group(db, writer):
     before, second = first_pods(), db.group(2)
     assert "raftkv move --db 1 --to 2" in db.helm("upgrade", groups=2)
     second.wait_whole()
-    db.exec(1, "move", "--db", 1, "--to", 2)
+    db.exec(1, "move", "--db", 1, "--to", 2, "--at", ":6379")
     print(f"  group 2 begins: {writer.report()}", flush=True)
 
     other = Writer(db, 1)
@@ -137,8 +137,8 @@ def second_group(db, writer):
         db.helm("upgrade", groups=1)
     with db.client(1, db=1) as client:
         client.flushdb()
-    db.exec(1, "move", "--db", 1, "--to", 1)
-    db.exec(1, "group", "remove", 2)
+    db.exec(1, "move", "--db", 1, "--to", 1, "--at", ":6379")
+    db.exec(1, "group", "remove", 2, "--at", ":6379")
     wait("the removal is noted", lambda: get("configmap", "db")["data"]["groups"] == "1")
     db.helm("upgrade", groups=1)
     wait("its pods have ended", lambda: not second.pods())
