@@ -198,7 +198,9 @@ class Replica:
         self._router = Router(group, self.follower_reads, sync_receiver, self.users, submit_again)
         waiting = WaitingClients(group, node, sync_receiver)
         self.waiting: WaitingClients | Routing = waiting
-        self.groups = Groups(group, proposer, sync_sender, self._queue, self.users, waiting, self.submit, self._route)
+        self.groups = Groups(
+            group, proposer, sync_sender, self._queue, self.users, waiting, self.submit, partial(_route, self)
+        )
         self.health = HealthExchange(group)
         self.snapshots = Snapshots(group, snapshots, self.health, cluster_id)
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
@@ -238,11 +240,6 @@ class Replica:
         forwarder, applying = self._router.forwarder, applying or Applying()
         self.applier = Applier(group, proposer.proposals, forwarder, submit_again, applying, skipped)
         self.groups.follow_state()
-
-    def _route(self, routing: Routing) -> None:
-        """The cluster has several groups from now on. With one, `submit` and `waiting` know nothing of them."""
-        self.submit, self.waiting = routing.submit, routing  # type: ignore[method-assign]
-        self.keys.limit_to(routing.has_database)
 
     # ---- the interface
 
@@ -624,3 +621,9 @@ class Replica:
         writes = self.group.pending.writes
         has_writes = writes.clients >= writes.expected and self._proposer.has_room
         return self.group.may_propose and (has_writes or self.reads.may_begin)
+
+
+def _route(replica: Replica, routing: Routing) -> None:
+    """The cluster has several groups from now on. With one, `submit` and `waiting` know nothing of them."""
+    replica.submit, replica.waiting = routing.submit, routing  # type: ignore[method-assign]
+    replica.keys.limit_to(routing.has_database)

@@ -13,7 +13,6 @@ Other members get their `Frontend` when the first client connects to them: `clus
 
 from __future__ import annotations
 
-import dataclasses
 import socket
 from collections import defaultdict
 from collections.abc import Sequence
@@ -102,7 +101,7 @@ class Cluster:
         self.events: defaultdict[int, list[Event]] = defaultdict(list)
         """Member -> its events of the kinds in `KEPT_EVENTS`."""
 
-        self.groups: dict[int, tuple[int, str]] = {}
+        self.groups: dict[int, tuple[int, dict[int, str]]] = {}
         """Member of another group than 1 -> its group, and the first members of this group."""
 
         self.clients: list[Client] = []
@@ -138,13 +137,12 @@ class Cluster:
         own = {"id": str(member), "port": str(7000 + member), "peer-port": str(8000 + member)}
         if member not in self.groups:
             return config.load(None, {}, own | self._flags)
-        group, members = self.groups[member]
-        settings = config.load(None, {}, own | self._flags | {"members": members})
-        return dataclasses.replace(settings, cluster=dataclasses.replace(settings.cluster, group=group))
+        flags = {name: text for name, text in self._flags.items() if name != "members"}
+        return config.load(None, {}, own | flags | {"group": str(self.groups[member][0]), "join": "127.0.0.1:8001"})
 
     def add_group(self, group: int, members: list[int]) -> None:
         """Start a further group, whose first member leads. Return when all members know of each other."""
-        listed = ",".join(f"{number}=127.0.0.1:{8000 + number}" for number in members)
+        listed = {number: f"127.0.0.1:{8000 + number}" for number in members}
         for number in members:
             self.groups[number] = group, listed
             self.stores[number], self._snapshots[number] = MemoryLogStore(), MemorySnapshotStore()
@@ -230,7 +228,7 @@ class Cluster:
     ) -> Replica:
         return Replica(
             number,
-            Membership.founding(settings.cluster.members),
+            Membership.founding(self.groups[number][1] if number in self.groups else settings.cluster.members),
             machine=make_machine(settings),
             store=store,
             snapshots=snapshots or MemorySnapshotStore(),

@@ -77,7 +77,7 @@ class ForwardReceiver(Part):
         weight. The reads of one round share a limit of work, so those beyond it are deferred."""
         state, check, weight = self.group.state, self.group.owner_check, message.weight
         assert check is not None
-        if not message.system and state.machine.long_commands.isdisjoint(names_of(message.commands)):
+        if not message.system and not any(name in state.machine.long_commands for name in names_of(message.commands)):
             return message.commands, weight
         inner, cost_of = state.system_machine.inner, state.machine.steps_of
         for position, argv in enumerate(message.commands):

@@ -130,7 +130,7 @@ class SystemState:
             users.index,
             sessions.key,
         )
-        return head if self.groups is None else _HeadWithGroups(*msgspec.structs.astuple(head), self.groups)
+        return head if self.groups is None else _HeadWithGroups(**msgspec.structs.asdict(head), groups=self.groups)
 
     def restore(self, slices: Iterator[bytes]) -> None:
         """Raises MachineTooOld if this member's state machine is older than the snapshot."""
