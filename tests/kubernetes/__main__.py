@@ -110,7 +110,7 @@ def full_memory(db, writer):
 
 
 def second_group(db, writer):
-    """Group 2 comes, gets database 1, loses its leader's pod and a volume, and goes. No pod of group 1 restarts."""
+    """Group 2 comes, gets database 1, goes through daily life and a disaster, and goes. No pod of group 1 restarts."""
 
     def first_pods():
         return [(pod["metadata"]["uid"], pod["status"]["containerStatuses"]) for pod in db.pods().values()]
@@ -118,7 +118,7 @@ def second_group(db, writer):
     before, second = first_pods(), db.group(2)
     assert "raftkv move --db 1 --to 2" in db.helm("upgrade", groups=2)
     second.wait_whole()
-    db.exec(1, "move", "--db", 1, "--to", 2, "--at", ":6379")
+    db.exec(1, "move", "--db", 1, "--to", 2, "--at", "localhost:6379")
     print(f"  group 2 begins: {writer.report()}", flush=True)
 
     other = Writer(db, 1)
@@ -131,14 +131,28 @@ def second_group(db, writer):
     wait("the member is replaced", lambda: old not in (second.status(2) or {"voters": [old]})["voters"])
     second.wait_whole()
     print(f"  it loses a volume, database 1: {other.report()}", flush=True)
+    for count in (2, 3):
+        kubectl("scale", "statefulset", "db-group2", "--replicas", count)
+        second.wait_whole(count)
+    print(f"  it is scaled to 2 and to 3, database 1: {other.report()}", flush=True)
     other.stop()
+    print(f"  all this, database 0: {writer.report()}", flush=True)
+
+    second.lose_volumes(1, 2)
+    wait("its log names the way on", lambda: "begin --this-member" in second.log(3))
+    assert (second.ready(), db.ready()) == (set(), {1, 2, 3})
+    assert "other groups" in second.exec(3, "kubernetes", "begin", "--empty", "--yes", check=False).stderr
+    second.exec(3, "kubernetes", "begin", "--this-member", "--yes")
+    second.wait_whole()
+    with db.client(1, db=1) as client:
+        assert client.exists(*(f"key:{number}" for number in other.acknowledged)) == len(other.acknowledged)
+        client.flushdb()
+    print(f"  it loses two volumes, and its survivor goes on, database 0: {writer.report()}", flush=True)
 
     with pytest.raises(AssertionError, match="the cluster has group 2"):
         db.helm("upgrade", groups=1)
-    with db.client(1, db=1) as client:
-        client.flushdb()
-    db.exec(1, "move", "--db", 1, "--to", 1, "--at", ":6379")
-    db.exec(1, "group", "remove", 2, "--at", ":6379")
+    db.exec(1, "move", "--db", 1, "--to", 1, "--at", "localhost:6379")
+    db.exec(1, "group", "remove", 2, "--at", "localhost:6379")
     wait("the removal is noted", lambda: get("configmap", "db")["data"]["groups"] == "1")
     db.helm("upgrade", groups=1)
     wait("its pods have ended", lambda: not second.pods())

@@ -26,6 +26,7 @@ from raftkv.web.console import Login, Refusal, _decoded, is_own_name
 from tests.hostile import unauthenticated_http
 from tests.support.certificates import CertificateAuthority
 from tests.support.ports import free_ports
+from tests.support.waiting import let_run_until
 
 
 class Answer(NamedTuple):
@@ -121,6 +122,24 @@ async def test_the_page_gets_version_free_disk_and_events(tmp_path: Path) -> Non
                 if {event["text"] for event in own["status"]["events"]} >= wanted and "disk_free_bytes" in own["info"]:
                     break
         assert own["info"]["raftkv_version"] == version("raftkv")
+
+
+@pytest.mark.slow
+async def test_the_page_gets_the_members_of_all_groups_and_no_backup_of_one(tmp_path: Path) -> None:
+    first, second = free_ports(2)
+    async with member(tmp_path / "1", peer_port=first) as (server, ask):
+        token = await log_in(ask)
+
+        async def shows_both() -> bool:
+            members = (await ask("/api/state", **token)).json["members"]
+            return [each.get("status", {}).get("group") for each in members] == [1, 2]
+
+        settings = {"peer.port": second, "cluster.group": 2, "cluster.join": f"127.0.0.1:{server.port}"}
+        async with raftkv.open_server(data=tmp_path / "2", id=2, settings=settings):
+            await let_run_until("it shows both groups", shows_both)
+            assert not (await ask("/api/state", **token)).json["may"]["backup"]
+            refused = await ask("/api/backup", "POST", {}, **token)
+            assert (refused.status, "raftkv backup" in refused.json["error"]) == (409, True)
 
 
 async def test_users_may_do_there_what_they_may_do_elsewhere(tmp_path: Path) -> None:
