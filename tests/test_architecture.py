@@ -55,9 +55,9 @@ GROUP_MODULES = {
     "web": "",
     "server": "replica events settings",
     "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state sharding.groups",
-    "cli": "snapshots.slices system.commands",
+    "cli": "snapshots.slices system.commands system.groups",
     "migration": "snapshots.slices",
-    "replay": "callbacks log_time state snapshots.slices system.commands system.machine",
+    "replay": "callbacks log_time state snapshots.slices system.commands system.groups system.machine system.state",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
     " system.sessions",
 }

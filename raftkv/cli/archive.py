@@ -1,11 +1,11 @@
-"""What ``raftkv restore`` and ``raftkv history`` share: find an archive, and go to a moment in it (raftkv/replay/)."""
+"""What ``raftkv restore`` and ``raftkv history`` share: find archives, load backups, and show what they have."""
 
 from __future__ import annotations
 
 import os
 import shlex
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -13,8 +13,7 @@ import typer
 
 from raftkv import config
 from raftkv.cli.backup import fetched_size, progress_bar
-from raftkv.cli.moments import described, is_moment, moment_of, shown_date
-from raftkv.cli.source import Source
+from raftkv.cli.moments import described, entry_name, moment_of, shown_date
 from raftkv.cli.tables import print_line, warn
 from raftkv.commands.glob import PATTERN_BYTES_MAX, glob_matcher
 from raftkv.datadir.backup import TAKE_ANOTHER
@@ -23,8 +22,9 @@ from raftkv.group.snapshots.slices import MACHINE
 from raftkv.machine.interface import StateMachine
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.snapshot import SnapshotHead, records_in
-from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, entries_to
-from raftkv.replay.search import Sent, last_command
+from raftkv.replay.archives import ClusterArchives
+from raftkv.replay.replay import NEVER, MachineFor, Moment, Replay
+from raftkv.replay.search import Sent
 from raftkv.server.machine_loading import SHIPPED, make_machine
 from raftkv.storage.archive import Archive, archives_in, unreadable
 from raftkv.storage.fetcher import Fetcher
@@ -33,6 +33,7 @@ from raftkv.storage.snapshot_format import SnapshotFile
 
 ARG_BYTES_MAX: Final = 40
 ARGS_MAX: Final = 6
+ONLY_A_PART: Final = "All groups are in the backup.directory, and in a file of `raftkv backup`"
 
 
 def machine_maker(machine_class: str, settings_file: Path | None) -> MachineFor:
@@ -65,8 +66,13 @@ def settings_for(files: Files, path: str) -> tuple[str, dict[str, str]]:
     return name, needed
 
 
-def find_archive(directory: str, first_ms: int, last_ms: int) -> Archive:
-    """Return the one archive in `directory`, or the only one that has something between two dates. Raises YourFault."""
+def find_archives(directory: str, first_ms: int, last_ms: int) -> ClusterArchives:
+    """Return those of the one cluster in `directory`, or of the only one that has something between two dates. Raises
+    YourFault."""
+    return ClusterArchives(_first_archive(directory, first_ms, last_ms))
+
+
+def _first_archive(directory: str, first_ms: int, last_ms: int) -> Archive:
     archives = archives_in(Fetcher.store(directory), directory)
     if not archives:
         raise YourFault(
@@ -75,7 +81,7 @@ def find_archive(directory: str, first_ms: int, last_ms: int) -> Archive:
         )
     if len(archives) == 1:
         return archives[0]
-    having = [each for each in archives if each.backups[0].date_ms <= last_ms and first_ms <= each.newest.date_ms]
+    having = [each for each in archives if each.backups[0].date_ms <= last_ms and first_ms <= each.safe_ms]
     if len(having) == 1:
         warn(f"{directory} has the archives of several clusters. {having[0].directory} is used: no other has this time")
         return having[0]
@@ -83,19 +89,25 @@ def find_archive(directory: str, first_ms: int, last_ms: int) -> Archive:
     raise YourFault(f"{directory} has the archives of several clusters. Name one of them:{lines}")
 
 
+def title_of(archive: Archive) -> str:
+    return f"The archive of group {archive.group}" if archive.group else "The archive"
+
+
 def extent_of(archive: Archive) -> str:
-    first, last = archive.backups[0], archive.newest
-    return f"from {place(first.last, first.date_ms)} to entry {last.last}, {described(last.date_ms)}"
+    first, last, group = archive.backups[0], archive.newest, archive.group
+    begin = place(group, first.last, first.date_ms)
+    return f"from {begin} to entry {entry_name(group, last.last)}, {described(last.date_ms)}"
 
 
-def place(index: int, date_ms: int) -> str:
-    return f"{shown_date(date_ms)} (entry {index})"
+def place(group: int, index: int, date_ms: int) -> str:
+    return f"{shown_date(date_ms)} (entry {entry_name(group, index)})"
 
 
 def read_moment(option: str, text: str) -> Moment:
     """Return the moment of an option, and say how it was read. Raises BadParameter."""
     moment = moment_of(text)
-    print_line(f"{option} means {f'entry {moment.index}' if moment.index < NEVER else described(moment.date_ms)}")
+    entry = f"entry {entry_name(moment.group, moment.index)}"
+    print_line(f"{option} means {entry if moment.index < NEVER else described(moment.date_ms)}")
     return moment
 
 
@@ -149,55 +161,13 @@ def shown_command(sent: Sent) -> str:
     return shown_args(sent.argv) + (f" (in database {sent.database})" if names_database else "")
 
 
-def state_at(
-    source: Source, until: str, before: str, machine_for: MachineFor, wait: Callable[[Archive], None] | None = None
-) -> Replay:
-    """Return the state of an archive or of a single backup, as the options --until and --before describe it. `wait`
-    returns when the archive has the present. Raises YourFault, NotDone and StorageCorrupt."""
-    if not source.is_folder:
-        if until or before:
-            raise typer.BadParameter(f"{source.path} is one backup. --until and --before need the backup.directory")
-        return _loaded(source.files, source.path, machine_for)
-    if until and is_moment(before):
-        raise typer.BadParameter(f"--until {until!r} and --before {before!r} both name a moment. Leave out one of them")
-    named = moment = read_moment("--until", until) if until else Moment()
-    if is_moment(before):
-        named = read_moment("--before", before)
-        moment = Moment(named.index - 1) if named.index < NEVER else Moment(date_ms=named.date_ms - 1)
-    archive = find_archive(source.path, moment.date_ms, moment.date_ms)
-    is_command = bool(before) and not is_moment(before)
-    if moment.index > archive.newest.last:
-        check_has_entry(archive, named.index, is_limit=is_command)
-    if is_command and wait is not None and moment.includes(archive.newest):
-        wait(archive)
-    print_line(f"The archive reaches {extent_of(archive)}")
-    if is_command:
-        sent = _search(source.files, archive, before, moment, machine_for)
-        print_line(f"found: entry {sent.index}, {described(sent.date_ms)}: {shown_command(sent)}")
-        moment = Moment(sent.index, commands=sent.position) if sent.position else Moment(sent.index - 1)
-    replay = begun_before(source.files, archive, moment, machine_for)
-    applied = replay.state.applied
-    try:
-        with progress_bar("replaying", files_to(archive, applied, moment), in_bytes=False) as advance:
-            for archived in entries_to(source.files, archive, applied, moment, lambda: advance(1)):
-                replay.apply(archived)
-    except Gap as gap:
-        raise StorageCorrupt(
-            f"{gap}. Nothing was restored. Everything up to {reached(replay)} is sound: use --until"
-            f" {replay.state.applied}{_next_backup(archive, replay.state.applied)}"
-        ) from None
-    if archive.newest.date_ms < moment.date_ms < NEVER:
-        warn("The archive ends before this moment. If clients have written since, these writes are missing")
-    return replay
+def reached(replay: Replay, group: int = 0) -> str:
+    return place(group, replay.state.applied, replay.meta.taken_ms)
 
 
-def reached(replay: Replay) -> str:
-    return place(replay.state.applied, replay.meta.taken_ms)
-
-
-def _next_backup(archive: Archive, index: int) -> str:
+def next_backup(archive: Archive, index: int) -> str:
     later = next((each for each in archive.backups if each.last > index), None)
-    return "" if later is None else f". The archive goes on at {place(later.last, later.date_ms)}"
+    return "" if later is None else f". The archive goes on at {place(archive.group, later.last, later.date_ms)}"
 
 
 def files_to(archive: Archive, after: int, moment: Moment) -> int:
@@ -205,34 +175,12 @@ def files_to(archive: Archive, after: int, moment: Moment) -> int:
     return sum(file.last > after and moment.includes(file) for file in archive.logs) + 1
 
 
-def _search(files: Files, archive: Archive, command: str, until: Moment, machine_for: MachineFor) -> Sent:
-    args, machine = args_of(command), None
-    for backup in reversed(archive.backups):
-        try:
-            machine = machine_for(files, backup.path)
-            break
-        except StorageCorrupt:
-            if backup is archive.backups[0]:
-                raise
-    assert machine is not None
-    gap = None
-    with progress_bar("searching", len(archive.logs), in_bytes=False) as advance:
-        for found in last_command(files, archive, args, until, machine):
-            if isinstance(found, Sent):
-                if gap is None:
-                    return found
-                raise StorageCorrupt(
-                    f"{gap}, so a later {command!r} may be hidden. Nothing was restored. The last one that can be read"
-                    f" is in entry {found.index}, {described(found.date_ms)}. To take it, add --until {found.index}"
-                )
-            gap = gap or found
-            advance(1)
-    if gap is not None:
-        warn(f"{gap}. Not all entries were searched")
-    raise YourFault(
-        f"no client has sent {command!r} {extent_of(archive)}. If it was a moment ago, try again: members add"
-        " writes every few seconds. If a script has called it, `raftkv history` finds the moment"
-    )
+def machine_of(files: Files, archive: Archive, machine_for: MachineFor) -> StateMachine:
+    """Return a machine that knows the commands of an archive."""
+    for backup in reversed(archive.backups[1:]):
+        with suppress(StorageCorrupt):
+            return machine_for(files, backup.path)
+    return machine_for(files, archive.backups[0].path)
 
 
 def begun_before(files: Files, archive: Archive, moment: Moment, machine_for: MachineFor) -> Replay:
@@ -242,15 +190,15 @@ def begun_before(files: Files, archive: Archive, moment: Moment, machine_for: Ma
         raise YourFault(f"this moment is older than the archive, which reaches {extent_of(archive)}")
     for backup in reversed(backups):
         try:
-            return _loaded(files, backup.path, machine_for)
+            return loaded(files, backup.path, machine_for)
         except StorageCorrupt as error:
             damage = str(error).partition(". What to do")[0]
         if backup is not backups[0]:
             warn(f"{damage}. The backup before it is used instead")
-    raise StorageCorrupt(f"{damage}. There is no older backup{_next_backup(archive, backups[-1].last)}")
+    raise StorageCorrupt(f"{damage}. There is no older backup{next_backup(archive, backups[-1].last)}")
 
 
-def _loaded(files: Files, path: str, machine_for: MachineFor) -> Replay:
+def loaded(files: Files, path: str, machine_for: MachineFor) -> Replay:
     try:
         size_bytes = fetched_size(files, path)
     except OSError as error:

@@ -4,6 +4,8 @@ The backup has every write that was acknowledged before the command started: the
 has applied everything that the leader had committed. The copy first gets another name. It is synced, read again from
 the first to the last byte, and only then renamed. So a file with the name of the backup is always complete and sound.
 A backup that is encrypted or goes to a bucket is checked in the temporary directory.
+
+With several groups, a member of each is copied, one after the other. These copies are merged (`replay/merging.py`).
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -29,16 +31,19 @@ from rich.progress import (
     TransferSpeedColumn,
 )
 
-from raftkv.cli.member_asking import leaders_view
+from raftkv.cli.member_asking import REACH_S, leaders_view
 from raftkv.cli.options import full_address
 from raftkv.cli.source import Source, exists, is_folder
-from raftkv.cli.status import fetch
-from raftkv.cli.tables import print_facts, spinner
+from raftkv.cli.status import Status, fetch, fetch_all
+from raftkv.cli.tables import print_facts, spinner, warn
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
 from raftkv.datadir.backup import Backup, OnBytes, examine
 from raftkv.errors import CommandError, NotDone, StorageCorrupt, YourFault
 from raftkv.raft.membership import decode_membership
+from raftkv.replay.merging import GroupSnapshot, is_whole, merge, snapshot_at
+from raftkv.settings import FIRST_GROUP
+from raftkv.storage.archive import snapshot_bytes
 from raftkv.storage.encryption import encrypt, public_keys
 from raftkv.storage.files import Files
 from raftkv.storage.stores import Directory, is_url, store_of
@@ -100,6 +105,8 @@ def check_backup(source: Source) -> bool:
         raise typer.BadParameter(f"{source.path!r} is a directory. `raftkv history` reads a whole archive")
     try:
         _show(examined(source.files, source.path))
+        if (table := snapshot_at(source.files, source.path).table) is not None and not is_whole(table):
+            warn(f"This file has only group {table.number} of a cluster with several groups")
     except StorageCorrupt as error:
         typer.secho(str(error), err=True, fg="red")
         return False
@@ -118,16 +125,56 @@ def fetched_size(files: Files, path: str) -> int:
         return files.size(fd)
 
 
+def member_of_group(group: Status, password: str) -> tuple[str, Status]:
+    """Return the address and the status of a member that answers, if possible of a follower that knows its leader.
+    `group`: as RAFT.STATUS lists it. Raises NotDone."""
+    answers = fetch_all(
+        [each["client_address"] for each in group["members"] if each["client_address"]], password, REACH_S
+    )
+    found = [
+        (address, status)
+        for address, status in answers.items()
+        if isinstance(status, dict) and status["cluster_id"] == group["cluster_id"]
+    ]
+    if not found:
+        raise NotDone(f"no member of group {group['group']} answers at {', '.join(answers) or 'a known address'}")
+    return min(found, key=lambda each: (not each[1]["leader"], each[1]["role"] != "follower"))
+
+
 def _make(address: str, password: str, path: str) -> Backup:
+    own = fetch(address, password, TIMEOUT_S)
+    if "groups" not in own:
+        return _copy_member(address, own, password, path)
+    listed = {group["group"]: group for group in own["groups"]}
+    with TemporaryDirectory(prefix="raftkv-backup-", dir=Path(path).parent) as directory:
+
+        def fetch_group(number: int, _cluster_id: str = "") -> GroupSnapshot:
+            try:
+                if number not in listed:
+                    raise NotDone(f"the member at {address} has not heard of group {number} yet")
+                member = (address, own) if number == own["group"] else member_of_group(listed[number], password)
+            except NotDone as error:
+                raise NotDone(f"{error}. No backup was made") from None
+            return snapshot_at(Files(), _copy_member(*member, password, f"{directory}/{number}").path)
+
+        meta, slices = merge(fetch_group(FIRST_GROUP), fetch_group)
+        with spinner("merging the groups"):
+            backup = _write(snapshot_bytes(meta, slices), path)
+    warn("The groups were copied one after the other, so their data are not of one moment")
+    return backup
+
+
+def _copy_member(address: str, own: Status, password: str, path: str) -> Backup:
+    """`own`: the member's status."""
     with BlockingConnection(address, TIMEOUT_S, password, as_text=False) as connection:
-        _wait_until_current(address, password)
+        _wait_until_current(address, own, password)
         with spinner(f"member at {address} takes a snapshot"):
             index = _take_snapshot(connection, address, password)
         listed = connection.call("RAFT.SNAPSHOT", "LIST")
         size = next((each[b"bytes"] for each in listed if each[b"index"] == index), None)
         if size is None:
             raise _replaced(index)
-        return _copy(connection, index, size, path)
+        return _write(_chunks(connection, index, size), path)
 
 
 def _take_snapshot(connection: BlockingConnection, address: str, password: str) -> int:
@@ -145,9 +192,8 @@ def _take_snapshot(connection: BlockingConnection, address: str, password: str) 
     return index
 
 
-def _wait_until_current(address: str, password: str) -> None:
+def _wait_until_current(address: str, own: Status, password: str) -> None:
     """Wait until the member has every write that was acknowledged before the backup began."""
-    own = fetch(address, password, TIMEOUT_S)
     leader = leaders_view(own, password)
     if leader.get("role") != "leader":
         typer.secho(
@@ -169,16 +215,16 @@ def _wait_until_current(address: str, password: str) -> None:
             own = fetch(address, password, TIMEOUT_S)
 
 
-def _copy(connection: BlockingConnection, index: int, size: int, path: str) -> Backup:
-    """Copy a snapshot into the file `path`, as the head of this file describes. Raises OSError, StorageCorrupt."""
+def _write(pieces: Iterable[bytes], path: str) -> Backup:
+    """Write a snapshot into the file `path`, as the head of this file describes. Raises OSError, StorageCorrupt."""
     files, part = Files(), f"{path}.part"
     try:
         fd = files.create_anew(part)
         try:
-            with progress_bar("copying", size) as on_bytes:
-                for offset, data in _chunks(connection, index, size):
-                    files.pwritev(fd, [data], offset)
-                    on_bytes(len(data))
+            offset = 0
+            for data in pieces:
+                files.pwritev(fd, [data], offset)
+                offset += len(data)
             files.fdatasync(fd)
         finally:
             files.close(fd)
@@ -192,18 +238,20 @@ def _copy(connection: BlockingConnection, index: int, size: int, path: str) -> B
         raise
 
 
-def _chunks(connection: BlockingConnection, index: int, size: int) -> Iterator[tuple[int, bytes]]:
+def _chunks(connection: BlockingConnection, index: int, size: int) -> Iterator[bytes]:
     offset = 0
-    while offset < size:
-        length = min(READ_BYTES, size - offset)
-        try:
-            data: bytes = connection.call("RAFT.SNAPSHOT", "READ", str(index), str(offset), str(length))
-        except CommandError as error:
-            raise _replaced(index) from error
-        if not data:
-            raise _replaced(index)
-        yield offset, data
-        offset += len(data)
+    with progress_bar("copying", size) as on_bytes:
+        while offset < size:
+            length = min(READ_BYTES, size - offset)
+            try:
+                data: bytes = connection.call("RAFT.SNAPSHOT", "READ", str(index), str(offset), str(length))
+            except CommandError as error:
+                raise _replaced(index) from error
+            if not data:
+                raise _replaced(index)
+            yield data
+            on_bytes(len(data))
+            offset += len(data)
 
 
 def _replaced(index: int) -> NotDone:

@@ -511,6 +511,9 @@ def restore(
     no_wait: Annotated[
         bool, typer.Option("--no-wait", help="With --into: search for COMMAND although the archive is behind.")
     ] = False,
+    group: Annotated[
+        int, typer.Option(min=0, metavar="N", show_default=False, help="Take only the databases of this group.")
+    ] = 0,
     key_file: KeyFile = None,
     password: Password = "",
     machine: MachineClass = "",
@@ -521,7 +524,7 @@ def restore(
     The command makes the data directory for one member of a new cluster, and prints the command that starts it. For a
     cluster of several members, run it once for each member, with the same moment and the same --members. Without
     --members the new cluster has one member, and others can join it. The old cluster does not change, and the two
-    clusters never talk to each other.
+    clusters never talk to each other. The new cluster has one group, with the databases of all old groups.
 
     With --keys and --into, the command writes some keys into a running cluster instead. Try --dry-run first.
 
@@ -535,12 +538,13 @@ def restore(
       raftkv restore backups --until 14:05 --data data/new3
       raftkv restore backups --before FLUSHALL --keys 'orders:*' --into :7001 --dry-run
     """
-    from raftkv.cli.archive import keys_matcher, machine_maker, state_at
+    from raftkv.cli.archive import keys_matcher, machine_maker
     from raftkv.cli.options import full_address
+    from raftkv.cli.past import state_at
     from raftkv.cli.present import wait_for_present
     from raftkv.cli.restore import new_member, restore_file, restore_replayed
     from raftkv.cli.source import opened
-    from raftkv.cli.take_back import check_cluster, take_back
+    from raftkv.cli.take_back import Wanted, check_cluster, take_back
 
     with opened(address, key_file) as source:
         if keys or into or replace or dry_run:
@@ -548,17 +552,20 @@ def restore(
                 raise typer.BadParameter(
                     "to write into a running cluster, give both --keys PATTERN and --into HOST:PORT"
                 )
-            fits, at = keys_matcher(keys), full_address(into)
+            wanted, at = Wanted(keys_matcher(keys)), full_address(into)
             check_cluster(at, password)
             wait = None if no_wait else partial(wait_for_present, address=at, password=password)
-            replay = state_at(source, until, before, machine_maker(machine, config), wait)
-            raise typer.Exit(0 if take_back(replay, fits, at, password, replace=replace, dry_run=dry_run) else 1)
+            replay = state_at(
+                source, until, before, machine_maker(machine, config), wait, group=group, trim=wanted.trim
+            )
+            raise typer.Exit(0 if take_back(replay, wanted, at, password, replace=replace, dry_run=dry_run) else 1)
         member = new_member(data, member_id, members, peer_port, cluster_id)
         flags = [*(("--config", str(config)) if config else ()), *(("--machine-class", machine) if machine else ())]
         if source.is_folder or until or before:
-            restore_replayed(state_at(source, until, before, machine_maker(machine, config)), member, flags)
+            replay = state_at(source, until, before, machine_maker(machine, config), group=group)
+            restore_replayed(replay, member, flags)
         else:
-            restore_file(source, member, flags)
+            restore_file(source, member, flags, group)
 
 
 @app.command(cls=WithoutGuess)
@@ -675,7 +682,7 @@ def export(
 ) -> None:
     """Write all data into an RDB file for Redis 7.0 or newer.
 
-    The file has the data of one moment. Clients are served meanwhile.
+    The file has the data of one moment, or of one moment for each group. Clients are served meanwhile.
 
     \b
     Examples:

@@ -7,7 +7,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -30,6 +30,7 @@ from raftkv.migration.loading import Loader, Report, delete_half
 from raftkv.migration.own_keys import check_replacing
 from raftkv.migration.rdb_file import BESIDE, Key, RdbFile
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
+from raftkv.replay.merging import check_whole, snapshot_at
 from raftkv.storage.files import Files
 from raftkv.wording import counted
 
@@ -80,7 +81,7 @@ async def _load(file: RdbFile, address: str, password: str, replace: bool) -> Re
                 f" {state.position.source} --until-synced"
             )
         if replace:
-            await check_replacing(carrier, _names_in_first_database(file.path))
+            await check_replacing(carrier, _names_in(file.path, carrier.layout.homes))
         if state is not None:
             await delete_half(carrier, state.position)
         with progress_bar("importing", file.size_bytes) as on_bytes:
@@ -90,10 +91,10 @@ async def _load(file: RdbFile, address: str, password: str, replace: bool) -> Re
         return report
 
 
-def _names_in_first_database(path: str) -> Iterator[bytes]:
+def _names_in(path: str, databases: Container[int]) -> Iterator[bytes]:
     with RdbFile(path) as file:
         file.verify(lambda _: None)
-        yield from (record.name for record in file.records() if isinstance(record, Key) and record.database == 0)
+        yield from (each.name for each in file.records() if isinstance(each, Key) and each.database in databases)
 
 
 async def _execute(
@@ -236,6 +237,10 @@ def export_file(
     try:
         with TemporaryDirectory(prefix="raftkv-export-", dir=None if is_output else path.parent) as directory:
             source = str(backup or fetch_backup(at, password, Path(directory) / "backup").path)
+            if not only_functions:  # each group has all of them
+                check_whole(
+                    source, snapshot_at(Files(), source).table, "Export the cluster, or a file of `raftkv backup`"
+                )
             with progress_bar("exporting", os.stat(source).st_size) as on_bytes:
                 if is_output:
                     export(

@@ -78,7 +78,7 @@ _TWO_MEANINGS: Final = (
 """A pattern, and how to write each of its meanings. A meaning that is no date does not count."""
 
 _AGO: Final = rf"(?:{_DURATION},?(?: and)? ?)+ ago"
-_ENTRY: Final = r"\d{1,18}"
+_ENTRY: Final = r"(?:g([1-9]\d{0,3}):)?(\d{1,18})"
 _UNIX: Final = r"@(.+)|(\d{10}\.\d+)"
 _STREAM_ID: Final = r"(\d{13})-\d+"
 
@@ -99,8 +99,8 @@ def moment_of(text: str, now: datetime | None = None) -> Moment:
     from raftkv.replay.replay import Moment  # It needs Linux. `raftkv status` uses this file on all systems.
 
     words = _words(text)
-    if _match(_ENTRY, words):
-        return Moment(index=int(words))
+    if found := _match(_ENTRY, words):
+        return Moment(index=int(found[2]), group=int(found[1] or 0))
     now = (now or datetime.now(UTC)).astimezone(UTC)
     spellings = [words]
     for pattern, *meanings in _TWO_MEANINGS:
@@ -115,6 +115,11 @@ def moment_of(text: str, now: datetime | None = None) -> Moment:
     if len(set(dates)) > 1:
         raise _refusal(f"{text!r} has more than one meaning", dates)
     return Moment(date_ms=round(dates[0].timestamp() * 1000))
+
+
+def entry_name(group: int, index: int) -> str:
+    """An entry as `moment_of` reads it. `group` is 0 if the cluster has only one."""
+    return f"g{group}:{index}" if group else str(index)
 
 
 def shown_date(date_ms: int) -> str:

@@ -20,12 +20,14 @@ from pathlib import Path
 import typer
 
 from raftkv.cli.restore import members_table
+from raftkv.datadir import origin
 from raftkv.datadir.hold import held
 from raftkv.datadir.recovery import FirstMembers, Recovery, RecoveryPlan
 from raftkv.datadir.skip_entry import SkipOperation
 from raftkv.datadir.skipped_entries import FILE
 from raftkv.errors import NotDone, YourFault
 from raftkv.raft.membership import Membership
+from raftkv.settings import FIRST_GROUP
 from raftkv.storage.files import Files
 
 NOT_KNOWN_TO_BE_COMMITTED = """
@@ -42,10 +44,10 @@ def recover_majority(directory: Path, members: str, founders: str, cluster_name:
     began = FirstMembers(cluster_name, members_table(founders)) if founders else None
     table = members_table(members)
     with held(Files(), str(directory), time.sleep), closing(Recovery(str(directory), table, began)) as recovery:
-        plan = recovery.plan
+        plan, began_as = recovery.plan, origin.load(Files(), str(directory))
         typer.echo(f"{what_is_recovered(plan, directory)}\n{STOP_THE_OTHERS}")
         ask(yes)
-        execute(recovery, directory, _next_steps(plan))
+        execute(recovery, directory, _next_steps(plan, began_as.group if began_as else FIRST_GROUP))
 
 
 def execute(recovery: Recovery, directory: Path, next_steps: str = "") -> None:
@@ -137,12 +139,12 @@ Recovered on {now:%Y-%m-%d %H:%M:%S} UTC: member {plan.owner.member_id} of clust
 """
 
 
-def _next_steps(plan: RecoveryPlan) -> str:
-    others = plan.after.learners
-    report = """\
+def _next_steps(plan: RecoveryPlan, group: int) -> str:
+    others, in_group = plan.after.learners, "" if group == FIRST_GROUP else f" --group {group}"
+    report = f"""\
 Start this member with the same settings as before, unless it runs. Do not change cluster.members either: it says how
 the cluster began, not who belongs to it now. The member leads at once. Others join it with new numbers:
-  raftkv serve --id NEW --data DIR --join HOST:PORT
+  raftkv serve --id NEW --data DIR{in_group} --join HOST:PORT
 """
     if others:
         report += f"""\

@@ -20,7 +20,7 @@ from raftkv.cli.migration import import_file
 from raftkv.cli.tables import print_line, print_table, warn
 from raftkv.client.connection import background_tasks
 from raftkv.errors import YourFault
-from raftkv.migration.carrier import STATE_KEY, Carrier
+from raftkv.migration.carrier import STATE_KEY, Carrier, ask_in
 from raftkv.migration.exporting import export
 from raftkv.migration.own_keys import STREAM, check_replacing, left_by_import, own_keys
 from raftkv.redis.change_stream import stream_keys
@@ -46,21 +46,36 @@ def check_cluster(address: str, password: str) -> None:
     trio.run(ping)
 
 
-def take_back(
-    replay: Replay, fits: Callable[[bytes], bool], address: str, password: str, *, replace: bool, dry_run: bool
-) -> bool:
-    """Write the keys that `fits` accepts. Return whether nothing had to be left out. Raises YourFault and NotDone."""
+class Wanted:
+    """The keys that `fits` accepts. streams: (database, name) of the streams of changes at the restored moment."""
+
+    def __init__(self, fits: Callable[[bytes], bool]) -> None:
+        self.fits = fits
+        self.streams: set[tuple[int, bytes]] = set()
+
+    def trim(self, replay: Replay) -> None:
+        """Remove the other keys from the state of one group. STATE_KEY is still needed."""
+        if isinstance(replay.machine, RedisMachine):
+            keyspace = replay.machine.keyspace
+            self.streams |= {each for each in stream_keys(keyspace) if each[0] not in keyspace.elsewhere}
+            for db in keyspace.databases:
+                for key in [key for key in db.values if key != STATE_KEY and not self.fits(key)]:
+                    db.remove(key)
+
+
+def take_back(replay: Replay, wanted: Wanted, address: str, password: str, *, replace: bool, dry_run: bool) -> bool:
+    """Write the `wanted` keys. Return whether nothing had to be left out. Raises YourFault and NotDone."""
     if not isinstance(replay.machine, RedisMachine):
         raise YourFault(
             f"the state machine {replay.machine.name!r} has no keys of Redis. Restore a new cluster with --data, and"
             " read there what you need"
         )
     keyspace = replay.machine.keyspace
-    temporary, warning = left_by_import(keyspace.databases[0].values.get(STATE_KEY))
+    temporary, warning = left_by_import({db.number: db.values.get(STATE_KEY) for db in keyspace.databases})
     if warning:
         warn(warning)
-    _keep_only(keyspace, fits, temporary)
-    has_spared = trio.run(_spare_own_keys, keyspace, address, password, replace)
+    _keep_only(keyspace, wanted.fits, temporary)
+    has_spared = trio.run(_spare_own_keys, keyspace, wanted, address, password, replace)
     count = sum(len(db.values) for db in keyspace.databases)
     if not count:
         raise YourFault(
@@ -88,30 +103,32 @@ def _keep_only(keyspace: Keyspace, fits: Callable[[bytes], bool], temporary: set
             db.remove(key)
 
 
-async def _spare_own_keys(keyspace: Keyspace, address: str, password: str, replace: bool) -> bool:
+async def _spare_own_keys(keyspace: Keyspace, wanted: Wanted, address: str, password: str, replace: bool) -> bool:
     """Remove the keys that the running cluster must keep, and name them. Return whether there were any.
 
     The stream of changes of the restored moment may still have consumers, even if the setting no longer names it. So it
     comes back only if it is gone.
     """
-    db = keyspace.databases[0]
+    databases = keyspace.databases
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery)
         await carrier.open()
-        titles = {name: own.title for name, own in own_keys(carrier).items() if name in db.values}
-        for _, name in stream_keys(keyspace):
-            if name in db.values and name not in titles and (carrier.stream is None or await _exists(carrier, name)):
-                titles[name] = f"{STREAM.title} at that moment"
-        for name, title in titles.items():
-            db.remove(name)
-            print_line(f"{shown_args([name])} stays as it is: {title}")
+        homes = [databases[number] for number in carrier.layout.homes if number < len(databases)]
+        own = own_keys(carrier)
+        titles = {(db.number, name): own[name].title for db in homes for name in own if name in db.values}
+        for number, name in sorted(wanted.streams - titles.keys()):
+            if name in databases[number].values and (carrier.stream is None or await _exists(carrier, number, name)):
+                titles[number, name] = f"{STREAM.title} at that moment"
+        for (number, name), title in titles.items():
+            databases[number].remove(name)
+            print_line(f"{shown_args([name])}{f' in database {number}' if number else ''} stays as it is: {title}")
         if replace:
-            await check_replacing(carrier, db.values)
+            await check_replacing(carrier, (name for db in homes for name in db.values))
     return bool(titles)
 
 
-async def _exists(carrier: Carrier, name: bytes) -> bool:
-    [count] = await carrier.ask(("EXISTS", name))
+async def _exists(carrier: Carrier, database: int, name: bytes) -> bool:
+    [count] = await ask_in(carrier, database, [("EXISTS", name)])
     return bool(count)
 
 

@@ -4,6 +4,7 @@
     rdb_file     read the keys of an RDB file
     values       a key of such a file as commands
     carrier      carry commands to a cluster: in order, and each exactly once
+    layout       which group of the cluster gets a command
     own_keys     the keys of the cluster itself, which stay as they are
     loading      load a whole RDB file into a cluster
     applying     load a copy, and execute the commands that came after it

@@ -16,15 +16,18 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from itertools import product
+from typing import Final
 
 import hiredis
 import msgspec
 
+from raftkv.client.protocol import Command
 from raftkv.commands.keys import keys_of
 from raftkv.errors import CommandError, NotDone, YourFault
-from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position
+from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, ask_in
 from raftkv.migration.deadlines import WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, Sleep, with_sleeping_deadlines
+from raftkv.migration.layout import databases_named
 from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Loader, Report
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.own_keys import find_stream, own_keys, spared, streams_in_doubt
@@ -55,16 +58,15 @@ _NOT_FOR_US: Final = frozenset({b"PING", b"PUBLISH", b"SPUBLISH", b"SELECT", b"R
 
 async def key_counts_in(carrier: Carrier) -> dict[int, int]:
     """Return database -> how many keys the cluster has in it. Raises NotDone."""
-    [keyspace] = await carrier.ask(("INFO", "keyspace"))
-    return key_counts(keyspace)
+    return key_counts(await carrier.keyspace())
 
 
 async def count_keys(carrier: Carrier) -> int:
     """Return how many keys the cluster has, without its own. Raises NotDone."""
     count = sum((await key_counts_in(carrier)).values())
-    for name, own in own_keys(carrier).items():
+    for home, (name, own) in product(carrier.layout.homes, own_keys(carrier).items()):
         with suppress(CommandError):  # the user may have no right for the stream of changes
-            count -= await carrier.ask(("TYPE", name)) == [own.type_name.encode()]
+            count -= await ask_in(carrier, home, [("TYPE", name)]) == [own.type_name.encode()]
     return count
 
 
@@ -110,8 +112,10 @@ class ImportWriter:
             self._warn(f"deleting all data of the cluster first: {counted(keys, 'key')}")
         self._position = Position(source=self._position.source)
         self._begin_reading()
-        batch = [ImportCommand(0, args, self._position) for args in ([b"FLUSHALL"], [b"FUNCTION", b"FLUSH"])]
-        await self._carrier.carry(batch)
+        batch = [ImportCommand(0, args, self._position) for args in ([b"FUNCTION", b"FLUSH"], [b"FLUSHALL"])]
+        outcome = (await self._carrier.carry(batch))[-1]  # FLUSHALL is last: no group is emptied under the old position
+        if keys and isinstance(outcome, CommandError):
+            raise YourFault(f"the data of the cluster cannot be deleted: {outcome}")
         await find_stream(self._carrier)
 
     async def load(self, file: RdbFile, history: str, offset: int, on_bytes: Callable[[int], object]) -> None:
@@ -173,8 +177,8 @@ class ImportWriter:
             self.is_in_transaction = name == b"MULTI"
             self._before_transaction = len(self._pending)
         elif name not in _NOT_FOR_US:
-            if name == b"SWAPDB" and b"0" in args:  # it would move our own key, too
-                self._pending.append(ImportCommand(0, [b"DEL", STATE_KEY], before))
+            if name == b"SWAPDB":
+                self._prepare_swap(args, before)
             commands = list(self._translated(database, args, again))
             self._bytes += sum(map(len, args))
         far_days = self._sleep.far_days
@@ -182,16 +186,31 @@ class ImportWriter:
         for number, each in enumerate(commands, 1):  # the last one completes the command of the source
             self._pending.append(ImportCommand(database, each, self._read if number == len(commands) else before))
 
+    def _prepare_swap(self, args: list[bytes], before: Position) -> None:
+        """SWAPDB would move our own key, too. Raises YourFault if the cluster cannot follow."""
+        layout, (first, second) = self._carrier.layout, databases_named(0, args)
+        if layout.spans_groups(0, args):
+            raise YourFault(
+                f"the source has swapped the databases {first} and {second}, which are in two groups. So the import"
+                " cannot go on. Delete the data of the cluster with FLUSHALL. Then import a new copy, or move both"
+                " databases into one group first"
+            )
+        self._pending += [
+            ImportCommand(home, [b"DEL", STATE_KEY], before) for home in layout.homes if home in (first, second)
+        ]
+
     def _translated(self, database: int, args: list[bytes], again: dict[bytes, None]) -> Iterator[list[bytes]]:
         """Yield what the cluster executes for a command of the source. Add keys that become wrong to `again`."""
-        own, date_ms = own_keys(self._carrier), int(time.time() * 1000)
+        own, layout, date_ms = own_keys(self._carrier), self._carrier.layout, int(time.time() * 1000)
         for each in as_known(args):
-            kept = spared(own, database, each)
+            kept = spared(own, layout.homes, database, each)
             if kept.own is not None:
                 self.report.skip(f"command for a key with the name of {own[kept.own].title}", kept.own)
             if kept.wrong:
                 self._note_wrong(again, kept.wrong, _NOT_AGAIN)
-            if kept.args:
+            if kept.args and layout.groups and layout.spans_groups(database, kept.args):
+                self._note_wrong(again, _keys(kept.args), _NOT_AGAIN)
+            elif kept.args:
                 yield with_sleeping_deadlines(kept.args, date_ms, self._sleep)
 
     def _note_wrong(self, again: dict[bytes, None], keys: Sequence[bytes], reason: str) -> None:
@@ -238,25 +257,26 @@ class ImportWriter:
             self.report.skip(loss, b"")
         self._position = msgspec.structs.replace(self._position, is_ending=True)
         await self._store(self._position)
-        [keyspace] = await self._carrier.ask(("INFO", "keyspace"))
+        keyspace = await self._carrier.keyspace()
         for number in key_counts(keyspace):
             await self._scan(number, self._wake_keys, "COUNT", _WAKE_KEYS)
-        text = keyspace if isinstance(keyspace, str) else keyspace.decode()
-        for found in re.findall(r"^db(\d+):.*subexpiry=[1-9]", text, re.MULTILINE):
+        for found in re.findall(r"^db(\d+):.*subexpiry=[1-9]", keyspace, re.MULTILINE):
             await self._scan(int(found), self._wake_fields, "COUNT", _WAKE_HASHES, "TYPE", "hash")
         await self._carrier.finish()
 
-    async def _scan(self, database: int, wake: Callable[[int, list[bytes]], Awaitable[None]], *options: object) -> None:
+    async def _scan(
+        self, database: int, wake: Callable[[int, list[bytes]], Awaitable[None]], *options: str | int
+    ) -> None:
         """Call `wake` with all keys of a database, some at a time."""
-        cursor, own = b"0", {} if database else own_keys(self._carrier)
+        cursor, own = b"0", own_keys(self._carrier) if database in self._carrier.layout.homes else {}
         while True:
-            [(cursor, keys)] = await self._ask(database, [("SCAN", cursor, *options)])
+            [(cursor, keys)] = await ask_in(self._carrier, database, [("SCAN", cursor, *options)])
             await wake(database, [key for key in keys if key not in own])
             if cursor == b"0":
                 return
 
     async def _wake_keys(self, database: int, keys: list[bytes]) -> None:
-        deadlines = await self._ask(database, [("PEXPIRETIME", key) for key in keys])
+        deadlines = await ask_in(self._carrier, database, [("PEXPIRETIME", key) for key in keys])
         if sleeping := self._sleeping(keys, deadlines):
             await self._correct(database, [[b"EVAL", WAKE_SCRIPT, b"%d" % len(sleeping), *sleeping]])
 
@@ -264,16 +284,19 @@ class ImportWriter:
         cursors = dict.fromkeys(keys, b"0")
         while cursors:
             scans = [("HSCAN", key, cursor, "COUNT", _WAKE_FIELDS) for key, cursor in cursors.items()]
-            pages = dict(zip(cursors, await self._ask(database, scans), strict=True))
+            pages = dict(zip(cursors, await ask_in(self._carrier, database, scans), strict=True))
             cursors = {key: cursor for key, (cursor, _) in pages.items() if cursor != b"0"}
             named = {key: args[::2] for key, (_, args) in pages.items() if args}
-            questions = [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields) for key, fields in named.items()]
-            found = zip(named, map(self._sleeping, named.values(), await self._ask(database, questions)), strict=True)
+            questions: list[Command] = [
+                ("HPEXPIRETIME", key, "FIELDS", len(fields), *fields) for key, fields in named.items()
+            ]
+            found = zip(
+                named,
+                map(self._sleeping, named.values(), await ask_in(self._carrier, database, questions)),
+                strict=True,
+            )
             scripts = [[b"EVAL", WAKE_FIELDS_SCRIPT, b"1", key, *sleeping] for key, sleeping in found if sleeping]
             await self._correct(database, scripts)
-
-    async def _ask(self, database: int, questions: Sequence[Sequence[Any]]) -> list[Any]:
-        return (await self._carrier.ask(("SELECT", database), *questions, ("SELECT", 0)))[1:-1]
 
     async def _correct(self, database: int, scripts: list[list[bytes]]) -> None:
         for outcome in await self._carrier.carry([ImportCommand(database, args, self._position) for args in scripts]):

@@ -12,6 +12,10 @@ Exactly-once sessions (docs/exactly-once.md) do not suffice here: they number si
 repeated would be executed after commands that should follow it.
 
 The key also survives this process. So the next one knows where to go on.
+
+**With several groups**, a transaction stays in one of them. So each group has a STATE_KEY of its own, and a batch is
+cut where the group changes. The parts go one after the other, and the state with the highest number counts. Before its
+first batch, an import writes to all these keys. So nothing that an earlier one has sent can be executed later.
 """
 
 from __future__ import annotations
@@ -27,10 +31,13 @@ import trio
 from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, complete_address, hello, reply_error, user_of_variables
 from raftkv.client.tls import context_from_variables
+from raftkv.commands.refusals import ACROSS_GROUPS
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
+from raftkv.migration.layout import Layout
+from raftkv.settings import FIRST_GROUP
 
 STATE_KEY: Final = b"raftkv:import"
-"""In database 0. It is deleted when the import is complete."""
+"""In each of `Layout.homes`. It is deleted when the import is complete."""
 
 SILENCE_MS_MAX: Final = 30_000
 PAUSE_S: Final = 0.2
@@ -74,14 +81,15 @@ class ImportCommand(NamedTuple):
     position: Position
 
 
-class State(msgspec.Struct):
+class State(msgspec.Struct, omit_defaults=True):
     """What STATE_KEY contains, as JSON. importer: a random text for each importing process. batch: counts up.
-    stream: `Carrier.stream`."""
+    stream: `Carrier.stream`. homes: the databases that have this key, unless it is only 0."""
 
     importer: str
     batch: int
     position: Position
     stream: bytes | None = None
+    homes: tuple[int, ...] = ()
 
 
 def state_of(text: bytes) -> State | None:
@@ -102,37 +110,41 @@ Outcome = Any
 
 
 class Carrier:
-    """Carries commands to the cluster to which `addresses` belong. nursery: where its connection runs."""
+    """Carries commands to the cluster to which `addresses` belong. nursery: where its connections run."""
 
     def __init__(self, addresses: Sequence[str], password: str, nursery: trio.Nursery) -> None:
         self.stream: bytes | None = None
         """The name of the cluster's stream of changes. Empty: it has none. None: unknown (`own_keys.py`)."""
 
-        self._addresses = [complete_address(address) for address in addresses]
-        self._password = password
-        self._tls = context_from_variables()
-        self._nursery = nursery
-        self._connection: Connection | None = None
+        self.layout = Layout()
+        self._password, self._nursery = password, nursery
+        self._groups = {FIRST_GROUP: _GroupCarrier(addresses, password, nursery)}
+        """Those that have databases. The one with the newest state is the last."""
+
         self._importer = secrets.token_hex(8)
         self._batch = 0
-        self._has_connected = False
+        self._newest: State | None = None
         self._databases = {0}
         """Databases that the cluster certainly has."""
 
-        self._found: bytes | None = None
-        """What STATE_KEY contained when the connection began to watch it."""
-
-        self._left: bytes | None = None
-        """What our newest batch has left there."""
-
     async def open(self) -> State | None:
         """Connect. Return what an earlier import has left, if it was not completed. Raises NotDone and YourFault."""
-        await self.ask(("PING",))
-        self._left = self._found
-        state = None if self._found is None else state_of(self._found)
-        if state is None and self._found is not None:
-            name = STATE_KEY.decode()
-            raise YourFault(f"the cluster has a key {name} that no import has written. Rename or delete it")
+        await self._find_groups()
+        name, states = STATE_KEY.decode(), {}
+        for number, group in self._groups.items():
+            if (text := group.begin()) is not None:
+                if (state := state_of(text)) is None:
+                    raise YourFault(f"the cluster has a key {name} that no import has written. Rename or delete it")
+                states[number] = state
+        for number in sorted(states, key=lambda each: states[each].batch):
+            self._note(number, states[number])
+        state = self._newest
+        self._batch = 0 if state is None else state.batch
+        if state is not None and not {*state.homes} <= {*self.layout.homes}:
+            raise YourFault(
+                "an import was not complete, and cannot go on, because the cluster has other groups now. Delete the key"
+                f" {name} in the databases {', '.join(map(str, state.homes))}, and import again with --replace"
+            )
         try:
             [settings] = await self.ask(("CONFIG", "GET", "notify-stream"))
             self.stream = settings.get(b"notify-stream", b"").partition(b" ")[0]
@@ -140,14 +152,34 @@ class Carrier:
             self.stream = state.stream if state is not None and state.position.history else None
         return state
 
+    async def _find_groups(self) -> None:
+        asked = self._groups[FIRST_GROUP]
+        await asked.ask(("PING",))
+        listed = [group for group in asked.status.get(b"groups", ()) if group[b"databases"]]
+        if b"groups" in asked.status:
+            asked.disconnect("is not used any more")
+            self._groups = {}
+        for group in listed:
+            number = group[b"group"]
+            addresses = [each[b"client_address"].decode() for each in group[b"members"] if each[b"client_address"]]
+            if not addresses:
+                raise NotDone(f"no member of group {number} is connected")
+            self._groups[number] = _GroupCarrier(addresses, self._password, self._nursery, number)
+            await self._groups[number].ask(("PING",))
+        if FIRST_GROUP not in self._groups:
+            raise YourFault("group 1 needs a database for this, to note its progress. Give it one with raftkv move")
+        groups = {database: group[b"group"] for group in listed for database in group[b"databases"]}
+        self.layout = Layout(groups, tuple(group.home for _, group in sorted(self._groups.items())))
+
     async def ask(self, *commands: Command) -> list[Any]:
-        """Return the replies to commands that may be repeated. Raises NotDone, and CommandError if one is refused."""
-        until_s = self._patience()
-        while True:
-            try:
-                return await (await self._connected()).call_all(commands)
-            except (NotDone, OutcomeUnknown) as error:
-                await self._pause(error, until_s)
+        """Return the replies to commands that may be repeated. They begin and end in database 0. Raises NotDone, and
+        CommandError if one is refused."""
+        return await self._groups[FIRST_GROUP].ask(*commands)
+
+    async def keyspace(self) -> str:
+        """Return INFO keyspace of all groups. Raises as `ask`."""
+        texts = [(await group.ask(("INFO", "keyspace")))[0] for group in self._groups.values()]
+        return "\n".join(text if isinstance(text, str) else text.decode() for text in texts)
 
     async def carry(self, batch: Sequence[ImportCommand]) -> list[Outcome]:
         """Execute commands, and return the outcome of each. Raises NotDone if the cluster takes no commands, and
@@ -155,23 +187,62 @@ class Carrier:
         if not batch:
             return []
         await self._check_databases({command.database for command in batch})
+        if not self.layout.groups:
+            return await self._carry_to(FIRST_GROUP, batch)
+        before = self._newest or State("", 0, Position(source=batch[0].position.source))
+        if before.importer != self._importer:
+            for number in list(self._groups):
+                await self._write_state(number, self._state(before.batch, before.position))
+        placed: list[tuple[int, ImportCommand]] = []
+        position = before.position
+        for at, command in enumerate(batch):
+            *others, last = self.layout.places(command.database, command.args)
+            placed += [(at, ImportCommand(*each, position)) for each in others]  # these may be repeated
+            position = command.position
+            placed.append((at, ImportCommand(*last, position)))
+        outcomes: dict[int, Outcome] = {}
+        for number, run in groupby(placed, key=lambda each: self.layout.groups[each[1].database]):
+            places, commands = zip(*run, strict=True)
+            for at, outcome in zip(places, await self._carry_to(number, commands), strict=True):
+                if not isinstance(outcomes.get(at), CommandError):
+                    outcomes[at] = outcome
+        return list(outcomes.values())
+
+    async def _carry_to(self, group: int, batch: Sequence[ImportCommand]) -> list[Outcome]:
+        if not batch:
+            return []
         self._batch += 1
-        state = msgspec.json.encode(State(self._importer, self._batch, batch[-1].position, self.stream))
-        outcomes = await self._commit(batch, state)
+        state = self._state(self._batch, batch[-1].position)
+        outcomes = await self._groups[group].commit(batch, msgspec.json.encode(state))
         if not isinstance(outcomes, _Refusal):
+            self._note(group, state)
             return outcomes
         if any(outcomes.errors):  # some commands are wrong in themselves
             good = [command for command, error in zip(batch, outcomes.errors, strict=True) if error is None]
-            others = iter(await self.carry(good))
+            others = iter(await self._carry_to(group, good))
             return [next(others) if error is None else error for error in outcomes.errors]
         if len(batch) == 1:
             return [outcomes.whole]
         half = len(batch) // 2  # too much for one transaction
-        return await self.carry(batch[:half]) + await self.carry(batch[half:])
+        return await self._carry_to(group, batch[:half]) + await self._carry_to(group, batch[half:])
 
     async def finish(self) -> None:
         """Delete STATE_KEY: the import is complete. Raises as `carry`."""
-        await self._commit([], None)
+        for group in self._groups.values():
+            await group.commit([], None)
+
+    def _state(self, batch: int, position: Position) -> State:
+        homes = () if self.layout.homes == (0,) else self.layout.homes
+        return State(self._importer, batch, position, self.stream, homes)
+
+    async def _write_state(self, group: int, state: State) -> None:
+        outcome = await self._groups[group].commit([], msgspec.json.encode(state))
+        if isinstance(outcome, _Refusal):
+            raise outcome.whole
+        self._note(group, state)
+
+    def _note(self, group: int, state: State) -> None:
+        self._newest, self._groups[group] = state, self._groups.pop(group)
 
     async def _check_databases(self, numbers: set[int]) -> None:
         """Raise YourFault if the cluster lacks a database. Within a transaction, a SELECT that fails would let the
@@ -186,9 +257,57 @@ class Carrier:
                 ) from error
             self._databases.add(number)
 
-    async def _commit(self, batch: Sequence[ImportCommand], state: bytes | None) -> list[Outcome] | _Refusal:
+
+async def ask_in(carrier: Carrier, database: int, questions: Sequence[Command]) -> list[Any]:
+    """Like `Carrier.ask`, in any database."""
+    if not database:
+        return await carrier.ask(*questions) if questions else []
+    return (await carrier.ask(("SELECT", database), *questions, ("SELECT", 0)))[1:-1]
+
+
+class _GroupCarrier:
+    """The connection to one group. number: of this group, or 0 if it may be any."""
+
+    def __init__(self, addresses: Sequence[str], password: str, nursery: trio.Nursery, number: int = 0) -> None:
+        self.status: dict[bytes, Any] = {}
+        """RAFT.STATUS when the connection began. Empty if the user may not ask for it."""
+
+        self.home = 0
+        """The database with the group's STATE_KEY. The connection has it selected."""
+
+        self._number = number
+        self._addresses = [complete_address(address) for address in addresses]
+        self._password = password
+        self._tls = context_from_variables()
+        self._nursery = nursery
+        self._connection: Connection | None = None
+        self._has_connected = False
+        self._found: bytes | None = None
+        """What STATE_KEY contained when the connection began to watch it."""
+
+        self._left: bytes | None = None
+        """What our newest batch has left there."""
+
+    def begin(self) -> bytes | None:
+        """Return what STATE_KEY contains. From now on, nobody else may change it."""
+        self._left = self._found
+        return self._found
+
+    async def ask(self, *commands: Command) -> list[Any]:
+        """See `Carrier.ask`."""
+        until_s = self._patience()
+        while True:
+            try:
+                connection = await self._connected()
+                if not self.home:
+                    return await connection.call_all(commands)
+                return (await connection.call_all([("SELECT", 0), *commands, ("SELECT", self.home)]))[1:-1]
+            except (NotDone, OutcomeUnknown) as error:
+                await self._pause(error, until_s)
+
+    async def commit(self, batch: Sequence[ImportCommand], state: bytes | None) -> list[Outcome] | _Refusal:
         """Execute a transaction that leaves `state` in STATE_KEY."""
-        transaction, places = _transaction(batch, state)
+        transaction, places = _transaction(batch, state, self.home)
         until_s, refusal = self._patience(), None
         while True:
             try:
@@ -205,11 +324,11 @@ class Carrier:
                 if isinstance(reply, list):
                     self._found = self._left = state
                     if isinstance(watched, RaftkvError):
-                        self._disconnect("cannot watch a key")
+                        self.disconnect("cannot watch a key")
                     return [reply[place] for place in places]
                 _check_right(replies[-3])
                 refusal = _refusal(reply, [replies[1 + place] for place in places])
-                self._disconnect("has refused a transaction")
+                self.disconnect("has refused a transaction")
             except (NotDone, OutcomeUnknown) as error:
                 await self._pause(error, until_s)
 
@@ -228,7 +347,12 @@ class Carrier:
             if leader and leader != connection.address:
                 connection.close("another member leads")
                 connection = await self._open(leader)
+                if b"stream_db" in status:  # a follower may not have heard of the last move
+                    [status] = await connection.ask([("RAFT.STATUS",)])
         try:
+            self._learn(status if isinstance(status, dict) else {})
+            if self.home:
+                await connection.call_all([("SELECT", self.home)])
             _, self._found = await connection.call_all([("WATCH", STATE_KEY), ("GET", STATE_KEY)])
         except BaseException as error:
             connection.close("cannot watch a key")
@@ -236,6 +360,15 @@ class Carrier:
             raise
         self._connection, self._has_connected = connection, True
         return connection
+
+    def _learn(self, status: dict[bytes, Any]) -> None:
+        """Raises NotDone if this member is of no use."""
+        if status.get(b"groups") == []:
+            raise NotDone("this member has not heard of the other groups yet")
+        if self._number and (status.get(b"group") != self._number or status[b"stream_db"] is None):
+            raise NotDone(f"this member has no database of group {self._number}")
+        if not self._has_connected:
+            self.status, self.home = status, status.get(b"stream_db") or 0
 
     async def _open(self, address: str) -> Connection:
         connection = await open_connection(address, tls=self._tls, silence_ms_max=SILENCE_MS_MAX, calls_max=10)
@@ -246,14 +379,14 @@ class Carrier:
         """Return until when to try."""
         return trio.current_time() + (PATIENCE_S if self._has_connected else FIRST_PATIENCE_S)
 
-    def _disconnect(self, reason: str) -> None:
+    def disconnect(self, reason: str) -> None:
         if self._connection is not None:
             self._connection.close(reason)
             self._connection = None
 
     async def _pause(self, error: RaftkvError, until_s: float) -> None:
         """Wait before the next attempt, which asks another member. Raises NotDone if that has been tried for long."""
-        self._disconnect("is not used any more")
+        self.disconnect("is not used any more")
         if trio.current_time() > until_s:
             raise NotDone(f"the cluster takes no commands: {error}") from error
         self._addresses.append(self._addresses.pop(0))
@@ -278,7 +411,7 @@ def _check_right(reply: object) -> None:
         )
 
 
-def _transaction(batch: Sequence[ImportCommand], state: bytes | None) -> tuple[list[Command], list[int]]:
+def _transaction(batch: Sequence[ImportCommand], state: bytes | None, home: int) -> tuple[list[Command], list[int]]:
     """Return the commands of a transaction and the next WATCH, and the places of the batch's commands among EXEC's
     replies."""
     commands: list[Command] = []
@@ -289,7 +422,7 @@ def _transaction(batch: Sequence[ImportCommand], state: bytes | None) -> tuple[l
             places.append(len(commands))
             commands.append(command.args)
     end: Command = ("DEL", STATE_KEY) if state is None else ("SET", STATE_KEY, state)
-    return [("MULTI",), *commands, ("SELECT", 0), end, ("EXEC",), ("WATCH", STATE_KEY)], places
+    return [("MULTI",), *commands, ("SELECT", home), end, ("EXEC",), ("WATCH", STATE_KEY)], places
 
 
 def _refusal(reply: Any, queued: list[Any]) -> _Refusal | None:
@@ -303,4 +436,9 @@ def _refusal(reply: Any, queued: list[Any]) -> _Refusal | None:
             raise NotDone(str(error))
         if isinstance(error, NotDone | OutcomeUnknown):
             raise error
+    if str(inner).startswith(ACROSS_GROUPS):
+        raise YourFault(
+            f"a database is in another group than the import has learned ({inner}). If it has just moved, repeat the"
+            " command. Otherwise give the user the rule +raft.status"
+        )
     return _Refusal([error if isinstance(error, CommandError) else None for error in queued], reply)

@@ -86,7 +86,7 @@ def export(
             raise YourFault(f"{backup} has the data of the machine {file.meta.machine!r}, and not of Redis commands")
         if server != "older" and (only_functions or not _has_field_deadlines(file)):
             server = "older"
-        left_out, warning = left_by_import(None if only_functions else _import_state(file))
+        left_out, warning = left_by_import({} if only_functions else dict(_import_states(file)))
         if warning:
             warn(warning)
         with closing(_RdbWriter(output, file.meta, server, left_out)) as writer:
@@ -106,15 +106,14 @@ def export(
     return keys
 
 
-def _import_state(file: SnapshotFile) -> object:
-    """Return the value of STATE_KEY, or None."""
+def _import_states(file: SnapshotFile) -> Iterator[tuple[int, bytes]]:
+    """Yield each database that has a STATE_KEY, and its value."""
     for kind, data in file.slices():
         for record in records_in(data) if kind == MACHINE and STATE_KEY in data else ():
-            if isinstance(record, ShortStrings) and record.database == 0 and STATE_KEY in record.names:
-                return record.values[record.names.index(STATE_KEY)]
-            if isinstance(record, ValuePieces) and (record.database, record.name) == (0, STATE_KEY):
-                return b"".join(record.content)
-    return None
+            if isinstance(record, ShortStrings) and STATE_KEY in record.names:
+                yield record.database, record.values[record.names.index(STATE_KEY)]
+            if isinstance(record, ValuePieces) and record.name == STATE_KEY:
+                yield record.database, b"".join(record.content)
 
 
 def _has_field_deadlines(file: SnapshotFile) -> bool:

@@ -104,7 +104,8 @@ class Follower(ImportWriter):
                 return
             file.flush()
             for number in await key_counts_in(self._carrier):
-                if args := spared(own_keys(self._carrier), number, [b"UNLINK", *names]).args:
+                own, homes = own_keys(self._carrier), self._carrier.layout.homes
+                if args := spared(own, homes, number, [b"UNLINK", *names]).args:
                     await self._carrier.carry([ImportCommand(number, args, position)])
             with RdbFile(file.name) as copy:
                 loader = Loader(copy, self._carrier, replace=True, deadline_of=self._sleep.asleep, position=position)

@@ -115,7 +115,7 @@ class Loader:
         deadline_ms = None if key.deadline_ms is None else self._deadline_of(key.deadline_ms)
         if key.value.reason:
             self.report.skip(key.value.reason, key.name)
-        elif key.database == 0 and (own := self._own.get(key.name)):
+        elif key.database in self._carrier.layout.homes and (own := self._own.get(key.name)):
             is_exported = values.TYPE_NAMES[key.value.type_number] == own.type_name and not self._position.source
             self.report.skip(own.title if is_exported else f"has the name of {own.title}", key.name)
         elif key.deadline_ms is not None and deadline_ms is None:

@@ -1,7 +1,8 @@
 """The keys that belong to the cluster itself. No import and no restore writes or deletes them.
 
-They are in database 0: the stream of changes that `notify-stream` names, and STATE_KEY. An older copy of the stream
-would make its consumers miss some changes, and get others twice.
+They are the stream of changes that `notify-stream` names, and STATE_KEY. Both are in database 0, or in one database of
+each group (`Layout.homes`). An older copy of the stream would make its consumers miss some changes, and get others
+twice.
 
 `Carrier.open` asks for the name of the stream. A user who may not call CONFIG GET does not learn it. Then `find_stream`
 finds it after FLUSHALL, and `check_replacing` refuses to replace any stream.
@@ -9,13 +10,13 @@ finds it after FLUSHALL, and `check_replacing` refuses to replace any stream.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from raftkv.commands.keys import keys_of
-from raftkv.commands.numbers import parse_integer
 from raftkv.errors import CommandError, YourFault
-from raftkv.migration.carrier import STATE_KEY, Carrier, state_of
+from raftkv.migration.carrier import STATE_KEY, Carrier, ask_in, state_of
+from raftkv.migration.layout import databases_named
 from raftkv.redis.registry import COMMANDS
 
 _SCANNED_KEYS: Final = 2000
@@ -52,18 +53,18 @@ class Spared(NamedTuple):
     wrong: tuple[bytes, ...] = ()
 
 
-def spared(own: dict[bytes, OwnKey], database: int, args: list[bytes]) -> Spared:
-    """Return what may be executed of a command for this database."""
+def spared(own: dict[bytes, OwnKey], homes: Container[int], database: int, args: list[bytes]) -> Spared:
+    """Return what may be executed of a command for this database. `homes`: where the `own` keys are."""
     if own.keys().isdisjoint(args):
         return Spared(args)
     name, spec = args[0].upper(), COMMANDS.get(args[0].lower())
     keys = (keys_of(spec.meant(args), args) if spec else None) or []
-    named = [key for key, _ in keys] if database == 0 else []
-    if name == b"MOVE" and len(args) == 3 and parse_integer(args[2]) == 0:
+    named = [key for key, _ in keys] if database in homes else []
+    is_to_home = databases_named(database, args)[1] in homes
+    if name == b"MOVE" and is_to_home:
         named = args[1:2]
-    elif name == b"COPY" and b"DB" in (options := [arg.upper() for arg in args[3:-1]]):
-        is_to_first = parse_integer(args[4 + options.index(b"DB")]) == 0
-        named = named[:1] + (args[2:3] if is_to_first else [])
+    elif name == b"COPY":
+        named = named[:1] + (args[2:3] if is_to_home else [])
     found = next((key for key in named if key in own), None)
     if found is None:
         return Spared(args)
@@ -80,7 +81,7 @@ async def find_stream(carrier: Carrier) -> None:
 
 
 async def check_replacing(carrier: Carrier, names: Iterable[bytes]) -> None:
-    """Raise YourFault if one of these keys of database 0 may be the stream of changes, and nobody can tell."""
+    """Raise YourFault if one of these keys of `Layout.homes` may be the stream of changes, and nobody can tell."""
     streams = await streams_in_doubt(carrier)
     for name in names if streams else ():
         if name in streams:
@@ -91,15 +92,17 @@ async def check_replacing(carrier: Carrier, names: Iterable[bytes]) -> None:
 async def streams_in_doubt(carrier: Carrier) -> set[bytes]:
     """Return the keys that may be the stream of changes, if its name is unknown. Raises NotDone and YourFault."""
     found: set[bytes] = set()
-    cursor = b"0"
-    while carrier.stream is None:
+    cursor, homes = b"0", list(carrier.layout.homes)
+    while carrier.stream is None and homes:
         try:
-            [(cursor, keys)] = await carrier.ask(("SCAN", cursor, "COUNT", _SCANNED_KEYS, "TYPE", "stream"))
+            [(cursor, keys)] = await ask_in(
+                carrier, homes[-1], [("SCAN", cursor, "COUNT", _SCANNED_KEYS, "TYPE", "stream")]
+            )
         except CommandError as error:
             raise _needs_setting("the cluster may have a stream of changes, which must stay as it is") from error
         found.update(keys)
         if cursor == b"0":
-            break
+            homes.pop()
     return found
 
 
@@ -110,13 +113,16 @@ def _needs_setting(problem: str) -> YourFault:
     )
 
 
-def left_by_import(text: object) -> tuple[set[tuple[int, bytes]], str]:
-    """For the data of a moment at which STATE_KEY had this value: return (database, name) of the keys that only an
-    import in progress needs, and a warning. Both are empty if there was no import."""
-    state = state_of(text) if isinstance(text, bytes) else None
-    if state is None:
+def left_by_import(texts: Mapping[int, object]) -> tuple[set[tuple[int, bytes]], str]:
+    """For the data of a moment at which STATE_KEY had these values, by database: return (database, name) of the keys
+    that only an import in progress needs, and a warning. Both are empty if there was no import."""
+    found = {number: state_of(text) for number, text in texts.items() if isinstance(text, bytes)}
+    states = {number: state for number, state in found.items() if state and number in (state.homes or [0])}
+    if not states:
         return set(), ""
-    keys, warning = {(0, STATE_KEY)}, "these data are of a moment at which an import was not complete"
+    state = max(states.values(), key=lambda each: each.batch)
+    keys = {(number, STATE_KEY) for number in states}
+    warning = "these data are of a moment at which an import was not complete"
     if state.position.half is not None:
         keys.add(state.position.half)
         shown = state.position.half[1].decode(errors="backslashreplace")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Self
 
 import msgspec
 
@@ -17,11 +17,13 @@ from raftkv.group.callbacks import initialise
 from raftkv.group.log_time import LogTime
 from raftkv.group.snapshots.slices import Slices, all_slices
 from raftkv.group.state import ReplicatedState, commands_of
+from raftkv.group.system.groups import GroupTable
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
+from raftkv.replay.merging import GroupSnapshot
 from raftkv.storage.archive import Archive, ArchivedFile, LogPart, read_logs, unreadable
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
@@ -39,11 +41,13 @@ class Moment(msgspec.Struct, frozen=True):
     index: the last entry.
     date_ms: the replay ends before the first entry with a later date.
     commands: how many commands of the entry `index` are executed.
+    group: whose entry `index` is, if a user has said so.
     """
 
     index: int = NEVER
     date_ms: int = NEVER
     commands: int = NEVER
+    group: int = 0
 
     def includes(self, file: ArchivedFile) -> bool:
         """Whether the last entry of a file is wholly a part of this moment."""
@@ -133,6 +137,20 @@ class Replay:
     def slices(self) -> Slices:
         """The present state as a snapshot."""
         return all_slices(self.state.system_machine.snapshot(), self.machine.snapshot())
+
+    @property
+    def table(self) -> GroupTable | None:
+        return self.state.system_machine.groups
+
+    def snapshot(self) -> GroupSnapshot:
+        """The same in memory, where it takes less room than the state."""
+        return GroupSnapshot(self.meta, self.table, list(self.slices()).__iter__)
+
+    def replaced(self, meta: SnapshotMeta, slices: Slices) -> Self:
+        """Take the state of another snapshot."""
+        self.state.restore_slices(meta, slices)
+        self._cluster_id = meta.cluster_id
+        return self
 
 
 def _counted(slices: Slices, on_bytes: OnBytes) -> Slices:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
 
 import msgspec
 
@@ -13,9 +15,12 @@ from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.system.commands import inner_of
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
-from raftkv.replay.replay import ArchivedEntry, Gap, Moment, entries_in
+from raftkv.replay.replay import ArchivedEntry, Gap, Moment, entries_in, entries_to
 from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
+
+FLUSH_APART_MS_MAX: Final = 30_000
+"""The entries of one FLUSHALL in two groups are at most so far apart. An election may lie between them."""
 
 
 class Sent(msgspec.Struct, frozen=True):
@@ -45,11 +50,11 @@ def writes_in(archived: ArchivedEntry, machine: StateMachine) -> Iterator[Sent]:
 
 
 def last_command(
-    files: Files, archive: Archive, args: list[bytes], until: Moment, machine: StateMachine
+    files: Files, archive: Archive, args: list[bytes], until: Moment, machine: StateMachine, since_ms: int = 0
 ) -> Iterator[Sent | Gap | None]:
     """Search backwards for a command with the name `args[0]`. The other arguments are patterns, and each must match one
     of its arguments. Yields None after each file without such a command, and a Gap for entries that cannot be searched.
-    Raises YourFault if it is no write."""
+    Files that end before `since_ms` are not read. Raises YourFault if it is no write."""
     spec = machine.commands.get(args[0].lower())
     if spec is None or spec.kind is not Kind.WRITE:
         raise YourFault(f"{printable(args[0])} is no command that changes data. Name one such as FLUSHALL or DEL")
@@ -62,6 +67,8 @@ def last_command(
     for file, read in read_logs(files, logs):
         if file.first > unsearched:
             continue
+        if file.date_ms < since_ms and file.last >= unsearched:
+            return
         try:
             part = read()
         except StorageCorrupt as error:
@@ -81,3 +88,40 @@ def last_command(
         yield found[-1] if found else None
     if damage:
         yield Gap(damage)
+
+
+def what_is_at(files: Files, archive: Archive, index: int, machine: StateMachine) -> tuple[int, list[Sent]]:
+    """Return the date of an entry, and its writes. An entry without commands has the date of the one before. Raises
+    StorageCorrupt, and YourFault if the archive does not tell."""
+    earlier = [file for file in (*archive.backups, *archive.logs) if file.last < index]
+    date_ms, writes = 0, []
+    if start := max(earlier, key=lambda file: file.last, default=None):
+        date_ms = start.date_ms
+        try:
+            for archived in entries_to(files, archive, start.last, Moment(index), lambda: None):
+                date_ms, writes = archived.date_ms or date_ms, list(writes_in(archived, machine))
+        except Gap:
+            if all(backup.last != index for backup in archive.backups):
+                raise
+        else:
+            return date_ms, writes
+    for backup in (each for each in archive.backups if each.last == index):
+        return backup.date_ms, []
+    raise YourFault(f"entry {index} is older than {archive.directory}")
+
+
+def is_flush(sent: Sent) -> bool:
+    return sent.argv[0].lower() == b"flushall"
+
+
+def nearest_flush(files: Files, archive: Archive, date_ms: int, machine: StateMachine) -> Sent | None:
+    """Return this group's part of a FLUSHALL that another group has executed at `date_ms`. What cannot be read is left
+    to the replay, which names the damage if it matters."""
+    first_ms, last_ms = date_ms - FLUSH_APART_MS_MAX, date_ms + FLUSH_APART_MS_MAX
+    end = min((file.last for file in archive.logs if file.date_ms > last_ms), default=archive.newest.last)
+    found: list[Sent] = []
+    for _, read in read_logs(files, [file for file in archive.logs if file.date_ms >= first_ms and file.first <= end]):
+        with suppress(StorageCorrupt):
+            near = (archived for archived in entries_in(read()) if first_ms <= archived.date_ms <= last_ms)
+            found += [sent for archived in near for sent in writes_in(archived, machine) if is_flush(sent)]
+    return min(found, key=lambda sent: abs(sent.date_ms - date_ms), default=None)

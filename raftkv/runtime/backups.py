@@ -6,6 +6,8 @@ back that far, or there is no backup, it begins with a backup.
 All work with the archive is done in threads that nobody waits for, because a store may hang for ever. A backup is
 copied in a thread of its own, so the entries do not wait for it. After a failure, the member says that it is not able,
 and the leader chooses another one.
+
+Each group of a cluster has its own writer and its own archive.
 """
 
 from __future__ import annotations
@@ -25,8 +27,8 @@ from raftkv.raft.messages import Entry
 from raftkv.runtime import clock
 from raftkv.runtime.disk_watch import DiskWatch
 from raftkv.runtime.member import Member
-from raftkv.settings import BackupSettings, milliseconds
-from raftkv.storage.archive import Archive, ArchivedFile, ArchiveOwner, OnProgress, archive_of
+from raftkv.settings import FIRST_GROUP, BackupSettings, milliseconds
+from raftkv.storage.archive import Archive, ArchivedFile, ArchiveOwner, OnProgress, archive_of, folder_of_group
 from raftkv.storage.archive_place import ArchivePlace
 from raftkv.storage.encryption import Key, public_keys
 from raftkv.storage.files import Files
@@ -77,7 +79,7 @@ class BackupWriter:
     def __init__(self, member: Member, disk_watch: DiskWatch, skipped: Mapping[int, int]) -> None:
         self._member, self._disk_watch, self._skipped = member, disk_watch, skipped
         self._settings, self._part, self._log = member.settings.backup, member.replica.backups, member.log
-        self._node, self._state = member.replica.node, member.replica.state
+        self._node, self._state, self._groups = member.replica.node, member.replica.state, member.replica.groups
         self._store, self._keys = store_and_keys(self._settings)
         self._directory = self._settings.directory.rstrip("/") or "/"
         self._place = None
@@ -112,6 +114,7 @@ class BackupWriter:
                     await self._pause(math.inf)
                 # A backup is found by its date, and an archive by the history.
                 await _wait_for(lambda: self._state.time.applied_date_ms > 0 and self._history != "")
+                await _wait_for(lambda: self._groups.number == FIRST_GROUP or self._groups.table is not None)
                 try:
                     await self._write_while_chosen()
                 except* (OSError, StorageCorrupt, NotDone) as errors:
@@ -153,6 +156,7 @@ class BackupWriter:
                 if self._end is not None and (is_due or self._is_stopping):
                     log_due_ms, log_due_bytes = clock.now_ms() + log_every_ms, self._state.applied_bytes + FILE_BYTES
                     await self._write_log(archive)
+                    await self._mark_safe(archive)
                 if not self._is_copying and self._is_backup_due():
                     made_ms, snapshot = self._date_ms(), await self._take_snapshot()
                     # The log comes first. A member that takes over would not notice a gap before the newest backup.
@@ -173,9 +177,13 @@ class BackupWriter:
     async def _open(self) -> tuple[Archive, ArchivedFile | None]:
         """Return the archive, and the file behind which this member goes on. Raises NotDone if it is too far behind."""
         owner = ArchiveOwner(self._member.cluster_id, self._history, _history_in)
-        find = partial(archive_of, self._store, self._directory, owner, self._keys)
         if self._place is not None:
             await self._in_thread(self._place.check)
+        directory, table = self._directory, self._groups.table
+        if table is not None and table.number != FIRST_GROUP:
+            directory = folder_of_group(directory, table.groups[FIRST_GROUP].cluster_id, table.number)
+            await self._in_thread(partial(self._store.prepare, directory))
+        find = partial(archive_of, self._store, directory, owner, self._keys)
         archive = await self._in_thread(find)
         await self._note_archive(exists=bool(archive.backups))
         end = await self._in_thread(lambda: archive.end)
@@ -226,6 +234,14 @@ class BackupWriter:
                 return
             self._end = end = await self._write_file(archive, end, last)
             self._succeed(end)
+
+    async def _mark_safe(self, archive: Archive) -> None:
+        """A restore of several groups must know that none of them lacks writes before its moment."""
+        plan, end = self._part.plan, self._end
+        if self._groups.table is None or end is None or plan.index > end.last:
+            return
+        if all(plan.safe_ms > file.date_ms for file in (end, *archive.safe_marks)):
+            await self._in_thread(partial(archive.mark_safe, end.last, plan.safe_ms, self._node.id))
 
     def _look_for_backup(self) -> None:
         backup = self._backup

@@ -5,6 +5,8 @@
         <history>.history                       an empty file that tells clusters with the same id apart
         <last>-<date>-<made>-m2.backup          a snapshot after entry <last>, as `raftkv backup` makes it
         <first>-<last>-<date>-<made>-m2.log     entries: MessagePack of `LogPart`, compressed with gzip
+        <last>-<date>-m2.safe                   only with several groups: no entry after <last> is as old as <date>
+      3f2a9c41d07be815.group2/                  the archives of its group 2, like backup.directory itself
 
 <date> is the date of entry <last>. <made> is when the member (here 2) wrote the file. Both are Unix times in
 milliseconds. So no two files get the same name, and no file is ever overwritten. A file gets its name when it is
@@ -51,6 +53,7 @@ FETCHED_TOGETHER: Final = 16
 _GZIP: Final = 31
 _HISTORY: Final = ".history"
 _ARCHIVE: Final = re.compile(r"(.+)-([0-9]{1,9})")
+_SAFE: Final = re.compile(r"([0-9]{16,})-([0-9]+)-m[0-9]+\.safe")
 _FILE: Final = re.compile(r"(?:([0-9]{16,})-)?([0-9]{16,})-([0-9]+)-([0-9]+)-m[0-9]+\.(?(1)log|backup)(?:\.age)?")
 
 OnProgress = Callable[[], object]
@@ -87,6 +90,15 @@ class Archive:
         self.histories: set[str] = set()
         """In hex. One, or none if only members of version 0.3.0 have written here."""
 
+        self.group = 0
+        """For readers: whose archive this is. 0: the cluster has only one group."""
+
+        self.has_present = False
+        """For readers: whether they have seen that it has all that its group has committed."""
+
+        self.safe_marks: list[ArchivedFile] = []
+        """They tell a group that has had no writes from one whose archive is behind."""
+
         self._unfinished: list[ArchivedFile] = []
         self.read_names()
 
@@ -99,6 +111,10 @@ class Archive:
         names = self.store.list(self.directory, is_flat=True)
         self.backups, self.logs, self._unfinished = [], [], []
         self.histories = {name.removesuffix(_HISTORY) for name in names if name.endswith(_HISTORY)}
+        marks = filter(None, map(_SAFE.fullmatch, names))
+        self.safe_marks = [
+            ArchivedFile(0, int(each[1]), int(each[2]), 0, f"{self.directory}/{each[0]}") for each in marks
+        ]
         for name in names:
             if (file := self._described(name.removesuffix(TEMPORARY))) is not None:
                 kind = self._unfinished if name.endswith(TEMPORARY) else self.logs if file.first else self.backups
@@ -135,6 +151,23 @@ class Archive:
     def newest(self) -> ArchivedFile:
         """The file with the newest entry, also behind a gap. There must be a backup."""
         return max([self.backups[-1], *self.logs], key=lambda file: file.last)
+
+    @property
+    def safe_ms(self) -> int:
+        """The date up to which the archive has all writes, apart from gaps. There must be a backup."""
+        newest = self.newest
+        return max(file.date_ms for file in (newest, *self.safe_marks) if file.last <= newest.last)
+
+    def mark_safe(self, last: int, date_ms: int, member: int) -> None:
+        """Note that all entries after `last` are later than a date. This replaces older marks."""
+        mark = ArchivedFile(0, last, date_ms, 0, f"{self.directory}/{last:016d}-{date_ms}-m{member}.safe")
+        with self.store.put(mark.path):
+            pass
+        older, self.safe_marks = self.safe_marks, [mark]
+        for each in older:
+            if each.date_ms < date_ms:
+                with contextlib.suppress(FileNotFoundError):  # another member was quicker
+                    self.store.delete(each.path)
 
     def add_log(
         self, entries: list[Entry], skipped: list[int], date_ms: int, made_ms: int, member: int
@@ -239,6 +272,27 @@ def archives_in(store: Store, directory: str) -> list[Archive]:
         with contextlib.suppress(NotADirectoryError):
             found.append(Archive(store, f"{directory}/{name}"))
     return [archive for archive in found if archive.backups]
+
+
+def folder_of_group(directory: str, first_cluster_id: str, group: int) -> str:
+    """Where another group than 1 has its archives. The name is not that of an archive."""
+    return f"{directory}/{first_cluster_id}.group{group}"
+
+
+def archives_of_other_groups(first: Archive) -> dict[int, list[Archive]]:
+    """Return group -> its archives, the oldest first. `first`: an archive of group 1. Raises OSError."""
+    parent, has_parent, name = first.directory.rpartition("/")
+    if not _ARCHIVE.fullmatch(name) or (is_url(first.directory) and first.directory.count("/") == 2):
+        return {}
+    parent, found = parent if has_parent else ".", {}
+    with contextlib.suppress(PermissionError):
+        for folder in first.store.list(parent or "/"):
+            if named := re.fullmatch(rf"{re.escape(first.cluster_id)}\.group([0-9]{{1,4}})", folder):
+                archives = archives_in(first.store, f"{parent}/{folder}")
+                for archive in archives:
+                    archive.group = int(named[1])
+                found[int(named[1])] = sorted(archives, key=lambda each: each.backups[0].made_ms)
+    return {group: archives for group, archives in sorted(found.items()) if archives}
 
 
 class ArchiveOwner(NamedTuple):

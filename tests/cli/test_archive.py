@@ -7,9 +7,10 @@ import msgspec
 import pytest
 from typer.testing import CliRunner
 
-from raftkv.cli.archive import machine_maker, state_at
+from raftkv.cli.archive import machine_maker
 from raftkv.cli.commands import app
 from raftkv.cli.history import show_history
+from raftkv.cli.past import state_at
 from raftkv.cli.source import Source
 from raftkv.errors import NotDone, StorageCorrupt, YourFault
 from raftkv.group.log_time import LogTime
@@ -32,9 +33,11 @@ BEGIN_S = 1_700_000_000
 
 
 class Past:
-    """Writes the archive of a cluster. It begins with a backup at entry 1, and each entry gets a file."""
+    """Writes the archive of a cluster. It begins with a backup at entry 1, and each entry gets a file.
 
-    def __init__(self, directory, cluster="a", at_s=0, databases=16):
+    table: its `GroupTable`. ahead_ms: the date minus the running time."""
+
+    def __init__(self, directory, cluster="a", at_s=0, databases=16, table=None, ahead_ms=0):
         self.archive, self.entries = (
             archive_of(Directory(Files()), str(directory), ArchiveOwner(cluster, "aa", str)),
             [],
@@ -43,13 +46,16 @@ class Past:
         time = LogTime(machine, print, 0)
         self.state = ReplicatedState(machine, SystemMachine(machine), Membership.founding({}), time, Meter())
         self.date_ms = 1000 * (BEGIN_S + at_s)
+        self.state.system_machine.groups, self.ahead_ms = table, ahead_ms
+        self.state.system_machine.version = 1 if table is None else machine.version
         self.send("SET first 1")
         self.back_up()
 
     def send(self, *lines, after_s=1, database=0):
         self.date_ms += int(1000 * after_s)
         commands = [line.encode().split(b" ") if isinstance(line, str) else line for line in lines]
-        batch = Batch(self.date_ms, 0, commands, {0: database} if database else {}, date_ms=self.date_ms)
+        databases = dict.fromkeys(range(len(commands)), database) if database else {}
+        batch = Batch(self.date_ms - self.ahead_ms, 0, commands, databases, date_ms=self.date_ms)
         entry = Entry(self.state.applied + 1, 1, EntryKind.COMMANDS, msgspec.msgpack.encode(batch))
         self.state.apply(entry, batch, ())
         self.entries.append(entry)

@@ -19,6 +19,16 @@ def test_a_redis_cannot_be_a_replica(make_cluster: Callable[..., Cluster]) -> No
         assert client.is_closed
 
 
+def test_the_keys_of_one_group_are_not_given_as_all(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster(voters=1, newest=True, client_routing="redirect")
+    cluster.add_group(2, [2])
+    for member in (1, 2):
+        assert "use raftkv export" in cluster.connect(at=member).ask("SYNC").text
+    for command in ("COUNTKEYSINSLOT 1", "GETKEYSINSLOT 1 1", "SLOT-STATS SLOTSRANGE 1 1"):
+        assert "another group has database 0" in cluster.connect(at=2).ask(f"CLUSTER {command}").text
+    assert cluster.connect(at=1).ask("CLUSTER COUNTKEYSINSLOT 1") == 0
+
+
 def test_what_redis_cli_says_before_sync(make_cluster: Callable[..., Cluster]) -> None:
     client = make_cluster().connect()
     assert client.ask("REPLCONF capa eof") == OK

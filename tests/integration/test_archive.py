@@ -11,8 +11,9 @@ import pytest
 from typer.testing import CliRunner
 
 from raftkv.cli import present
-from raftkv.cli.archive import machine_maker, state_at
+from raftkv.cli.archive import machine_maker
 from raftkv.cli.commands import app
+from raftkv.cli.past import state_at
 from raftkv.cli.source import opened
 from raftkv.storage.archive import archives_in
 from raftkv.storage.files import Files

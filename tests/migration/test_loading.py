@@ -16,6 +16,7 @@ from raftkv.commands.replies import Error
 from raftkv.errors import CommandError, YourFault
 from raftkv.migration import values
 from raftkv.migration.carrier import Carrier, ImportCommand, Position
+from raftkv.migration.layout import Layout
 from raftkv.migration.loading import EXISTS, EXPIRED, Loader, Report, delete_half
 from raftkv.migration.rdb_file import RdbFile
 from tests.migration.files import key, rdb, store
@@ -34,7 +35,7 @@ class MachineCarrier:
     def __init__(self) -> None:
         self.client = MachineClient()
         self.steps: list[ImportCommand] = []
-        self.stream = b""
+        self.stream, self.layout = b"", Layout()
 
     async def carry(self, steps: Sequence[ImportCommand]) -> list[Any]:
         self.steps += steps
@@ -49,12 +50,12 @@ class MachineCarrier:
             if command[0] == "SELECT":
                 database = command[1]
                 replies.append(None)
-            elif command[0] == "INFO":
-                sizes = self.client.machine.info()["Keyspace"]
-                replies.append("".join(f"{name}:{text}\n" for name, text in sizes.items()))
             else:
                 replies.append(self.call(database, *command))
         return replies
+
+    async def keyspace(self) -> str:
+        return "".join(f"{name}:{text}\n" for name, text in self.client.machine.info()["Keyspace"].items())
 
     def call(self, database: int, *args: Any) -> Any:
         self.client.database = database

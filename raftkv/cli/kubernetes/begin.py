@@ -18,8 +18,9 @@ import trio
 import typer
 
 from raftkv.cli import recover
-from raftkv.cli.archive import machine_maker, state_at
+from raftkv.cli.archive import machine_maker
 from raftkv.cli.kubernetes.pod import Pod
+from raftkv.cli.past import state_at
 from raftkv.cli.source import opened
 from raftkv.datadir import auto_id, data_directory
 from raftkv.datadir.backup import restore_state

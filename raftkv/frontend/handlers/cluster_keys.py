@@ -32,6 +32,7 @@ _DATABASE: Final = 0
 INVALID_SLOT: Final = Error("ERR Invalid slot")
 INVALID_SLOT_OR_COUNT: Final = Error("ERR Invalid slot or number of keys")
 REPEATED: Final = Error("ERR Multiple filters of the same type are disallowed.")
+ELSEWHERE: Final = Error("ERR another group has database 0. Ask one of its members: RAFT.GROUP LIST names them")
 
 _MEASURED: Final = {
     b"cpu-usec": (TIME_NS, 1000),
@@ -125,6 +126,8 @@ class KeyWalk:
 
     def begin(self, answer: Callable[[], Reply]) -> Reply | NoReply:
         """Reply with `answer()` when the walk is over. Return the result from a handler."""
+        if not self.client.frontend.replica.keys.are_here([], _DATABASE):
+            return ELSEWHERE
         reply = self.client.answer_when(lambda: answer() if self._go_on() else NO_REPLY)
         if reply is MUST_NOT_WAIT and self.client.frontend.key_walker is self.client:
             # Nobody continues this walk, and the next one would wait until the client is gone.

@@ -30,6 +30,9 @@ _FROM_REPLICAS: Final = frozenset({b"listening-port", b"ip-address", b"ack"})
 _ONE_AT_A_TIME: Final = Error(
     "BUSY this member is making a copy for another client. Try again later, or ask another member"
 )
+_SEVERAL_GROUPS: Final = Error(
+    "ERR the cluster has several groups, and this member has the data of only one. For all data, use raftkv export"
+)
 
 
 @command("replconf", -1, "admin noscript loading stale allow_busy")
@@ -55,6 +58,8 @@ def psync(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 @command("sync", 1, "admin noscript no_async_loading no_multi")
 def sync(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     """Take a snapshot, let another process make an RDB file of it, and send this file."""
+    if client.frontend.replica.groups.are_several and client not in client.frontend.copies.only_functions:
+        return _SEVERAL_GROUPS
     snapshots = client.frontend.replica.snapshots
     number = snapshots.request(client.frontend.replica.applied)
 

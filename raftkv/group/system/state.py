@@ -60,6 +60,11 @@ def history_in(first_slice: bytes) -> bytes:
     return _history_of(_decode_head(first_slice).session_key)
 
 
+def groups_in(first_slice: bytes) -> GroupTable | None:
+    """Return the `SystemState.groups` of a snapshot."""
+    return _decode_head(first_slice).groups
+
+
 class SystemState:
     def __init__(self, machine: StateMachine) -> None:
         self.machine = machine

@@ -106,6 +106,12 @@ class Producers:
         changed.added, changed.duplicates = self.added, self.duplicates
         return changed
 
+    def shift(self, shift_ms: int) -> None:
+        """Change to a running time that is ahead by `shift_ms`. There must be no copy."""
+        self._turn_ms = max(INT64_MIN, self._turn_ms + shift_ms)
+        for messages in chain(self._old.values(), self._young.values()):
+            messages.update({name: (entry_id, came_ms + shift_ms) for name, (entry_id, came_ms) in messages.items()})
+
     def copy(self) -> Self:
         copied = copy(self)
         copied._young, copied._old = self._young.copy(), self._old.copy()

@@ -1,0 +1,230 @@
+"""Goes to the moment that ``--until`` and ``--before`` name, in the archives of all groups.
+
+The groups have no common log, so they are cut at one date. An entry or a command gives the exact place in its own
+group, and the date for the others. FLUSHALL has an entry in each group, and each is cut before its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+import typer
+
+from raftkv.cli.archive import (
+    ONLY_A_PART,
+    args_of,
+    begun_before,
+    check_has_entry,
+    extent_of,
+    files_to,
+    find_archives,
+    loaded,
+    machine_of,
+    next_backup,
+    reached,
+    read_moment,
+    shown_command,
+    title_of,
+)
+from raftkv.cli.backup import progress_bar
+from raftkv.cli.moments import described, entry_name, is_moment, shown_date
+from raftkv.cli.source import Source
+from raftkv.cli.tables import print_line, warn
+from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.group.system.groups import GroupTable
+from raftkv.replay.archives import ClusterArchives
+from raftkv.replay.merging import GroupSnapshot, check_whole, merge
+from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, entries_to
+from raftkv.replay.search import Sent, is_flush, last_command, nearest_flush, what_is_at
+from raftkv.settings import FIRST_GROUP
+from raftkv.storage.archive import Archive
+from raftkv.storage.files import Files
+
+Wait = Callable[[Sequence[Archive]], None]
+"""Returns when these archives have the present."""
+
+_ONE_BY_ONE: Final = "--group N takes the databases of one group alone"
+
+
+class _Cut(NamedTuple):
+    """exact: group -> its archive and the moment there. date_ms: the moment in the other groups."""
+
+    exact: dict[int, tuple[Archive, Moment]]
+    date_ms: int
+
+
+def state_at(
+    source: Source,
+    until: str,
+    before: str,
+    machine_for: MachineFor,
+    wait: Wait | None = None,
+    *,
+    group: int = 0,
+    trim: Callable[[Replay], None] = lambda _replay: None,
+) -> Replay:
+    """Return the state of an archive or of a single backup, as that of a cluster with one group. Raises YourFault,
+    NotDone and StorageCorrupt.
+
+    group: take only the databases of this group.
+    trim: may remove keys from the state of each group, before the next one takes memory.
+    """
+    if not source.is_folder:
+        if until or before:
+            raise typer.BadParameter(f"{source.path} is one backup. --until and --before need the backup.directory")
+        replay = loaded(source.files, source.path, machine_for)
+        check_group(source.path, replay.table, group)
+        trim(replay)
+        return replay if replay.table is None else replay.replaced(*merge(replay.snapshot()))
+    archives, cut = _find_cut(source, until, before, machine_for, wait, group)
+
+    def replayed(number: int, cluster_id: str = "") -> Replay:
+        archive, moment = cut.exact.get(number) or (archives.at(number, cut.date_ms, cluster_id), None)
+        if archive is None or cluster_id not in ("", archive.cluster_id):
+            raise YourFault(
+                f"there is no archive of group {number} for this moment beside {archives.first.directory}. Nothing was"
+                f" restored. Name the backup.directory, which must be the same for all members. {_ONE_BY_ONE}"
+            )
+        if moment is None and archive.group:
+            _check_reaches(archive, cut.date_ms)
+        replay = _replayed(source.files, archive, moment or Moment(date_ms=cut.date_ms), machine_for)
+        trim(replay)
+        return replay
+
+    def fetch(number: int, cluster_id: str) -> GroupSnapshot:
+        return replayed(number, cluster_id).snapshot()
+
+    replay = replayed(group or FIRST_GROUP)
+    table = replay.table
+    if group or (table is not None and table.number != FIRST_GROUP):
+        check_group(source.path, table, group)
+    if table is None:
+        return replay
+    if archives.others and not group and not cut.exact and cut.date_ms == NEVER:
+        warn("Each group is restored to the end of its own archive. For one moment in all groups, add --until")
+    return replay.replaced(*merge(replay.snapshot(), None if group else fetch))
+
+
+def check_group(path: str, table: GroupTable | None, group: int) -> None:
+    """Raise YourFault unless the data at `path` are those of the `group` that was asked for. 0: of all groups."""
+    number = FIRST_GROUP if table is None else table.number
+    if not group:
+        check_whole(path, table, f"{ONLY_A_PART}. For these databases alone, add --group {number}")
+    elif group != number:
+        raise YourFault(f"{path} has the data of group {number}, not of group {group}")
+
+
+def _find_cut(
+    source: Source, until: str, before: str, machine_for: MachineFor, wait: Wait | None, group: int
+) -> tuple[ClusterArchives, _Cut]:
+    if until and is_moment(before):
+        raise typer.BadParameter(f"--until {until!r} and --before {before!r} both name a moment. Leave out one of them")
+    files, is_command = source.files, bool(before) and not is_moment(before)
+    named = moment = read_moment("--until", until) if until else Moment()
+    if is_moment(before):
+        named = read_moment("--before", before)
+        moment = Moment(named.index - 1) if named.index < NEVER else Moment(date_ms=named.date_ms - 1)
+    archives = find_archives(source.path, moment.date_ms, moment.date_ms)
+    cut, writes = _Cut({}, moment.date_ms), list[Sent]()
+    if named.index < NEVER:
+        archive = archives.with_entry(named)
+        if moment.index > archive.newest.last:
+            check_has_entry(archive, named.index, is_limit=is_command and not archives.others)
+        cut.exact[named.group or FIRST_GROUP] = archive, moment
+        if archives.others:
+            index = min(named.index, archive.newest.last)
+            date_ms, writes = what_is_at(files, archive, index, machine_of(files, archive, machine_for))
+            cut, writes = cut._replace(date_ms=date_ms), writes if index == named.index else []
+    used = {number: (each, Moment(date_ms=cut.date_ms)) for number, each in archives.all_at(cut.date_ms).items()}
+    used = {number: each for number, each in (used | cut.exact).items() if group in (0, number)}
+    may_wait = is_command or (archives.others and cut.date_ms < NEVER)
+    if may_wait and wait is not None and (behind := [each for each, end in used.values() if end.includes(each.newest)]):
+        wait(behind)
+    for archive, _ in used.values():
+        print_line(f"{title_of(archive)} reaches {extent_of(archive)}")
+    if is_command and used:
+        archive, sent = _search(files, list(used.values()), before, machine_for)
+        cut, writes = _Cut({archive.group or FIRST_GROUP: (archive, _found(archive, sent))}, sent.date_ms), [sent]
+    if before and any(map(is_flush, writes)):
+        for number, archive in archives.all_at(cut.date_ms).items():
+            if number in used and number not in cut.exact:
+                flush = nearest_flush(files, archive, cut.date_ms, machine_of(files, archive, machine_for))
+                cut.exact.update({} if flush is None else {number: (archive, _found(archive, flush))})
+    return archives, cut
+
+
+def _found(archive: Archive, sent: Sent) -> Moment:
+    """Show a command, and return the moment just before it."""
+    print_line(
+        f"found: entry {entry_name(archive.group, sent.index)}, {described(sent.date_ms)}: {shown_command(sent)}"
+    )
+    return Moment(sent.index, commands=sent.position) if sent.position else Moment(sent.index - 1)
+
+
+def _check_reaches(archive: Archive, date_ms: int) -> None:
+    """Without this check, one group could lack writes that came before those of another."""
+    if archive.safe_ms < date_ms < NEVER and not archive.has_present:
+        raise YourFault(
+            f"the archive of group {archive.group} ends before this moment, at {described(archive.safe_ms)}. Nothing"
+            " was restored. If the cluster runs, try again: members add to the archive every few seconds. Otherwise"
+            f" write --until {shown_date(archive.safe_ms)!r}, or name no moment to get all that the archives have"
+        )
+
+
+def _replayed(files: Files, archive: Archive, moment: Moment, machine_for: MachineFor) -> Replay:
+    replay = begun_before(files, archive, moment, machine_for)
+    applied = replay.state.applied
+    try:
+        with progress_bar("replaying", files_to(archive, applied, moment), in_bytes=False) as advance:
+            for archived in entries_to(files, archive, applied, moment, lambda: advance(1)):
+                replay.apply(archived)
+    except Gap as gap:
+        applied = replay.state.applied
+        raise StorageCorrupt(
+            f"{gap}. Nothing was restored. Everything up to {reached(replay, archive.group)} is sound: use --until"
+            f" {entry_name(archive.group, applied)}{next_backup(archive, applied)}"
+        ) from None
+    if archive.safe_ms < moment.date_ms < NEVER and not archive.group:
+        warn("The archive ends before this moment. If clients have written since, these writes are missing")
+    return replay
+
+
+def _search(
+    files: Files, places: Sequence[tuple[Archive, Moment]], command: str, machine_for: MachineFor
+) -> tuple[Archive, Sent]:
+    """Return the last such command in any of the archives, each up to its moment."""
+    args, machine = args_of(command), machine_of(files, places[0][0], machine_for)
+
+    def last_in(archive: Archive, until: Moment, since_ms: int) -> tuple[Sent | None, Gap | None]:
+        gap = None
+        with progress_bar("searching", len(archive.logs), in_bytes=False) as advance:
+            for found in last_command(files, archive, args, until, machine, since_ms):
+                if isinstance(found, Sent):
+                    return found, gap
+                gap = gap or found
+                advance(1)
+        return None, gap
+
+    last: tuple[Archive, Sent] | None = None
+    gaps = []
+    for archive, until in places:
+        sent, gap = last_in(archive, until, last[1].date_ms if last else 0)
+        if sent is not None and (last is None or sent.date_ms > last[1].date_ms):
+            last = archive, sent
+        gaps += [(archive, until, gap)] if gap else []
+    if last is None:
+        for _, _, gap in gaps:
+            warn(f"{gap}. Not all entries were searched")
+        raise YourFault(
+            f"no client has sent {command!r} {extent_of(places[0][0])}. If it was a moment ago, try again: members add"
+            " writes every few seconds. If a script has called it, `raftkv history` finds the moment"
+        )
+    entry, date_ms = entry_name(last[0].group, last[1].index), last[1].date_ms
+    for archive, until, gap in gaps:
+        if archive is last[0] or last_in(archive, until, date_ms)[1]:  # a gap before the command does no harm
+            raise StorageCorrupt(
+                f"{gap}, so a later {command!r} may be hidden. Nothing was restored. The last one that can be read is"
+                f" in entry {entry}, {described(date_ms)}. To take it, add --until {entry}"
+            )
+    return last
