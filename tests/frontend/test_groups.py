@@ -394,6 +394,13 @@ def test_an_operator_reaches_a_member_of_any_group(groups) -> None:
     assert [*groups.replicas[1].groups.addresses] == [4, 6]
 
 
+def test_the_last_group_tells_where_its_stream_has_stayed(groups) -> None:
+    client = groups.connect(resp3=True)
+    changes = ("MOVE 0 2", "MOVE 0 1", "MOVE 1 1", "REMOVE 2")
+    assert [ask(client, f"RAFT.GROUP {line}") for line in changes] == [OK] * 4
+    assert client.ask("RAFT.STATUS")[b"stream_db"] == 2
+
+
 def test_one_group_has_no_routing(make_cluster) -> None:
     cluster = make_cluster(newest=True)
     client = cluster.connect()

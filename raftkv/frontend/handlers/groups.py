@@ -42,11 +42,12 @@ def summaries(frontend: Frontend) -> list[GroupSummary]:
 
 
 def fields_of_groups(frontend: Frontend) -> dict[bytes, Reply]:
-    """What RAFT.STATUS says about groups. With one group, that is nothing."""
+    """What RAFT.STATUS says about groups. With one group, that is nothing, unless a move has left the stream of changes
+    in another database than 0."""
     groups = frontend.replica.groups
-    if not groups.are_several:
-        return {}
     table = groups.table
+    if not groups.are_several:
+        return {b"stream_db": table.stream_database} if table is not None and table.stream_database else {}
     move = None if table is None else table.move
     return {
         b"group": groups.number,
