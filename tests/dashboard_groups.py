@@ -1,5 +1,5 @@
-"""``python -m tests.dashboard_groups [PICTURE]``: check that the dashboard shows two groups, also while group 2 has lost
-its leader, and then its majority. Six real members run for about half a minute. Needs Chromium.
+"""``python -m tests.dashboard_groups [PICTURE]``: check that the dashboard shows two groups, also while group 2 has
+lost its leader, and then its majority. Six real members run for about half a minute. Needs Chromium.
 """
 
 from __future__ import annotations
