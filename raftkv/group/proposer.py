@@ -205,8 +205,9 @@ class Proposer(Part):
 
     def propose_alone(self, command: list[bytes]) -> None:
         """Like `propose_system`, for a command that may take a database away. Nothing follows until it is applied. So
-        the leader can judge each write by its state, and followers need not check."""
-        self.group.barrier_index = self.propose_system([command])
+        the leader can judge each write by its state, and followers need not check. The entry serves no waiting
+        client, because those of this database are sent back as not served."""
+        self.group.barrier_index = self._append([command], {}, [], system=True, waiters=[])
         self.group.ask_turn()
 
     def _append(

@@ -39,6 +39,9 @@ LEADERSHIP_LOST: Final = Error("TRYAGAIN The leader changed; the command was not
 RIGHTS_CHANGED: Final = Error(
     "TRYAGAIN The rights of this user have just changed; the command was not carried out, try again"
 )
+EARLIER_FAILED: Final = Error(
+    "TRYAGAIN An earlier command of this pipeline has failed in another group; the command was not carried out"
+)
 OUTCOME_UNKNOWN: Final = Error(
     "UNKNOWN The leader was lost while the command was under way; it may or may not have been applied,"
     " read before trying again"
@@ -185,6 +188,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
         commands may go. `Admission` sets this for each attempt.
     clients: how many clients wait. If there are several, the commands of each stand together.
     cost: about how many microseconds its long commands take (`StateMachine.steps_of`).
+    came_back: whether a group has refused it, or lost it (`sharding/routing.py`).
     """
 
     kind: Kind
@@ -197,6 +201,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     refusals: dict[int, Error] | None = None
     clients: int = 1
     cost: int = 0
+    came_back: bool = False
 
     @property
     def weight(self) -> int:

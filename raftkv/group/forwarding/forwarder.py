@@ -54,6 +54,7 @@ from raftkv.group.request import (
     TIMED_OUT_UNKNOWN,
     Request,
     answer,
+    databases_of,
     join,
     with_errors,
 )
@@ -159,15 +160,25 @@ class Forwarder:
         """The messages that carry `requests` to the leader: one for each kind and RESP version. There are more if one
         would weigh more than `weight_max`. Requests for raftkv's own state go apart, and so do questions for the read
         index. Long requests go apart, because the leader lets short ones overtake them. Each ADMIN request goes alone,
-        because the leader may answer it much later. `has_data`: whether this member has not lost its data.
-        `received`: see `Forward`."""
+        because the leader may answer it much later. Requests that came back go apart by their databases: a leader
+        refuses a message as a whole, and a database that is on its way must not hold up the others.
+
+        `has_data`: whether this member has not lost its data. `received`: see `Forward`."""
         parts: list[list[Request]] = []
         weights: list[int] = []
         filling: dict[tuple[object, ...], int] = {}
         for request in requests:
             weight = request.weight
             is_long = weight > SHORT_WEIGHT_MAX
-            key = (request.kind, request.responder.resp3, request.system, bool(request.commands), is_long)
+            key: tuple[object, ...] = (
+                request.kind,
+                request.responder.resp3,
+                request.system,
+                bool(request.commands),
+                is_long,
+            )
+            if request.came_back:
+                key += tuple(databases_of(request.commands, request.databases))
             at = filling.get(key)
             if at is None or weights[at] + weight > weight_max or request.kind is Kind.ADMIN:
                 at = filling[key] = len(parts)

@@ -90,6 +90,11 @@ class RemoteGroup:
         waited_ms = self.context.node.now_ms - self._led_ms
         return self.leader_id is None and waited_ms > self.context.settings.no_leader_wait_ms
 
+    @property
+    def newest_shared_index(self) -> int:
+        """Also of a leader whose leader sync is still to come, behind its outcomes."""
+        return max(state.shared_index for state in (self.state, *self._told.values()))
+
     # ---- messages
 
     def on_message(self, sender: int, message: PeerMessage) -> bool:
@@ -193,8 +198,10 @@ class RemoteGroup:
         self.waiting.on_tick(tick._replace(timed_out_ms=since_ms))
         context.pending.requeue(self.forwarder.give_up_older_than(since_ms))
         if leader_id is None or self._users.index < self._users_needed:
+            # This member gets newer users only through the log of its own group.
+            failed = context if leader_id is None else self._users.group
             for request in context.pending.give_up_older_than(tick.leaderless_ms):
-                request.responder.on_not_done(context.named(NO_LEADER))
+                request.responder.on_not_done(failed.named(NO_LEADER))
         if self.is_down:
             self._on_down(tick)
 

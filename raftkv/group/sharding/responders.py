@@ -1,19 +1,20 @@
 """Responders for the commands of one client that take several requests.
 
-`Pipeline`      Its commands need several groups. A part is sent when the one before is answered. So nobody sees a later
-                command without the earlier ones.
+`Pipeline`      Its commands need several groups. A part is sent when the one before is answered, and not at all if
+                that one was not executed for certain. So nobody sees a later command without the earlier ones.
 `ToAllGroups`   FLUSHALL, and the commands for scripts and sessions.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.group.deferral import give_replies
-from raftkv.group.request import LEADERSHIP_LOST, NO_LEADER, Request, Responder, in_group, part_of
+from raftkv.group.request import EARLIER_FAILED, LEADERSHIP_LOST, NO_LEADER, Request, Responder, in_group, part_of
 from raftkv.group.sharding.placement import unwrapped
 from raftkv.group.system.groups import OpenSession, groups_command
 from raftkv.wire.resp_encode import encode
@@ -42,6 +43,9 @@ class Step:
         """See `Accounts` in `frontend/`."""
 
         self.group = group
+        self.was_executed = True
+        """False once the commands were refused, or their outcome is unknown."""
+
         self._count = count
         self._then = then
 
@@ -55,10 +59,11 @@ class Step:
         self.on_not_done(LEADERSHIP_LOST)
 
     def on_not_done(self, error: Error) -> None:
+        self.was_executed = False
         self._then([error] * self._count)
 
     def on_unknown(self, error: Error) -> None:
-        self._then([error] * self._count)
+        self.on_not_done(error)  # the error says which it is
 
 
 class Pipeline:
@@ -69,15 +74,18 @@ class Pipeline:
         self._request = request
         self._stops = iter(stops)
         self._replies: list[Reply] = []
+        self._step: Step | None = None
 
     def go_on(self, replies: list[Reply]) -> None:
-        """An error ends only its part, as it ends only its command in Redis."""
+        """The error of an executed command ends nothing, as in Redis."""
+        last, self._step = self._step, None  # a reference cycle
         self._replies += replies
         request, start, stop = self._request, len(self._replies), next(self._stops, None)
-        if stop is None:
-            give_replies(request.responder, self._replies)
+        if stop is None or (last is not None and not last.was_executed):
+            give_replies(request.responder, self._replies + [EARLIER_FAILED] * (len(request.commands) - start))
         else:
-            self._routing.route_soon(part_of(request, start, stop, Step(request.responder, stop - start, self.go_on)))
+            self._step = Step(request.responder, stop - start, self.go_on)
+            self._routing.route_later_part(part_of(request, start, stop, self._step))
 
 
 class ToAllGroups:
@@ -85,9 +93,16 @@ class ToAllGroups:
 
     Only FLUSHALL needs them all. A group that is down is left without a script or a session, and answers NOSCRIPT or
     NOSESSION later. Clients know these errors.
+
+    If it is unknown whether a group has opened a session, no client gets this session. The group might open it much
+    later, without the numbers that a database has brought meanwhile. So another one is opened, without this group.
+
+    left_out: these groups.
     """
 
-    def __init__(self, routing: Routing, request: Request) -> None:
+    def __init__(self, routing: Routing, request: Request, left_out: Sequence[int] = ()) -> None:
+        self._left_out = [*left_out]
+        self._is_in_doubt = False
         self._routing = routing
         self._request = request
         self._argv = unwrapped(request.commands[0])
@@ -104,27 +119,33 @@ class ToAllGroups:
 
     def _ask(self, group: int, request: Request) -> None:
         self._asked.add(group)
-        step = Step(self._request.responder, 1, self._on_reply, group)
+        step = Step(self._request.responder, 1, partial(self._on_reply, group), group)
         self._routing.route_soon(part_of(request, 0, 1, step))
 
-    def _on_reply(self, replies: list[Reply]) -> None:
+    def _on_reply(self, group: int, replies: list[Reply]) -> None:
         """The owners are looked up again and again: a database may move to a group that was not asked."""
         routing, request = self._routing, self._request
         self._replies.append(encode(replies[0], request.responder.resp3))
         if self._replies[0].startswith(b"-"):
             return give_replies(request.responder, replies)
+        is_opening = self._words == [b"raft.session", b"open"]
+        if is_opening and self._replies[-1].startswith(b"-UNKNOWN"):
+            self._left_out.append(group)
+            self._is_in_doubt = True
         if len(self._replies) < len(self._asked):
             return None
+        if self._is_in_doubt:
+            return ToAllGroups(routing, request, self._left_out).begin()
         groups = routing.placement.with_databases if self._is_flush else routing.groups_that_are_up()
-        others = [group for group in groups if group not in self._asked]
+        others = [other for other in groups if other not in self._asked and other not in self._left_out]
         if not others:
             return request.responder.on_encoded([self._joined()])
-        if self._words == [b"raft.session", b"open"]:
+        if is_opening:
             ttl_ms = parse_integer(self._argv[3]) if len(self._argv) > 3 else None
             command = groups_command(OpenSession(int(self._replies[0][1:]), ttl_ms))
             request = Request(request.kind, [command], {}, len(command[1]), request.responder, 0, system=True)
-        for group in others:
-            self._ask(group, request)
+        for other in others:
+            self._ask(other, request)
         return None
 
     def _joined(self) -> bytes:

@@ -140,8 +140,7 @@ class Routing(Part):
         if self._system_machine.users.index or PASSWORD in self._system_machine.settings:
             for request in self.take_older_than(self._node.now_ms + 1):
                 request.responder.on_not_done(RIGHTS_CHANGED)
-            self.group.events += [WaitEnded(ticket, RIGHTS_CHANGED) for ticket in self._unplaced]
-            self._unplaced.clear()
+            self._end_unplaced(list(self._unplaced), RIGHTS_CHANGED)
 
     def want_changes(self, keys: Container[bytes] | None) -> None:
         """Clients of this member want to hear of changes of these keys. They have read them. So unless they want to
@@ -189,9 +188,17 @@ class Routing(Part):
 
     def route_again(self, request: Request) -> None:
         """This request was certainly not executed."""
-        request.refusals = None
-        self._later.append((self._node.now_ms + PAUSE_MS, request))
+        for each in apart(request):
+            each.refusals, each.came_back = None, True
+            self._later.append((self._node.now_ms + PAUSE_MS, each))
         self.wake()
+
+    def route_later_part(self, request: Request) -> None:
+        """Like `route_soon`, for commands that have waited for earlier ones. Users may have changed meanwhile."""
+        if self._users.is_still_allowed(request):
+            self.route_soon(request)
+        else:
+            request.responder.on_not_done(RIGHTS_CHANGED)
 
     def _route(self, request: Request) -> None:
         if not request.commands:
@@ -236,9 +243,12 @@ class Routing(Part):
         name, *args = (word.lower() for word in request.commands[0])
         is_change = name == b"raft.node"
         named = parse_integer(b"".join(args[is_change : is_change + 1])) or 0
+        is_addition = is_change and args[:1] == [b"add"]
+        if is_addition and self._table is None:  # group 1 would not know the new member, which may lead soon
+            return self.route_again(request)
         listed = None if self._table is None or named in self._node.members else self._table.group_of_member(named)
         group = listed or self.number
-        if group != self.number and is_change and args[0] == b"add":
+        if group != self.number and is_addition:
             error = Error(f"ERR member {named} is in group {group}: a member's number is unique in the whole cluster")
             return request.responder.on_replies([error], 0, 1)
         return self._send(group, request)
@@ -308,12 +318,17 @@ class Routing(Part):
             self.remote_group(number).waiting.begin(ticket, database, command)
 
     def stop(self, ticket: int) -> None:
-        if self._unplaced.pop(ticket, None) is not None:
-            self.group.events.append(WaitEnded(ticket))
+        if ticket in self._unplaced:
+            self._end_unplaced([ticket])
             self.wake()
         for waiting in (self._waiting_here, *(remote.waiting for remote in self.remote.values())):
             if ticket in waiting.tickets:
                 waiting.stop(ticket)
+
+    def _end_unplaced(self, tickets: list[int], refusal: Error | None = None) -> None:
+        for ticket in tickets:
+            del self._unplaced[ticket]
+            self.group.events.append(WaitEnded(ticket, refusal))
 
     def _wait_again(self, ticket: int, database: int, command: list[bytes]) -> None:
         self._unplaced[ticket] = self._node.now_ms + PAUSE_MS, database, command
@@ -326,7 +341,7 @@ class Routing(Part):
         answer when all connected members have what group 1 shares now. Groups that are down do not count, and a slow
         member counts only for a while."""
         first, table = self.remote.get(FIRST_GROUP), self._table
-        index = max(first.state.shared_index if first else 0, table.shared_index if table else 0)
+        index = max(first.newest_shared_index if first else 0, table.shared_index if table else 0)
         due_ms = self._node.now_ms + self.group.settings.no_leader_wait_ms
         self._unshared.append((index, due_ms, partial(give_replies, client, replies)))
         self.wake()
@@ -347,10 +362,9 @@ class Routing(Part):
             self._soon.append(self._later.popleft()[1])
         while self._soon:
             self._route(self._soon.popleft())
-        for ticket in (
-            [ticket for ticket, each in self._unplaced.items() if each[0] <= now_ms] if self._unplaced else ()
-        ):
-            self.begin(ticket, *self._unplaced.pop(ticket)[1:])
+        if self._unplaced and self._table is not None:
+            for ticket in [ticket for ticket, each in self._unplaced.items() if each[0] <= now_ms]:
+                self.begin(ticket, *self._unplaced.pop(ticket)[1:])
         for remote in list(self._busy):
             if not remote.poll():
                 del self._busy[remote]
@@ -362,8 +376,10 @@ class Routing(Part):
         for remote in self.remote.values():
             remote.on_tick(tick)
         if self._table is None:
-            for request in self.take_older_than(tick.leaderless_ms):
-                request.responder.on_not_done(self.group.named(NO_LEADER))
+            error, since_ms = self.group.named(NO_LEADER), tick.leaderless_ms
+            for request in self.take_older_than(since_ms):
+                request.responder.on_not_done(error)
+            self._end_unplaced([ticket for ticket, each in self._unplaced.items() if each[0] < since_ms], error)
 
     def on_settings(self) -> None:
         for remote in self.remote.values():
