@@ -59,7 +59,7 @@ GROUP_MODULES = {
     "migration": "snapshots.slices",
     "replay": "callbacks log_time state snapshots.slices system.commands system.groups system.machine system.state",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
-    " system.sessions",
+    " system.sessions timeouts system.groups",
 }
 """Folder -> the modules of group/ that it may import. Other folders import none."""
 
@@ -76,7 +76,7 @@ REPLICA_NAMES = {
     "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings submit applied leads leader_id"
     " meter node machine system_machine state admission backups eviction health users groups",
     "testing": f"{DRIVING} {LINKING} submit waiting keys applied leader_id trigger_election node machine system_machine"
-    " state groups",
+    " state groups users",
 }
 """Folder -> what it may use of a `Replica`. Other folders use nothing."""
 

@@ -28,6 +28,7 @@ def main(
     seed: Annotated[int | None, typer.Argument(help="The seed to run, or the first of several.")] = None,
     first: Annotated[int, typer.Option("--seed", help="The same, as an option.")] = 1,
     seeds: Annotated[int, typer.Option(help="How many seeds to run.", min=1)] = 1,
+    groups: Annotated[int, typer.Option(help="How many groups a cluster has; 0 lets the seed say.", min=0)] = 0,
     jobs: Annotated[int, typer.Option(help="Number of processes; 0 uses one for each processor.", min=0)] = 0,
     trace: Annotated[Path | None, typer.Option(help="File for the last events before the first failure.")] = None,
 ) -> None:
@@ -39,7 +40,7 @@ def main(
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
     with Progress(*columns, console=console, transient=True, disable=seeds == 1 or not console.is_terminal) as progress:
         task = progress.add_task("seeds", total=seeds)
-        for result in run_seeds(range(start, start + seeds), jobs):
+        for result in run_seeds(range(start, start + seeds), jobs, groups):
             if isinstance(result, SimulationReport):
                 _add(totals, result)
             else:

@@ -23,9 +23,12 @@ class SimulationFailed(AssertionError):
     what: str
     now_us: int
     events: list[str] = field(repr=False)
+    groups: int = 1
 
     def __str__(self) -> str:
+        option = f" --groups {self.groups}" if self.groups > 1 else ""
+        arguments = f' ARGS="{option.strip()}"' if option else ""
         return (
             f"seed {self.seed}, after {self.now_us / 1e6:.3f} simulated seconds: {self.rule}: {self.what}\n"
-            f"replay: python -m raftkv.testing {self.seed}    (or: make sim SEED={self.seed})"
+            f"replay: python -m raftkv.testing {self.seed}{option}    (or: make sim SEED={self.seed}{arguments})"
         )

@@ -19,7 +19,7 @@ from typing import ClassVar, Final
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.admission import DISKS_FULL
-from raftkv.group.request import OUTCOME_UNKNOWN
+from raftkv.group.request import OUTCOME_UNKNOWN, in_group
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.history import Operation, Outcome, parse_reply
@@ -34,9 +34,7 @@ DISK_FULL_REPLY: Final = ("error", DISKS_FULL.text)
 """When the disks of too many members are full, some commands of a request are refused and the others are executed.
 """
 
-
-OUTCOME_UNKNOWN_REPLY: Final = ("error", OUTCOME_UNKNOWN.text)
-"""A member may say this only if a snapshot has taken the place of entries."""
+KEYS: Final = (b"a1", b"a2", b"c1", b"r1", b"r2", b"t1", b"t2")
 
 
 @dataclass
@@ -55,6 +53,8 @@ class Clients:
         """Number of requests that have no answer yet and whose member is still running."""
         self.working = True
         """Set to False to make the clients stop."""
+        self.resting: int | None = None
+        """Clients begin no write in this database, so that it can move."""
         self._tokens = 0
         self._draw = self._draw_register if self.scenario.machine == "register" else self._draw_redis
 
@@ -70,8 +70,16 @@ class Clients:
         if self.working:
             kind, commands = self._draw()
             member = self.members[member_id or self._random.choice(sorted(self.members))]
-            database = 0 if self.scenario.machine == "register" else self._random.choice((0, 0, 0, 1))
-            self.ask(member, kind, commands, self._think, database)
+            self.ask(member, kind, commands, self._think, self._database(kind))
+
+    def _database(self, kind: Kind) -> int:
+        if self.scenario.groups == 1:
+            return 0 if self.scenario.machine == "register" else self._random.choice((0, 0, 0, 1))
+        return self._random.choice(self.writable if kind is Kind.WRITE else self.scenario.databases)
+
+    @property
+    def writable(self) -> list[int]:
+        return [database for database in self.scenario.databases if database != self.resting]
 
     # ---- one request
 
@@ -81,7 +89,7 @@ class Clients:
         kind: Kind,
         commands: Commands,
         then: Callable[[Operation], None],
-        database: int = 0,
+        database: int | list[int] = 0,
     ) -> Operation:
         """Send `commands` to `member` as one request. `then` is called once: when the answer comes, or when the client
         stops waiting for it."""
@@ -139,8 +147,7 @@ class Clients:
         return [b"SET", key, self.token(), b"PX", b"%d" % self._random.choice((1, 30, 200))]
 
     def _key(self) -> bytes:
-        keys = (b"a1", b"a2", b"c1", b"r1", b"r2")
-        return self._random.choice((*keys, b"t1", b"t2") if self.scenario.expiring else keys)
+        return self._random.choice(KEYS if self.scenario.expiring else KEYS[:-2])
 
 
 @dataclass
@@ -188,11 +195,20 @@ class _ClientRequest:
             raise RuleBroken("one reply each", f"{len(encoded)} replies to {self._operation.commands}")
         self._clients.outstanding -= 1
         replies = [parse_reply(reply) for reply in encoded]
-        if OUTCOME_UNKNOWN_REPLY in replies and self._member.snapshot_index == self._snapshot_index:
+        if any(("error", error.text) in replies for error in self._without_excuse()):
             raise RuleBroken("a living member knows", f"member {self._member.id} lost operation {number}")
         if DISK_FULL_REPLY in replies:
             outcome, replies = self._without_refused(replies)
         self.end(outcome, replies)
+
+    def _without_excuse(self) -> list[Error]:
+        """A failover may leave an outcome unknown only if a snapshot has taken the place of entries: at this member, or
+        at the leader of another group. Return the errors for which this is not so."""
+        own, members = self._member.group, self._clients.members.values()
+        errors = [OUTCOME_UNKNOWN, in_group(OUTCOME_UNKNOWN, own)]
+        errors = errors if self._member.snapshot_index == self._snapshot_index else []
+        others = {each.group for each in members} - {own, *(each.group for each in members if each.snapshots.list())}
+        return errors + [in_group(OUTCOME_UNKNOWN, group) for group in others]
 
     def _without_refused(self, replies: list[object]) -> tuple[Outcome, list[object]]:
         """Remove the commands that were refused because disks are full. They were never executed."""
@@ -238,18 +254,29 @@ class SpecialClients:
     def any_member(self, redirected_to: int | None = None) -> SimulatedMember:
         return self.clients.members[redirected_to or self.random.choice(sorted(self.clients.members))]
 
-    def ask(self, kind: Kind, commands: Commands, then: Callable[[Operation], None], redirected_to: int | None) -> None:
+    def any_database(self) -> int:
+        """Return one for a new write. With one group, these clients stay in database 0."""
+        return self.random.choice(self.clients.writable) if self.scenario.groups > 1 else 0
+
+    def ask(
+        self,
+        kind: Kind,
+        commands: Commands,
+        then: Callable[[Operation], None],
+        redirected_to: int | None,
+        database: int | list[int] = 0,
+    ) -> None:
         """Send a request to any member, unless the clients have stopped."""
         if self.clients.working:
-            self.clients.ask(self.any_member(redirected_to), kind, commands, then)
+            self.clients.ask(self.any_member(redirected_to), kind, commands, then, database)
 
     def think(self, then: Callable[..., None], *arguments: object, between_us: tuple[int, int] | None = None) -> None:
         """Call `then` after a random pause, by default the one of the scenario."""
         self.schedule.after(self.random.randint(*(between_us or self.scenario.think_us)), then, *arguments)
 
-    def new_write(self, argv: list[bytes]) -> Operation:
+    def new_write(self, argv: list[bytes], database: int) -> Operation:
         """Return a new operation for the checker, which begins now."""
-        self.operations.append(Operation(len(self.operations), Kind.WRITE, [argv], self.schedule.now_us))
+        self.operations.append(Operation(len(self.operations), Kind.WRITE, [argv], self.schedule.now_us, database))
         return self.operations[-1]
 
     def operations_to_check(self) -> list[Operation]:

@@ -29,15 +29,16 @@ class Outcome(enum.Enum):
 
 @dataclass(eq=False, slots=True)
 class Operation:
-    """One request. `database`: the Redis database of all its commands. `is_part`: the request is one step of a numbered
-    write or of a transaction, or adds a job. The check of linearizability then gets the whole as one operation instead,
-    or nothing: waiting_clients.py checks the jobs."""
+    """One request. `database`: the Redis database of all its commands, or one for each. `is_part`: the request is one
+    step of a numbered write or of a transaction, or adds a job. The check of linearizability then gets the whole as one
+    operation instead, or nothing: waiting_clients.py checks the jobs. pipeline_clients.py checks requests with several
+    databases."""
 
     number: int
     kind: Kind
     commands: list[list[bytes]]
     invoked_us: int
-    database: int = 0
+    database: int | list[int] = 0
     is_part: bool = False
     outcome: Outcome | None = None
     returned_us: int = 0

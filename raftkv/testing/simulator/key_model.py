@@ -62,6 +62,6 @@ def _run(state: State, argv: list[bytes]) -> tuple[State, object]:
             number = int(value or b"0") + 1
             return (b"%d" % number, expires), number
         case b"del":
-            return ABSENT, int(value is not None)
+            return ABSENT, (value is not None) * len(argv[1:])  # several keys only if they exist together
         case name:
             raise ValueError(f"no model of {name!r}")

@@ -53,7 +53,7 @@ def split_by_key(operations: Sequence[Operation]) -> dict[bytes, list[KeyOperati
     """Return the operations of each key, without those that certainly had no effect."""
     keys: dict[bytes, list[KeyOperation]] = {}
     for operation in operations:
-        if operation.is_part:
+        if operation.is_part or isinstance(operation.database, list):
             continue  # the whole is in the history as one operation
         known = operation.outcome is Outcome.OK
         if operation.outcome is Outcome.NOT_DONE or (not known and operation.kind is not Kind.WRITE):

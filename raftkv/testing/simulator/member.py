@@ -24,15 +24,16 @@ from typing import Concatenate, ParamSpec
 
 from raftkv.commands.command import Kind
 from raftkv.errors import LeaseInForce, ProtocolError
-from raftkv.group.events import ConsistencyVerdict, Event
+from raftkv.group.events import ConsistencyVerdict, Event, MembersChanged, SettingsChanged
 from raftkv.group.parts.effects import Due
 from raftkv.group.replica import Replica, Turn
-from raftkv.group.request import Responder
+from raftkv.group.request import Request, Responder
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
 from raftkv.raft.state import Role
+from raftkv.settings import FIRST_GROUP
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemorySnapshotStore
 from raftkv.testing.failure import RuleBroken
@@ -53,6 +54,9 @@ class Observer:
 
     def on_submit(self, commands: list[list[bytes]]) -> None:
         """A client sends `commands` to a member."""
+
+    def on_allowed(self, commands: list[list[bytes]], users_index: int) -> None:
+        """A member checks the rights for `commands`, by the users as of this entry of group 1."""
 
     def on_start(self, member: SimulatedMember) -> None:
         """The member's process has started, with what its disk had."""
@@ -101,6 +105,7 @@ class SimulatedMember:
         events: EventRecorder,
     ) -> None:
         self.id = member_id
+        self.group = scenario.replica.group
         self.founders = founders
         self.snapshots = MemorySnapshotStore()
         """The snapshots on disk. A finished snapshot survives a crash."""
@@ -176,6 +181,15 @@ class SimulatedMember:
         """The last entry before the log."""
         return 0 if self.replica is None else self.replica.node.log.snapshot_index
 
+    def dials(self, peer: int) -> bool:
+        """Whether this member has the address of a member of another group."""
+        return self.replica is not None and peer in self.replica.groups.addresses
+
+    def lets_in(self, group: int) -> bool:
+        """Whether members of this other group may connect, as in `runtime/peers/connection_policy.py`."""
+        table = None if self.replica is None else self.replica.groups.table
+        return group == FIRST_GROUP if table is None else group in table.present
+
     # ---- process
 
     def start(self) -> None:
@@ -202,6 +216,7 @@ class SimulatedMember:
         )
         self.replica.on_wall_clock(self._ticked_ms, self.clock.wall_ms())
         self.replica.on_disk_measured(has_room=self.has_room)
+        self._users_index, self.replica.users.is_still_allowed = self.replica.users.index, self._is_still_allowed
         for observer in self._observers:
             observer.on_start(self)
         self._tick(self.incarnation)
@@ -305,7 +320,11 @@ class SimulatedMember:
 
     def _hear_liveness(self, replica: Replica) -> None:
         for peer, (link, liveness, heard_ms) in self._liveness.items():
-            if self._links.get(peer) is link:
+            if self._links.get(peer) is not link:
+                continue
+            if peer in replica.groups.foreign:
+                replica.groups.on_liveness(peer, heard_ms)
+            else:
                 replica.node.on_liveness(peer, liveness.term, heard_ms, leads=liveness.leads)
 
     # ---- one step
@@ -352,13 +371,32 @@ class SimulatedMember:
             yield False
         yield from self._turns(replica)
         for event in replica.take_events():
-            if isinstance(event, ConsistencyVerdict):
-                _require_equal_states(event)
+            self._follow(replica, event)
             self.on_event(self, event)
         if replica.effects.has_input:
             self._begin_effects(replica)
         if self._inbox or self._submitted:
             self._wake()
+
+    def _follow(self, replica: Replica, event: Event) -> None:
+        """Do what the rest of a real member does."""
+        if isinstance(event, ConsistencyVerdict):
+            _require_equal_states(event)
+        elif isinstance(event, SettingsChanged) and self._users_index != replica.users.index:
+            self._users_index = replica.users.index
+            replica.users.reconsider()
+        elif isinstance(event, MembersChanged):
+            for peer, group in replica.groups.foreign.items():
+                if not self.lets_in(group):
+                    self._network.break_link(self.id, peer)
+
+    def _allow(self, commands: list[list[bytes]]) -> None:
+        for observer in self._observers:
+            observer.on_allowed(commands, self._users_index)
+
+    def _is_still_allowed(self, request: Request) -> bool:
+        self._allow(request.commands)
+        return True
 
     def _send(self, sends: Sequence[tuple[int, PeerMessage]]) -> None:
         for peer, message in sends:
@@ -440,12 +478,16 @@ class SimulatedMember:
     # ---- inputs from the network, the clients and the disk
 
     @_input
-    def on_link_up(self, replica: Replica, peer: int, link: SimulatedLink) -> None:
+    def on_link_up(self, replica: Replica, peer: int, group: int, link: SimulatedLink) -> None:
         if peer in self._links:
             replica.on_link_down(peer)
         self._links[peer] = link
         self._events.record("up", self.id, peer, link.number)
-        replica.on_link_up(peer, replica.machine.version if self._scenario.waiting_clients else 1)
+        if group != self.group:
+            replica.groups.on_link_up(peer, group, replica.machine.version)
+        else:
+            is_newest = self._scenario.waiting_clients or self._scenario.groups > 1
+            replica.on_link_up(peer, replica.machine.version if is_newest else 1)
 
     def _link_down(self, replica: Replica, peer: int, link: SimulatedLink) -> None:
         if self._links.get(peer) is link:
@@ -459,8 +501,9 @@ class SimulatedMember:
     def on_arrival(self, replica: Replica, peer: int, link: SimulatedLink, what: PeerMessage | bytes) -> None:
         if self._links.get(peer) is not link:
             return
+        on_message = replica.groups.on_message if peer in replica.groups.foreign else replica.on_message
         if not isinstance(what, bytes):
-            replica.on_message(peer, what)
+            on_message(peer, what)
             return
         parser = link.streams[peer].parser
         try:
@@ -468,7 +511,7 @@ class SimulatedMember:
         except ProtocolError:
             messages = []
         for message in messages:
-            replica.on_message(peer, message)
+            on_message(peer, message)
         if parser.failed:
             self._network.break_link(self.id, peer)
             self._link_down(replica, peer, link)
@@ -493,25 +536,26 @@ class SimulatedMember:
         """Make the member take a snapshot, as BGSAVE does."""
         replica.snapshots.request(replica.applied)
 
-    def submit(self, kind: Kind, commands: list[list[bytes]], database: int, responder: Responder) -> None:
-        """Hand in a client's commands. All of them use the same `database`."""
+    def submit(self, kind: Kind, commands: list[list[bytes]], database: int | list[int], responder: Responder) -> None:
+        """Hand in a client's commands. `database`: that of all, or one for each."""
         for observer in self._observers:
             observer.on_submit(commands)
-        self._submit(kind, commands, database, responder)
+        self._submit(kind, commands, [database] * len(commands) if isinstance(database, int) else database, responder)
 
     @_input
     def _submit(
-        self, replica: Replica, kind: Kind, commands: list[list[bytes]], database: int, responder: Responder
+        self, replica: Replica, kind: Kind, commands: list[list[bytes]], selected: list[int], responder: Responder
     ) -> None:
         size_bytes = sum(len(argument) for argv in commands for argument in argv)
-        databases = dict.fromkeys(range(len(commands)), database) if database else {}
+        databases = {position: database for position, database in enumerate(selected) if database}
+        self._allow(commands)
         system = any(map(replica.system_machine.is_system, commands))
         replica.submit(kind, commands, databases, size_bytes, responder, system)
 
     @_input
-    def wait(self, replica: Replica, ticket: int, command: list[bytes]) -> None:
+    def wait(self, replica: Replica, ticket: int, command: list[bytes], database: int = 0) -> None:
         """Let a client wait until `command` can be executed."""
-        replica.waiting.begin(ticket, 0, command)
+        replica.waiting.begin(ticket, database, command)
 
     @_input
     def stop_waiting(self, replica: Replica, ticket: int) -> None:

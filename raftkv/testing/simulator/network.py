@@ -2,6 +2,7 @@
 
 Links. A link has one ordered stream in each direction. When a link breaks, some messages that were on the way still
 arrive. Each end notices the break at its own time. A new link is made as soon as both members can reach each other.
+Members of different groups must also have heard of each other.
 
 Cuts. While a direction is cut, nothing arrives there. If the cut ends soon, the stream goes on where it stopped, as TCP
 does. Otherwise the link breaks.
@@ -39,7 +40,14 @@ class Endpoint(Protocol):
     @property
     def is_responsive(self) -> bool: ...
 
-    def on_link_up(self, peer: int, link: SimulatedLink) -> None: ...
+    @property
+    def group(self) -> int: ...
+
+    def dials(self, peer: int) -> bool: ...
+
+    def lets_in(self, group: int) -> bool: ...
+
+    def on_link_up(self, peer: int, group: int, link: SimulatedLink) -> None: ...
 
     def on_link_down(self, peer: int, link: SimulatedLink) -> None: ...
 
@@ -165,19 +173,23 @@ class Network:
         caller, acceptor = (self._members[member] for member in pair)
         if pair in self._links or caller.is_gone or acceptor.is_gone:
             return
-        if not (caller.is_responsive and acceptor.is_responsive) or self._is_cut(pair):
+        if (
+            not (caller.is_responsive and acceptor.is_responsive)
+            or self._is_cut(pair)
+            or not _may_link(caller, acceptor)
+        ):
             self._schedule.after(self._random.randint(10_000, 80_000), self._connect, pair)
             return
         self._count += 1
         link = self._links[pair] = SimulatedLink(self._count, pair, self._schedule.now_us)
-        acceptor.on_link_up(caller.id, link)
+        acceptor.on_link_up(caller.id, caller.group, link)
         stream = link.streams[acceptor.id]
         stream.floor_us += self._delay_us()  # the reply of the handshake arrives before everything else
         self._schedule.at(stream.floor_us, self._on_handshake_done, link, caller, acceptor)
 
     def _on_handshake_done(self, link: SimulatedLink, caller: Endpoint, acceptor: Endpoint) -> None:
         if link.alive:
-            caller.on_link_up(acceptor.id, link)
+            caller.on_link_up(acceptor.id, acceptor.group, link)
 
     # ---- messages
 
@@ -244,6 +256,10 @@ class Network:
 
     def _delay_us(self) -> int:
         return self._random.randint(*self._scenario.delay_us)
+
+
+def _may_link(a: Endpoint, b: Endpoint) -> bool:
+    return a.group == b.group or ((a.dials(b.id) or b.dials(a.id)) and a.lets_in(b.group) and b.lets_in(a.group))
 
 
 def _pair(a: int, b: int) -> tuple[int, int]:

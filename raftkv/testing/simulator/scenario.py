@@ -19,6 +19,9 @@ from raftkv.settings import FRAME_SLACK_BYTES
 
 class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     seed: int = 0
+    groups: int = 1
+    """With more than one, `members` and `spares` count for each, and the machine is "redis" (group_operator.py)."""
+
     members: int = 3
     spares: int = 0
     """Number of further processes that are not members until the fault "change_members" adds them."""
@@ -77,6 +80,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     waiting_clients: int = 0
     """Clients that wait for numbered jobs (waiting_clients.py). Only with machine "redis"."""
 
+    pipeline_clients: int = 0
+    """Clients whose pipelines use several databases (pipeline_clients.py)."""
+
     think_us: tuple[int, int] = (1000, 40_000)
     client_timeout_ms: int = 1500
     """A client that has no answer after this time goes on with another member. It does not know whether its commands
@@ -88,6 +94,11 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     fault_interval_ms: tuple[int, int] = (100, 600)
     faults: dict[str, int] = {}
     """Name of a fault -> how likely it is compared with the others (faults.py). Empty: no faults."""
+
+    @property
+    def databases(self) -> range:
+        """Those that clients use."""
+        return range(min(self.groups + 1, 8))
 
 
 ALL_FAULTS = {
@@ -125,14 +136,38 @@ AUTO_FAULTS = {"empty_disk": 16, "remove_member": 2}
 
 AUTO_SEEDS_FROM = 1_000_000
 
+GROUPS_BY_SEED = {1: 2, 9: 2, 3: 4}
+"""From AUTO_SEEDS_FROM on: seed % 16 -> the number of groups, if that is not 1."""
 
-def draw_scenario(seed: int) -> Scenario:
-    """Return the scenario that `seed` stands for."""
-    scenario = _draw_scenario(seed)
+
+def draw_scenario(seed: int, groups: int = 0) -> Scenario:
+    """Return the scenario that `seed` stands for. `groups`: how many it has. 0: the seed says."""
+    groups = groups or (GROUPS_BY_SEED.get(seed % 16, 1) if seed >= AUTO_SEEDS_FROM else 1)
+    scenario = _draw_scenario(seed) if groups == 1 else _with_groups(_draw_scenario(seed), groups)
     if seed < AUTO_SEEDS_FROM or seed % 4:
         return scenario
     faults = {name: weight for name, weight in scenario.faults.items() if name != "change_members"} | AUTO_FAULTS
     return msgspec.structs.replace(scenario, spares=0, faults=faults, duration_ms=max(scenario.duration_ms, 5000))
+
+
+def _with_groups(scenario: Scenario, groups: int) -> Scenario:
+    """Each group has faults of its own, so they come less often. Many groups are small and verify nothing: the run ends
+    at a moment in which no group has an entry on its way."""
+    random, (low_ms, high_ms), factor = Random(f"groups/{scenario.seed}"), scenario.fault_interval_ms, min(groups, 6)
+    if groups > 4:
+        replica = msgspec.structs.replace(scenario.replica, verify_interval_ms=0)
+        scenario = msgspec.structs.replace(scenario, members=3, spares=0, replica=replica)
+    return msgspec.structs.replace(
+        scenario,
+        groups=groups,
+        machine="redis",
+        waiting_clients=random.choice((0, 3, 6)),
+        pipeline_clients=2,
+        think_us=(2000, 40_000),
+        tick_ms=max(scenario.tick_ms, 20 if groups == 2 else 40),
+        duration_ms=min(max(scenario.duration_ms, 3000), 7500),
+        fault_interval_ms=(factor * low_ms, factor * high_ms),
+    )
 
 
 def _draw_scenario(seed: int) -> Scenario:

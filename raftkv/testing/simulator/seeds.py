@@ -5,23 +5,26 @@ from __future__ import annotations
 import multiprocessing
 import os
 from collections.abc import Iterator
+from functools import partial
 
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.simulation import SimulationReport, run
 
 
-def run_seed(seed: int) -> SimulationReport | SimulationFailed:
+def run_seed(seed: int, groups: int = 0) -> SimulationReport | SimulationFailed:
     """Run one seed. A broken rule is returned, not raised."""
     try:
-        return run(seed)
+        return run(seed, groups)
     except SimulationFailed as failed:
         return failed
 
 
-def run_seeds(seeds: range, jobs: int = 0) -> Iterator[SimulationReport | SimulationFailed]:
-    """Yield the results in the order of the seeds. `jobs`: number of processes; 0 uses one for each processor."""
+def run_seeds(seeds: range, jobs: int = 0, groups: int = 0) -> Iterator[SimulationReport | SimulationFailed]:
+    """Yield the results in the order of the seeds. `jobs`: number of processes; 0 uses one for each processor.
+    `groups`: see `draw_scenario`."""
+    run_one = partial(run_seed, groups=groups)
     if len(seeds) == 1 or jobs == 1:
-        yield from map(run_seed, seeds)
+        yield from map(run_one, seeds)
         return
     with multiprocessing.get_context("spawn").Pool(jobs or len(os.sched_getaffinity(0))) as pool:
-        yield from pool.imap(run_seed, seeds, chunksize=4)
+        yield from pool.imap(run_one, seeds, chunksize=4)

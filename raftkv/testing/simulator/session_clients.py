@@ -18,6 +18,8 @@ from raftkv.testing.simulator.history import Operation, Outcome
 from raftkv.testing.simulator.key_model import TOO_LARGE
 
 RETRY_US = (1000, 30_000)
+LATE_US = (100_000, 1_500_000)
+"""With several groups, some writes are repeated so late that their database may have moved."""
 
 
 class SessionClients(SpecialClients):
@@ -34,7 +36,7 @@ class _SessionClient:
     def __init__(self, shared: SessionClients) -> None:
         self._shared = shared
         self._session = 0
-        self._seq = 0
+        self._seq = self._database = 0
         self._pipeline: list[tuple[int, Operation]] = []
         """(number, operation) of the writes that are being sent."""
 
@@ -42,7 +44,8 @@ class _SessionClient:
 
     def open(self, redirected_to: int | None = None) -> None:
         ttl = b"%d" % self._shared.scenario.session_ttl_ms
-        self._shared.ask(Kind.WRITE, [[b"RAFT.SESSION", b"OPEN", b"TTL", ttl]], self._on_opened, redirected_to)
+        commands = [[b"RAFT.SESSION", b"OPEN", b"TTL", ttl]]
+        self._shared.ask(Kind.WRITE, commands, self._on_opened, redirected_to, self._shared.any_database())
 
     def _on_opened(self, attempt: Operation) -> None:
         if attempt.outcome is Outcome.OK and isinstance(attempt.replies[0], int):
@@ -56,16 +59,18 @@ class _SessionClient:
     def _begin_writes(self) -> None:
         if not self._shared.clients.working:
             return
-        self._pipeline = []
+        self._pipeline, self._database = [], self._shared.any_database()
         for _ in range(self._shared.random.choice((1, 1, 2, 3))):
             self._seq += self._shared.random.choice((1, 1, 1, 5))
-            self._pipeline.append((self._seq, self._shared.new_write(self._shared.clients.draw_write())))
+            self._pipeline.append(
+                (self._seq, self._shared.new_write(self._shared.clients.draw_write(), self._database))
+            )
         self._send(None)
 
     def _send(self, redirected_to: int | None) -> None:
         prefix = [b"RAFT.ONCE", b"%d" % self._session]
         commands = [[*prefix, b"%d" % seq, *operation.commands[0]] for seq, operation in self._pipeline]
-        self._shared.ask(Kind.WRITE, commands, self._on_answer, redirected_to)
+        self._shared.ask(Kind.WRITE, commands, self._on_answer, redirected_to, self._database)
 
     def _on_answer(self, attempt: Operation) -> None:
         if attempt.outcome is not Outcome.OK:
@@ -78,7 +83,8 @@ class _SessionClient:
         if any(_says(reply, "NOSESSION") for reply in attempt.replies):
             self._shared.think(self.open, between_us=RETRY_US)
         elif self._shared.random.random() < 0.3:
-            self._shared.think(self._send, None)
+            is_late = self._shared.scenario.groups > 1 and self._shared.random.random() < 0.3
+            self._shared.think(self._send, None, between_us=LATE_US if is_late else None)
         else:
             self._shared.think(self._begin_writes)
 

@@ -4,11 +4,14 @@
 2. All faults end. The cluster must recover: one leader, all entries applied on all members, and a write and a read
    through every member succeed.
 3. The clients' history must be linearizable.
+
+Each group has its own invariants and faults. Several groups also have invariants and faults in common.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from random import Random
 
 import msgspec
@@ -19,18 +22,22 @@ from raftkv.machine.interface import StateMachine
 from raftkv.machine.register import RegisterMachine
 from raftkv.raft.membership import Membership
 from raftkv.redis.machine import RedisMachine
+from raftkv.settings import FIRST_GROUP
 from raftkv.testing.failure import RuleBroken, SimulationFailed
 from raftkv.testing.simulator.auto_members import AutoMembers
-from raftkv.testing.simulator.clients import Clients
+from raftkv.testing.simulator.clients import KEYS, Clients
 from raftkv.testing.simulator.clock import EPOCH_MS, Clock
 from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.faults import Faults
+from raftkv.testing.simulator.group_operator import GroupOperator
 from raftkv.testing.simulator.history import Operation, Outcome
 from raftkv.testing.simulator.invariants import ALL_INVARIANTS
 from raftkv.testing.simulator.invariants.base import ObservedCluster
+from raftkv.testing.simulator.invariants.between_groups import BetweenGroups
 from raftkv.testing.simulator.linearizability import check_history
-from raftkv.testing.simulator.member import SimulatedMember
+from raftkv.testing.simulator.member import Observer, SimulatedMember
 from raftkv.testing.simulator.network import Network
+from raftkv.testing.simulator.pipeline_clients import PipelineClients
 from raftkv.testing.simulator.scenario import AUTO_FAULTS, Scenario, draw_scenario
 from raftkv.testing.simulator.schedule import Schedule
 from raftkv.testing.simulator.session_clients import SessionClients
@@ -57,9 +64,16 @@ class SimulationReport(msgspec.Struct, frozen=True):
     terms: int
 
 
+class SimulatedGroup(msgspec.Struct):
+    observed: ObservedCluster
+    auto: AutoMembers
+    faults: Faults
+    observers: list[Observer]
+
+
 class Simulation:
     """`new_machine` makes the state machine under test, for runs with your own machine. By default `scenario.machine`
-    names it."""
+    names it. `observed`, `auto` and `faults` are those of group 1."""
 
     def __init__(self, scenario: Scenario, new_machine: Callable[[], StateMachine] | None = None) -> None:
         self.scenario = scenario
@@ -67,38 +81,68 @@ class Simulation:
         self.events = EventRecorder(self.schedule)
         self.random = Random(f"simulation/{scenario.seed}")
         self.network = Network(self.schedule, self.random, scenario)
-        ids = range(1, scenario.members + 1)
-        founders = Membership.founding({member_id: f"member{member_id}:1" for member_id in ids})
-        self.observed = ObservedCluster(founders, scenario, self.schedule)
-        self.auto = AutoMembers(self.observed, self.random, self._add_member)
-        self._observers = [self.observed, *(kind(self.observed) for kind in ALL_INVARIANTS), self.auto]
         self._new_machine = new_machine or MACHINES[scenario.machine]
-        all_ids = range(1, scenario.members + scenario.spares + 1)
-        self.members = {member_id: self._make_member(member_id, founders) for member_id in all_ids}
-        self.observed.members = self.members
+        self.members: dict[int, SimulatedMember] = {}
+        self.groups: dict[int, SimulatedGroup] = {}
+        for number in range(1, scenario.groups + 1):
+            self._add_group(number)
+        first = self.groups[FIRST_GROUP]
+        self.observed, self.auto, self.faults = first.observed, first.auto, first.faults
+        self._all_faults = [group.faults for group in self.groups.values()]
         self.clients = Clients(self.schedule, self.random, scenario, self.members, self.events)
         self.session_clients = SessionClients(self.clients)
         self.transaction_clients = TransactionClients(self.clients)
         self.waiting_clients = JobClients(self.clients)
-        self.faults = Faults(self.schedule, self.random, scenario, self.network, self.events, self.observed, self.auto)
+        self.pipeline_clients = PipelineClients(self.clients)
+        self.between = BetweenGroups({number: group.observers[:] for number, group in self.groups.items()})
+        founders = {number: group.observed.founders for number, group in self.groups.items()}
+        self.operator = GroupOperator(self.clients, founders, self.between)
+        if scenario.groups > 1:
+            for group in self.groups.values():
+                group.observers += (self.between, self.pipeline_clients, self.operator)
+            self._all_faults.append(self._common_faults())
 
-    def _make_member(self, member_id: int, founders: Membership) -> SimulatedMember:
-        return SimulatedMember(
+    def _add_group(self, number: int) -> None:
+        scenario = msgspec.structs.replace(
+            self.scenario, replica=msgspec.structs.replace(self.scenario.replica, group=number)
+        )
+        ids = range(len(self.members) + 1, len(self.members) + scenario.members + scenario.spares + 1)
+        founders = Membership.founding({member_id: f"member{member_id}:1" for member_id in ids[: scenario.members]})
+        observed = ObservedCluster(founders, scenario, self.schedule)
+        auto = AutoMembers(observed, self.random, partial(self._add_member, number))
+        faults = Faults(self.schedule, self.random, scenario, self.network, self.events, observed, auto)
+        observers = [observed, *(kind(observed) for kind in ALL_INVARIANTS), auto]
+        self.groups[number] = SimulatedGroup(observed, auto, faults, observers)
+        for member_id in ids:
+            self._make_member(number, member_id, founders)
+
+    def _common_faults(self) -> Faults:
+        """Return faults that choose among the members of all groups. Only a group changes its members."""
+        faults = {name: n for name, n in self.scenario.faults.items() if name not in ("change_members", *AUTO_FAULTS)}
+        scenario = msgspec.structs.replace(self.scenario, faults=faults)
+        everybody = ObservedCluster(self.observed.founders, scenario, self.schedule)
+        everybody.members = self.members
+        return Faults(self.schedule, self.random, scenario, self.network, self.events, everybody, self.auto)
+
+    def _make_member(self, number: int, member_id: int, founders: Membership) -> SimulatedMember:
+        group = self.groups[number]
+        member = self.members[member_id] = group.observed.members[member_id] = SimulatedMember(
             member_id,
             founders,
             schedule=self.schedule,
             random=self.random,
-            scenario=self.scenario,
+            scenario=group.observed.scenario,
             network=self.network,
             clock=self._draw_clock(),
             new_machine=self._new_machine,
-            observers=self._observers,
-            committed=self.observed.committed,
+            observers=group.observers,
+            committed=group.observed.committed,
             events=self.events,
         )
+        return member
 
-    def _add_member(self, member_id: int, founders: Membership) -> SimulatedMember:
-        member = self.members[member_id] = self._make_member(member_id, founders)
+    def _add_member(self, number: int, member_id: int, founders: Membership) -> SimulatedMember:
+        member = self._make_member(number, member_id, founders)
         member.on_event = self.members[1].on_event
         member.start()
         self.network.on_added(member_id)
@@ -119,20 +163,31 @@ class Simulation:
         """Raises SimulationFailed when a rule is broken, or when the code under test raises."""
         try:
             self.start()
+            if self.scenario.groups > 1:
+                self.set_up_groups(self.scenario.groups - (self.random.random() < 0.25))
+                self.operator.start()
             self.clients.start()
             if self.scenario.machine == "redis":
-                for special in (self.session_clients, self.transaction_clients, self.waiting_clients):
+                for special in (
+                    self.session_clients,
+                    self.transaction_clients,
+                    self.waiting_clients,
+                    self.pipeline_clients,
+                ):
                     special.start()
-            self.faults.start()
+            for faults in self._all_faults:
+                faults.start()
             self.run_for(self.scenario.duration_ms)
             self.clients.working = False
-            self.faults.end_all()
+            for faults in self._all_faults:
+                faults.end_all()
             self.converge()
             if self.waiting_clients.operations:
                 within_ms = self.scenario.converge_ms_max
                 self.run_until(self.waiting_clients.are_served, within_ms, "serving clients whose list has jobs")
                 self.run_until(self.has_recovered, within_ms, "serving the last jobs everywhere")
                 self.waiting_clients.check_account()
+            self.pipeline_clients.check_logs({n: group.observed.committed for n, group in self.groups.items()})
             check_history(
                 self.clients.operations
                 + self.session_clients.operations_to_check()
@@ -145,7 +200,8 @@ class Simulation:
         return self._report()
 
     def _failed(self, rule: str, what: str) -> SimulationFailed:
-        return SimulationFailed(self.scenario.seed, rule, what, self.schedule.now_us, self.events.lines())
+        scenario = self.scenario
+        return SimulationFailed(scenario.seed, rule, what, self.schedule.now_us, self.events.lines(), scenario.groups)
 
     def _report(self) -> SimulationReport:
         counts = {outcome.value: 0 for outcome in Outcome}
@@ -158,8 +214,8 @@ class Simulation:
             self.events.count,
             self.schedule.now_us // 1000,
             counts,
-            len(self.observed.committed),
-            len(self.observed.leaders),
+            sum(len(group.observed.committed) for group in self.groups.values()),
+            sum(len(group.observed.leaders) for group in self.groups.values()),
         )
 
     # ---- parts of a run, for tests that direct a run themselves
@@ -167,7 +223,8 @@ class Simulation:
     def start(self) -> None:
         """Start all members."""
         self.network.attach(self.members)
-        self.auto.start()
+        for group in self.groups.values():
+            group.auto.start()
         for member in self.members.values():
             member.start()
 
@@ -183,14 +240,22 @@ class Simulation:
         while not condition():
             if self.schedule.now_us > end_us:
                 raise RuleBroken("liveness", f"{what} took more than {within_ms} ms")
-            self.schedule.run_next()
+            if self.scenario.groups == 1:
+                self.schedule.run_next()
+            else:
+                self.run_for(5)  # there are too many events to look at all members after each
 
     def converge(self) -> None:
         """After the faults: wait until the cluster has recovered, then write and read through every member."""
         within_ms = self.scenario.converge_ms_max
         if AUTO_FAULTS.keys() & self.scenario.faults.keys():
-            self.run_until(self.auto.are_settled, within_ms, "replacing the members without data")
+            for group in self.groups.values():
+                self.run_until(group.auto.are_settled, within_ms, "replacing the members without data")
         self.run_until(self.has_recovered, within_ms, "the recovery of the cluster")
+        if self.scenario.groups > 1:
+            self.wait_for_groups()
+            for database in self.scenario.databases:
+                self.ask_until_done(self.present_members()[-1], Kind.READ, self._last_reads(), within_ms, database)
         written_ms = 0
         for member in self.present_members():
             written_ms = self.schedule.now_us // 1000
@@ -205,36 +270,57 @@ class Simulation:
             self._check_time_to_live()
 
     def has_recovered(self) -> bool:
-        """Return whether a leader is ready, all members have committed and applied the same log, and no client
-        waits."""
-        members = self.present_members()
+        """Return whether no client waits, and each group has a leader that is ready, and members that have committed
+        and applied the same log."""
+        return self.clients.outstanding == 0 and all(map(self._has_recovered, self.between.present))
+
+    def _has_recovered(self, group: int) -> bool:
+        members = self.present_in(group)
         ends = {member.replica.node.log.last_index if member.replica else -1 for member in members}
         return (
             len(ends) == 1
-            and self.clients.outstanding == 0
             and any(member.leads for member in members)
             and all(member.replica is not None and member.replica.applied in ends for member in members)
         )
 
     def present_members(self) -> list[SimulatedMember]:
-        """Return the members of the cluster, as the newest ready leader sees them. Return all processes when there is
+        """Return the members of all groups that the cluster has."""
+        return [member for group in self.between.present for member in self.present_in(group)]
+
+    def present_in(self, group: int) -> list[SimulatedMember]:
+        """Return the members of a group, as its newest ready leader sees them. Return all its processes when there is
         no such leader, or while the membership is being changed."""
-        leaders = [member.replica.node for member in self.members.values() if member.replica and member.leads]
+        members = self.groups[group].observed.members
+        leaders = [member.replica.node for member in members.values() if member.replica and member.leads]
         if not leaders:
-            return list(self.members.values())
+            return list(members.values())
         node = max(leaders, key=lambda node: node.term)
         if node.membership.is_joint or node.membership.joining or not node.membership_is_committed:
-            return list(self.members.values())
-        return [self.members[member_id] for member_id in sorted(node.membership.members)]
+            return list(members.values())
+        return [members[member_id] for member_id in sorted(node.membership.members)]
+
+    def _with_database_0(self) -> list[SimulatedMember]:
+        return self.present_in(self.between.owners_of(0)[0])
+
+    def wait_for_groups(self) -> None:
+        """Run until no move is left, and all members have what the groups share."""
+        within_ms = self.scenario.converge_ms_max
+        self.run_until(lambda: self.between.are_settled(self.present_members()), within_ms, "settling the groups")
+
+    def set_up_groups(self, added: int) -> None:
+        """Add groups until there are so many, and give them databases. Database 1 goes to group 2, and so on."""
+        self.operator.set_up(added)
+        self.run_until(lambda: self.operator.is_set_up, 3 * self.scenario.converge_ms_max, "setting up the groups")
+        self.wait_for_groups()
 
     def ask_until_done(
-        self, member: SimulatedMember, kind: Kind, commands: list[list[bytes]], within_ms: int
+        self, member: SimulatedMember, kind: Kind, commands: list[list[bytes]], within_ms: int, database: int = 0
     ) -> Operation:
         """Send a request, follow redirects, and repeat it until it succeeds."""
         last: list[Operation] = []
 
         def ask(at: SimulatedMember) -> None:
-            last.append(self.clients.ask(at, kind, commands, then))
+            last.append(self.clients.ask(at, kind, commands, then, database))
 
         def then(operation: Operation) -> None:
             if operation.outcome is not Outcome.OK:
@@ -255,14 +341,14 @@ class Simulation:
     def _last_reads(self) -> list[list[bytes]]:
         if self.scenario.machine == "register":
             return [[b"GET"]]
-        return [[b"GET", key] for key in (b"a1", b"a2", b"c1", b"r1", b"r2", b"t1", b"t2")]
+        return [[b"GET", key] for key in KEYS]
 
     def _compare_with_true_time(self, written_ms: int) -> None:
         """Check the time in the log. When no wall clock was changed, it must still be close to the real time. The last
         entry is not older than `written_ms`."""
         scenario, true_ms = self.scenario, self.schedule.now_us // 1000
         error_ms_max = scenario.wall_spread_ms + true_ms * scenario.drift_ppm_max // 1_000_000 + TTL_LATE_MS_MAX
-        for member in self.present_members():
+        for member in self._with_database_0():
             if member.replica is not None:
                 log_ms = member.replica.state.time.applied_ms - EPOCH_MS
                 error_ms = log_ms - min(max(log_ms, written_ms), true_ms)
@@ -289,19 +375,19 @@ class Simulation:
         return all(
             member.replica is not None
             and member.replica.keys.read_dirty([[b"GET", b"ttl"]], {}, member.clock.now_ms()) == [None]
-            for member in self.present_members()
+            for member in self._with_database_0()
         )
 
     def _compare_dirty_reads(self) -> None:
         answers = {
             repr(member.replica.keys.read_dirty(self._last_reads(), {}, member.clock.now_ms()))
-            for member in self.present_members()
+            for member in self._with_database_0()
             if member.replica is not None
         }
         if len(answers) != 1:
             raise RuleBroken("convergence", f"members answer differently: {sorted(answers)}")
 
 
-def run(seed: int) -> SimulationReport:
-    """Run the scenario that `seed` stands for. Raises SimulationFailed."""
-    return Simulation(draw_scenario(seed)).run()
+def run(seed: int, groups: int = 0) -> SimulationReport:
+    """Run the scenario that `seed` stands for (`draw_scenario`). Raises SimulationFailed."""
+    return Simulation(draw_scenario(seed, groups)).run()

@@ -12,11 +12,12 @@ member. Two rules are checked:
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from raftkv.commands.command import Kind
 from raftkv.machine.internal_commands import WatchStamp, exec_command, watch_command
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.clients import SpecialClients
+from raftkv.testing.simulator.clients import Commands, SpecialClients
 from raftkv.testing.simulator.history import Operation, Outcome
 from raftkv.testing.simulator.key_model import TOO_LARGE
 
@@ -37,17 +38,19 @@ class TransactionClients(SpecialClients):
             self._begin(None)
 
     def _begin(self, redirected_to: int | None) -> None:
+        database = self.any_database()
         if self.random.random() < 0.25:
-            self._send(exec_command([[b"INCR", key] for key in PAIR], {}, []), _same_number, redirected_to)
+            self._send(database, [[b"INCR", key] for key in PAIR], [], _same_number, redirected_to)
         else:
             key = self.random.choice(PAIR)
-            self.ask(Kind.WRITE, [watch_command([key])], lambda told: self._on_watched(key, told), redirected_to)
+            then = partial(self._on_watched, database, key)
+            self.ask(Kind.WRITE, [watch_command([key])], then, redirected_to, database)
 
-    def _on_watched(self, key: bytes, attempt: Operation) -> None:
+    def _on_watched(self, database: int, key: bytes, attempt: Operation) -> None:
         stamp = attempt.replies[0] if attempt.outcome is Outcome.OK else None
         if isinstance(stamp, int):
-            both = exec_command([[b"GET", each] for each in PAIR], {}, [])
-            self.ask(Kind.READ, [both], lambda told: self._on_read((0, key, stamp), told), None)
+            both = _transaction(database, [[b"GET", each] for each in PAIR], [])
+            self.ask(Kind.READ, [both], partial(self._on_read, (database, key, stamp)), None, database)
         else:
             self.think(self._begin, attempt.redirected_to)
 
@@ -59,11 +62,18 @@ class TransactionClients(SpecialClients):
             raise RuleBroken("all or nothing", f"one transaction read {found}")
         number = int(found[0] or b"0") + 1
         lines = [[b"SET", key, b"%d" % number] for key in PAIR]
-        return self._send(exec_command(lines, {}, [watched]), lambda _: number, None)
+        return self._send(watched[0], lines, [watched], lambda _: number, None)
 
-    def _send(self, argv: list[bytes], number: Callable[[object], object], redirected_to: int | None) -> None:
+    def _send(
+        self,
+        database: int,
+        lines: Commands,
+        watched: list[WatchStamp],
+        number: Callable[[object], object],
+        redirected_to: int | None,
+    ) -> None:
         """Send a transaction. `number` takes the replies of its commands and returns the number that was set."""
-        operation = self.new_write([b"INCR", PAIR[0]])
+        operation = self.new_write([b"INCR", PAIR[0]], database)
 
         def on_answer(attempt: Operation) -> None:
             operation.returned_us = self.schedule.now_us
@@ -80,7 +90,11 @@ class TransactionClients(SpecialClients):
                     self.executed += 1
             self.think(self._begin, attempt.redirected_to)
 
-        self.ask(Kind.WRITE, [argv], on_answer, redirected_to)
+        self.ask(Kind.WRITE, [_transaction(database, lines, watched)], on_answer, redirected_to, database)
+
+
+def _transaction(database: int, lines: Commands, watched: list[WatchStamp]) -> list[bytes]:
+    return exec_command(lines, dict.fromkeys(range(len(lines)), database) if database else {}, watched)
 
 
 def _same_number(replies: object) -> object:

@@ -13,6 +13,7 @@ account is possible:
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import count
 from typing import Final
 
@@ -51,6 +52,9 @@ class JobClients(SpecialClients):
         self.got = 0
         """How many workers got a job."""
 
+        self.databases = (0,) if self.scenario.groups == 1 else (1, 2)
+        """Those that have lists."""
+
         self.tickets = count(1)
         self._events: set[tuple[int, int, int]] = set()
         """(member, its incarnation, ticket) of each `ClientServed`."""
@@ -75,7 +79,11 @@ class JobClients(SpecialClients):
             member = self.any_member(redirected_to)
             jobs = [self.clients.token() for _ in range(self.random.choice((1, 1, 1, 3)))]
             command = [b"RPUSH", self.random.choice(LISTS), *jobs]
-            self.operations.append(self.clients.ask(member, Kind.WRITE, [command], self._push_later))
+            database = self.one_of([each for each in self.databases if each != self.clients.resting])
+            self.operations.append(self.clients.ask(member, Kind.WRITE, [command], self._push_later, database))
+
+    def one_of(self, databases: Sequence[int]) -> int:
+        return databases[0] if len(databases) == 1 else self.random.choice(databases)
 
     # ---- events
 
@@ -98,7 +106,8 @@ class JobClients(SpecialClients):
         assert isinstance(event.reply, list)
         job = bytes(event.reply[1])  # type: ignore[arg-type]
         once = (member.id, member.incarnation, event.ticket)
-        if once in self._events or self.served.setdefault(event.ticket, job) != job:
+        is_repeated = once in self._events and self.scenario.groups == 1  # each leader of another group may tell it
+        if is_repeated or self.served.setdefault(event.ticket, job) != job:
             raise RuleBroken("nothing given twice", f"client {event.ticket} was served twice")
         self._events.add(once)
         if self.given.setdefault(job, event.ticket) != event.ticket:
@@ -121,16 +130,19 @@ class JobClients(SpecialClients):
     def are_served(self) -> bool:
         """Whether no client waits for a list that has jobs."""
         lists = self._lists()
-        return not any(lists[key] for worker in self.workers.values() for key in worker.keys)
+        return not any(lists[worker.database, key] for worker in self.workers.values() for key in worker.keys)
 
-    def _lists(self) -> dict[bytes, list[bytes]]:
-        """The jobs that are still there, as the member knows them that has applied most."""
-        newest = max(
-            (m.replica for m in self.clients.members.values() if m.replica is not None), key=lambda r: r.applied
-        )
-        replies = newest.keys.read_dirty([[b"LRANGE", key, b"0", b"-1"] for key in LISTS], {}, newest.node.now_ms)
-        assert replies is not None
-        return {key: list(map(bytes, reply)) for key, reply in zip(LISTS, replies, strict=True)}  # type: ignore[arg-type]
+    def _lists(self) -> dict[tuple[int, bytes], list[bytes]]:
+        """(database, key) -> the jobs that are still there, as the member of its group knows that has applied most."""
+        running = [(m.group, m.replica) for m in self.clients.members.values() if m.replica is not None]
+        newest = dict(sorted(running, key=lambda each: each[1].applied))
+        return {
+            (database, key): list(map(bytes, replies[0]))  # type: ignore[arg-type]
+            for replica in newest.values()
+            for database in self.databases
+            for key in LISTS
+            if (replies := replica.keys.read_dirty([[b"LRANGE", key, b"0", b"-1"]], {0: database}, replica.node.now_ms))
+        }
 
     def check_account(self) -> None:
         """Compare the jobs that were added with those that were given, and those that are still there."""
@@ -152,6 +164,7 @@ class _Worker:
     def __init__(self, shared: JobClients) -> None:
         self._shared = shared
         self.member: SimulatedMember
+        self.database = 0
         self.keys: list[bytes] = []
 
     def begin(self) -> None:
@@ -167,11 +180,12 @@ class _Worker:
             self.begin()
             return
         self.keys = shared.random.choice(([LISTS[0]], [LISTS[1]], list(LISTS)))
+        self.database = shared.one_of(shared.databases)
         ticket = next(shared.tickets)
         shared.workers[ticket] = self
         shared.clients.events.record("wait", self.member.id, ticket, self.keys)
         self.member.open_waits[ticket] = lambda: self._on_crash(ticket)
-        self.member.wait(ticket, [b"BLPOP", *self.keys, b"0"])
+        self.member.wait(ticket, [b"BLPOP", *self.keys, b"0"], self.database)
         patience_ms = shared.random.choice((1, 20, 300, 100_000))
         shared.schedule.after(patience_ms * 1000, self._stop, ticket, self.member.incarnation)
 

@@ -1,4 +1,4 @@
-"""The base class of all invariants, and what the simulator has seen of the whole cluster.
+"""The base class of all invariants, and what the simulator has seen of a group.
 
 The simulator reports every disk write, message and step to the invariants. An invariant raises `RuleBroken` at the
 first event that breaks its rule.
@@ -8,7 +8,6 @@ first event that breaks its rule.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import ClassVar, NoReturn
 
 from raftkv.raft.membership import Membership, decode_membership, majority
@@ -21,7 +20,7 @@ from raftkv.testing.simulator.schedule import Schedule
 
 
 class ObservedCluster(Observer):
-    """Everything that the whole cluster has done so far. No single member knows this much.
+    """Everything that one group has done so far. No single member knows this much.
 
     members    all members, by id
     committed  the committed entries; the first has index 1
@@ -35,7 +34,7 @@ class ObservedCluster(Observer):
         self.founders = founders
         self.memberships = [founders]
         """Every membership that any member ever had in its log."""
-        self.members: Mapping[int, SimulatedMember] = {}
+        self.members: dict[int, SimulatedMember] = {}
         self.committed: list[Entry] = []
         self.leaders: dict[int, int] = {}
 

@@ -1,0 +1,96 @@
+"""Simulated clients whose pipelines use several databases, and so several groups.
+
+Each command is the DEL of a key that nobody else names. It changes nothing, and the logs show where and when it was
+executed:
+
+  exactly once       A command that was answered is in one log, once. A refused one is in none.
+  pipeline order     A command is executed only after the one before it.
+  newest rights      A leader takes no command whose rights were checked by older users than its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from raftkv.commands.command import Kind
+from raftkv.group.state import commands_of
+from raftkv.raft.messages import Entry
+from raftkv.storage.interface import Write
+from raftkv.testing.failure import RuleBroken
+from raftkv.testing.simulator.clients import Clients, SpecialClients
+from raftkv.testing.simulator.history import Operation, Outcome
+from raftkv.testing.simulator.member import Observer, SimulatedMember
+
+
+class PipelineClients(SpecialClients, Observer):
+    """All clients of this kind. There is one operation for each pipeline."""
+
+    kind = "pipelines"
+
+    def __init__(self, clients: Clients) -> None:
+        super().__init__(clients)
+        self._users_index: dict[bytes, int] = {}
+        """Key of each command -> by which users its rights were last checked."""
+
+        self._moments: dict[tuple[int, int, int], int] = {}
+        """(group, index, term) of an entry -> how many entries of any group were written before."""
+
+    def start(self) -> None:
+        for _ in range(self.scenario.pipeline_clients):
+            self.think(self._send_any)
+
+    def _send_any(self) -> None:
+        if self.clients.working:
+            self.send(self.any_member(), self.random.choices(self.scenario.databases, k=self.random.randint(1, 4)))
+
+    def send(self, member: SimulatedMember, databases: list[int]) -> Operation:
+        """Send one command for each of these databases."""
+        commands = [[b"DEL", self.clients.token()] for _ in databases]
+        self._users_index.update({key: 0 for _, key in commands})
+        self.operations.append(self.clients.ask(member, Kind.WRITE, commands, self._on_answer, databases))
+        return self.operations[-1]
+
+    def _on_answer(self, _operation: Operation) -> None:
+        if self.scenario.pipeline_clients:
+            self.think(self._send_any)
+
+    def _keys_in(self, entry: Entry) -> list[bytes]:
+        batch = commands_of(entry)
+        return [] if batch is None else [argv[-1] for argv in batch.commands if argv[-1] in self._users_index]
+
+    def on_allowed(self, commands: list[list[bytes]], users_index: int) -> None:
+        self._users_index.update({argv[-1]: users_index for argv in commands if argv[-1] in self._users_index})
+
+    def on_write(self, member: SimulatedMember, write: Write) -> None:
+        assert member.replica is not None
+        for entry in write.entries:
+            if (name := (member.group, entry.index, entry.term)) not in self._moments:
+                self._moments[name] = len(self._moments)
+                for key in self._keys_in(entry):
+                    if self._users_index[key] < member.replica.users.index:
+                        raise RuleBroken("newest rights", f"leader {member.id} takes {key!r} by older users")
+
+    def check_logs(self, logs: Mapping[int, Sequence[Entry]]) -> None:
+        """`logs`: group -> its committed entries."""
+        executed: dict[bytes, tuple[int, int]] = {}
+        for group, entries in logs.items() if self.operations else ():
+            for entry in entries:
+                for position, key in enumerate(self._keys_in(entry)):
+                    if key in executed:
+                        raise RuleBroken("exactly once", f"{key!r} was executed twice")
+                    executed[key] = self._moments[group, entry.index, entry.term], position
+        for operation in self.operations:
+            moments = [executed.get(key) for _, key in operation.commands]
+            done = [moment for moment in moments if moment is not None]
+            if moments[: len(done)] != sorted(done):
+                raise RuleBroken("pipeline order", f"operation {operation.number} was executed at {moments}")
+            for moment, was_executed in zip(moments, _told(operation), strict=True):
+                if was_executed is (moment is None):
+                    raise RuleBroken("exactly once", f"operation {operation.number}: {operation.replies}, {moments}")
+
+
+def _told(operation: Operation) -> list[bool | None]:
+    """For each command: whether it was executed, as far as its client knows."""
+    if operation.outcome is not Outcome.OK:
+        return [False if operation.outcome is Outcome.NOT_DONE else None] * len(operation.commands)
+    return [None if "UNKNOWN" in str(reply) else reply == 0 for reply in operation.replies]

@@ -1,0 +1,330 @@
+"""Situations between groups that random runs reach too rarely. test_group_mutants.py runs these tests with bugs.
+
+Members 1 to 3 are group 1, which has databases 0 and 2. Members 4 to 6 are group 2, which has database 1. Members 1 and
+4 lead.
+"""
+
+from __future__ import annotations
+
+from raftkv.commands.command import Kind
+from raftkv.group.events import ClientServed, WaitEnded
+from raftkv.group.request import EARLIER_FAILED, NO_LEADER, in_group
+from raftkv.group.settings import GroupSettings
+from raftkv.group.system.groups import BeginMove, RemoveGroup, groups_command
+from raftkv.machine.internal_commands import exec_command, settings_command, users_command, watch_command
+from raftkv.testing.simulator.history import Operation
+from raftkv.testing.simulator.scenario import Scenario
+from raftkv.testing.simulator.simulation import Simulation
+from tests.simulation.directing import IMPATIENT, PATIENT, elect, separate
+
+
+def grouped(raft=PATIENT, *, added: int = 2) -> Simulation:
+    settings = GroupSettings(
+        raft=raft, request_timeout_ms=600, no_leader_wait_ms=600, stall_ms_max=100, proposals_inflight_max=5
+    )
+    scenario = Scenario(
+        groups=2, replica=settings, delay_us=(1000, 1000), sync_us=(500, 500), client_timeout_ms=60_000, frames=False
+    )
+    simulation = Simulation(scenario)
+    simulation.start()
+    simulation.run_for(20)
+    for leader in (1, 4):
+        elect(simulation, leader)
+    simulation.set_up_groups(added)
+    simulation.run_for(100)
+    return simulation
+
+
+def send(simulation: Simulation, at: int, database, *commands, kind: Kind = Kind.WRITE) -> Operation:
+    lines = [each.encode().split() if isinstance(each, str) else each for each in commands]
+    return simulation.clients.ask(simulation.members[at], kind, lines, lambda _: None, database)
+
+
+def replies(simulation: Simulation, operation: Operation, within_ms: int = 5000) -> list:
+    simulation.run_until(lambda: operation.outcome is not None, within_ms, "the answer")
+    return operation.replies
+
+
+def ask(simulation: Simulation, at: int, database, command, kind: Kind = Kind.WRITE):
+    return replies(simulation, send(simulation, at, database, command, kind=kind))[0]
+
+
+def begin_move(simulation: Simulation, database: int, target: int) -> None:
+    send(simulation, 1, 0, groups_command(BeginMove(database, target)))
+
+
+def move(simulation: Simulation, database: int, target: int) -> None:
+    begin_move(simulation, database, target)
+    first = simulation.members[1].replica.groups
+    simulation.run_until(lambda: first.table.owner_of(database).group == target and not first.table.move, 5000, "move")
+
+
+def events_at(simulation: Simulation, member: int) -> list:
+    """Return a list that gets the events about waiting clients."""
+    events = []
+    simulation.members[member].on_event = lambda _, e: isinstance(e, ClientServed | WaitEnded) and events.append(e)
+    return events
+
+
+def says(reply, code: str) -> bool:
+    return isinstance(reply, tuple) and reply[1].startswith(code)
+
+
+# ---- outcomes
+
+
+def test_a_former_leader_is_heard_late() -> None:
+    """Its leader sync and an outcome for the member's last incarnation arrive while a write is on its way."""
+    simulation = grouped()
+    assert ask(simulation, 2, 1, "INCR old") == 1
+    member = simulation.members[2]
+    member.crash()
+    simulation.network.cut(2, 4)
+    member.start()
+    simulation.run_for(300)
+    simulation.network.heal(2, 4)
+    while (2, 4) not in simulation.network._links:
+        simulation.schedule.run_next()
+    simulation.network.delay(4, 2, 300_000)
+    simulation.run_for(20)
+    simulation.members[5].trigger_election()
+    simulation.run_for(100)
+    simulation.network.delay(5, 2, 300_000)
+    assert ask(simulation, 2, 1, "INCRBY new 7") == 7
+    assert ask(simulation, 5, 1, "GET new") == b"7"
+
+
+def test_a_leader_that_began_with_a_snapshot_lacks_outcomes() -> None:
+    simulation = grouped()
+    simulation.network.delay(4, 2, 500_000)
+    write = send(simulation, 2, 1, "INCR n")
+    simulation.run_for(50)
+    simulation.members[5].request_snapshot()
+    simulation.run_for(150)
+    simulation.members[4].crash()
+    simulation.members[5].crash()
+    simulation.members[5].start()
+    simulation.run_for(160)
+    simulation.members[5].trigger_election()
+    assert says(replies(simulation, write)[0], "UNKNOWN The leader was lost")
+    assert ask(simulation, 5, 1, "GET n") == b"1"
+
+
+def test_an_outcome_is_kept_until_it_has_arrived() -> None:
+    simulation = grouped()
+    simulation.network.delay(4, 2, 500_000)
+    writes = []
+    for _ in range(2):
+        writes.append(send(simulation, 2, 1, "INCR n"))
+        simulation.run_for(30)
+    simulation.members[4].crash()
+    simulation.members[5].trigger_election()
+    assert [replies(simulation, write) for write in writes] == [[1], [2]]
+
+
+def test_a_new_link_while_a_write_is_not_committed_yet() -> None:
+    simulation = grouped()
+    for follower in (5, 6):
+        simulation.network.delay(4, follower, 300_000)
+    write = send(simulation, 2, 1, "INCR n")
+    simulation.run_for(20)
+    simulation.network.break_link(2, 4)
+    assert replies(simulation, write) == [1]
+    assert ask(simulation, 2, 1, "GET n") == b"1"
+
+
+def test_a_silent_member_gets_no_job() -> None:
+    simulation = grouped(IMPATIENT)
+    simulation.members[2].wait(1, [b"BLPOP", b"q", b"0"], 1)
+    simulation.run_for(50)
+    simulation.members[2].pause()
+    simulation.run_for(300)
+    assert [ask(simulation, 4, 1, "RPUSH q job"), ask(simulation, 4, 1, "LLEN q")] == [1, 1]
+
+
+# ---- moves
+
+
+def test_a_member_that_has_not_heard_of_a_move() -> None:
+    simulation = grouped()
+    events = events_at(simulation, 2)
+    for other in (1, 4):
+        simulation.network.delay(other, 2, 400_000)
+    move(simulation, 1, 1)
+    assert [ask(simulation, 1, 1, "SET k 1"), ask(simulation, 1, 1, "RPUSH q job")] == [b"OK", 1]
+    simulation.members[2].wait(1, [b"BLPOP", b"q", b"0"], 1)
+    read, write = send(simulation, 2, 1, "GET k", kind=Kind.READ), send(simulation, 2, 1, "LLEN k")
+    assert replies(simulation, read) == [b"1"]
+    assert says(replies(simulation, write)[0], "WRONGTYPE")
+    simulation.run_until(lambda: events, 1000, "the job")
+    assert events == [ClientServed(1, [b"q", b"job"])]
+
+
+def test_a_write_that_arrives_behind_give() -> None:
+    simulation = grouped()
+    for follower in (5, 6):
+        simulation.members[follower].disk.slow_factor = 100
+    begin_move(simulation, 1, 1)
+    leader = simulation.members[4]
+    simulation.run_until(lambda: b"give" in leader.log[-1].data, 1000, "Give")
+    assert [ask(simulation, 4, 1, "SET k 1"), ask(simulation, 1, 1, "GET k")] == [b"OK", b"1"]
+
+
+def test_a_database_on_its_way_holds_up_no_other() -> None:
+    simulation = grouped()
+    simulation.network.delay(1, 4, 3_000_000)
+    begin_move(simulation, 2, 2)
+    simulation.run_for(100)
+    send(simulation, 2, 2, "INCR n")
+    assert replies(simulation, send(simulation, 2, 1, "INCR n"), within_ms=100) == [1]
+
+
+def test_a_group_in_a_move_is_not_removed() -> None:
+    simulation = grouped()
+    move(simulation, 1, 1)
+    both = send(simulation, 1, 0, groups_command(BeginMove(2, 2)), groups_command(RemoveGroup(2)))
+    simulation.network.delay(1, 4, 1_000_000)
+    assert says(replies(simulation, both)[1], "TRYAGAIN")
+
+
+def test_a_watch_ends_when_its_database_leaves() -> None:
+    simulation = grouped()
+    stamp = ask(simulation, 1, 2, watch_command([b"k"]))
+    move(simulation, 2, 2)
+    assert [ask(simulation, 1, 2, "SET k 1"), ask(simulation, 1, 2, "DEL k")] == [b"OK", 1]
+    move(simulation, 2, 1)
+    assert ask(simulation, 1, 2, exec_command([[b"GET", b"k"]], {0: 2}, [(2, b"k", stamp)])) is None
+
+
+def test_a_stamp_fits_no_watch_of_the_next_owner() -> None:
+    simulation = grouped()
+    stamp = ask(simulation, 1, 2, watch_command([b"k"]))
+    move(simulation, 2, 2)
+    assert ask(simulation, 1, 2, "SET k 1") == b"OK"
+    ask(simulation, 1, 2, watch_command([b"k"]))
+    assert ask(simulation, 1, 2, exec_command([[b"GET", b"k"]], {0: 2}, [(2, b"k", stamp)])) is None
+
+
+# ---- sessions
+
+
+def numbered(simulation: Simulation, database: int, opened_at: int = 1) -> tuple[int, str]:
+    """Execute a numbered command, and leave its database empty. Return the session and the command."""
+    session = ask(simulation, opened_at, 0, "RAFT.SESSION OPEN")
+    line = f"RAFT.ONCE {session} 1 INCR n"
+    assert [ask(simulation, 1, database, line), ask(simulation, 1, database, "DEL n")] == [1, 1]
+    return session, line
+
+
+def is_applied_again(simulation: Simulation, database: int, line: str) -> bool:
+    reply = ask(simulation, 1, database, line)
+    assert reply == 1 or says(reply, "NOSESSION")
+    return ask(simulation, 1, database, "EXISTS n") == 1
+
+
+def test_numbers_move_with_their_database() -> None:
+    """The scripts go first. So the target has copied the new owner from group 1 before the sessions arrive."""
+    simulation = grouped()
+    for number in range(5):
+        ask(simulation, 1, 0, f"SCRIPT LOAD return({number})")
+    _, line = numbered(simulation, 2)
+    move(simulation, 2, 2)
+    assert ask(simulation, 1, 2, line) == 1
+    assert not is_applied_again(simulation, 2, line)
+
+
+def with_a_session_that_only_group_1_has() -> tuple[Simulation, str]:
+    simulation = grouped()
+    session, line = numbered(simulation, 1)
+    simulation.network.break_link(1, 5)
+    simulation.network.cut(1, 5)
+    assert ask(simulation, 5, 1, f"RAFT.SESSION CLOSE {session}") == b"OK"
+    simulation.network.heal(1, 5)
+    return simulation, line
+
+
+def test_a_session_that_has_ended_at_the_source_ends_at_the_target() -> None:
+    simulation, line = with_a_session_that_only_group_1_has()
+    move(simulation, 1, 1)
+    assert not is_applied_again(simulation, 1, line)
+
+
+def test_a_session_that_has_ended_at_the_target_stays_closed() -> None:
+    simulation, line = with_a_session_that_only_group_1_has()
+    move(simulation, 2, 2)
+    assert not is_applied_again(simulation, 1, line)
+
+
+def test_a_session_that_a_group_opens_late() -> None:
+    simulation = grouped()
+    simulation.network.delay(2, 4, 1_500_000)
+    _, line = numbered(simulation, 2, opened_at=2)
+    move(simulation, 2, 2)
+    simulation.run_for(1000)
+    assert not is_applied_again(simulation, 2, line)
+
+
+# ---- pipelines
+
+
+def test_a_pipeline_ends_at_a_part_whose_outcome_is_unknown() -> None:
+    simulation = grouped()
+    simulation.network.delay(2, 4, 1_500_000)
+    first, second = replies(simulation, simulation.pipeline_clients.send(simulation.members[2], [1, 0]))
+    assert says(first, "UNKNOWN")
+    assert second == ("error", EARLIER_FAILED.text)
+
+
+def test_a_later_part_of_a_pipeline_needs_the_newest_rights() -> None:
+    simulation = grouped()
+    simulation.network.delay(2, 4, 300_000)
+    pipeline = simulation.pipeline_clients.send(simulation.members[2], [0, 1, 0])
+    simulation.run_for(50)
+    send(simulation, 1, 0, users_command(0, {b"ann": b"off"}))
+    assert replies(simulation, pipeline) == [0, 0, 0]  # the invariant "newest rights" watches
+
+
+# ---- what groups share
+
+
+def test_a_deposed_leader_brings_back_no_setting() -> None:
+    """Members 1 and 5 do not hear that member 2 leads group 1."""
+    simulation = grouped()
+    for unaware in (1, 5):
+        for other in (2, 3):
+            simulation.network.cut(unaware, other)
+            simulation.network.cut(other, unaware)
+    simulation.members[2].trigger_election()
+    send(simulation, 2, 0, settings_command({"any": "new"}))
+    simulation.run_for(200)
+    simulation.members[5].trigger_election()
+    simulation.run_for(700)
+    assert simulation.members[5].leads
+    assert simulation.members[5].replica.system_machine.settings == {"any": "new"}
+
+
+def test_a_change_is_answered_when_all_have_it_also_on_a_new_link() -> None:
+    simulation = grouped()
+    simulation.network.delay(1, 5, 100_000)
+    simulation.network.delay(4, 1, 400_000)
+    change = send(simulation, 5, 0, settings_command({"any": "new"}))
+    simulation.run_for(30)
+    simulation.network.break_link(1, 5)
+    replies(simulation, change)
+    assert simulation.members[5].replica.system_machine.settings == {"any": "new"}
+
+
+def test_the_error_names_the_group_that_cannot_copy_the_users() -> None:
+    simulation = grouped()
+    separate(simulation, {5, 6})
+    ask(simulation, 1, 0, users_command(0, {b"ann": b"off"}))
+    assert ask(simulation, 4, 0, "SET k 1") == ("error", in_group(NO_LEADER, 2).text)
+
+
+def test_a_group_that_has_not_heard_of_group_1_serves_nobody_and_takes_no_member() -> None:
+    simulation = grouped(added=1)
+    events, error = events_at(simulation, 4), in_group(NO_LEADER, 2)
+    simulation.members[4].wait(1, [b"BLPOP", b"q", b"0"], 1)
+    assert ask(simulation, 4, 0, "SET k 1") == ("error", error.text)
+    assert ask(simulation, 4, 0, "RAFT.NODE ADD 7 member7:1 LEARNER", Kind.ADMIN) == ("error", error.text)
+    assert events == [WaitEnded(1, error)]

@@ -1,0 +1,84 @@
+"""Random runs with several groups, and what further groups cost in messages."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from raftkv.commands.command import Kind
+from raftkv.group.settings import GroupSettings
+from raftkv.raft.settings import RaftSettings
+from raftkv.testing.simulator.member import Observer
+from raftkv.testing.simulator.scenario import AUTO_SEEDS_FROM, Scenario, draw_scenario
+from raftkv.testing.simulator.simulation import Simulation, run
+
+DEEP = pytest.mark.deep
+WINDOW_MS = 2000
+BY_THE_CLOCK = {"Health", "empty Outcome"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("groups", "seed"), [(2, 3), (2, 4), (2, 7), (4, 8), *(pytest.param(16, seed, marks=DEEP) for seed in (1, 2))]
+)
+def test_seed(groups: int, seed: int) -> None:
+    assert run(seed, groups).operations["ok"] > 0
+
+
+def test_only_high_seeds_have_several_groups_by_themselves() -> None:
+    assert {draw_scenario(seed).groups for seed in range(32)} == {1}
+    assert {draw_scenario(AUTO_SEEDS_FROM + seed).groups for seed in range(16)} == {1, 2, 4}
+
+
+class Messages(Observer):
+    def __init__(self) -> None:
+        self.sent = Counter()
+
+    def on_send(self, member, peer, message) -> None:
+        name = type(message).__name__
+        self.sent["empty Outcome" if name == "Outcome" and not (message.replies or message.served) else name] += 1
+
+
+def count_messages(groups: int) -> tuple[float, float]:
+    """Return the messages for each entry of clients that ask the owner's leader, and those of an idle member in a
+    second. Liveness heartbeats are not counted."""
+    raft = RaftSettings(election_timeout_ms_min=2000, election_timeout_ms_max=4000, heartbeat_interval_ms=500)
+    settings = GroupSettings(raft=raft, verify_interval_ms=0)
+    scenario = Scenario(groups=groups, replica=settings, delay_us=(500, 500), sync_us=(500, 500), frames=False)
+    simulation, messages = Simulation(scenario), Messages()
+    for group in simulation.groups.values():
+        group.observers.append(messages)
+    simulation.start()
+    simulation.run_for(20)
+    leaders = {number: simulation.members[3 * number - 2] for number in simulation.groups}
+    for leader in leaders.values():
+        leader.campaign()
+    simulation.run_for(100)
+    simulation.set_up_groups(groups)
+    simulation.run_for(WINDOW_MS)
+
+    def window() -> tuple[Counter, int]:
+        before = sum(len(group.observed.committed) for group in simulation.groups.values())
+        messages.sent.clear()
+        simulation.run_for(WINDOW_MS)
+        return messages.sent.copy(), sum(len(group.observed.committed) for group in simulation.groups.values()) - before
+
+    idle, _ = window()
+    for database in range(min(groups, 8)):
+        leader = leaders[simulation.between.owners_of(database)[0]]
+        for at_ms in range(0, WINDOW_MS - 100, 50):
+            write = (leader, Kind.WRITE, [[b"INCR", b"n"]], lambda _: None, database)
+            simulation.schedule.after(at_ms * 1000, simulation.clients.ask, *write)
+    busy, entries = window()
+    print(f"{groups} groups, {entries} entries: {dict(busy)}, idle: {dict(idle)}")
+    caused = sum(busy[name] - idle[name] for name in busy.keys() - BY_THE_CLOCK)
+    return caused / entries, idle.total() / len(simulation.members) * 1000 / WINDOW_MS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("groups", [4, pytest.param(16, marks=DEEP), pytest.param(64, marks=DEEP)])
+def test_an_entry_costs_the_same_messages_with_more_groups(groups: int) -> None:
+    (one, _), (several, idle) = count_messages(1), count_messages(groups)
+    print(f"{several:.2f} messages for each entry ({one:.2f} with one group), {idle:.0f} for each member and second")
+    assert several == pytest.approx(one, rel=0.02)
