@@ -12,6 +12,7 @@ from typing import Final
 from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.reads import FollowerReads, LeaderReads
 from raftkv.group.request import NO_LEADER, NO_QUORUM, Request
+from raftkv.raft.membership import are_enough
 from raftkv.raft.state import Role
 
 STALL_MS_MIN: Final = 300
@@ -70,7 +71,7 @@ class Timeouts(Part):
         return now_ms - self._uncounted_ms
 
     def _is_voter_busy(self, now_ms: int) -> bool:
-        """Whether this member leads, and gets only liveness heartbeats from a voter."""
+        """Whether this member leads, gets only liveness heartbeats from a voter, and has no quorum without it."""
         node = self.group.node
         if node.role is not Role.LEADER:
             return False
@@ -78,6 +79,8 @@ class Timeouts(Part):
         return any(
             each.heard_ms < since_ms <= each.liveness_ms and member in node.membership.all_voters
             for member, each in node.progress.items()
+        ) and not are_enough(
+            node.voter_sets, [member for member, each in node.progress.items() if each.heard_ms >= since_ms]
         )
 
     def on_tick(self, tick: Tick) -> None:

@@ -283,6 +283,34 @@ def test_clients_wait_while_the_leader_is_busy_and_then_its_followers() -> None:
     assert len(simulation.observed.leaders) == 1
 
 
+def test_a_busy_follower_is_no_excuse_while_a_quorum_answers() -> None:
+    simulation = directed(3, IMPATIENT, request_timeout_ms=400)
+    leader = leader_of(simulation)
+    hanging, busy = (member for member in simulation.members.values() if member is not leader)
+    hanging.disk.slow_factor = 10_000
+    busy.compute(5_000_000)
+    write = ask(simulation, leader, Kind.WRITE, APPEND)
+    wait(simulation, write, within_ms=600)
+    assert write.outcome is Outcome.UNKNOWN
+
+
+@pytest.mark.slow
+def test_a_member_that_pauses_again_and_again_may_let_a_client_wait() -> None:
+    """The long pause is an excuse until there was none for CALM_MS. The invariant "bounded waiting" must know that."""
+    simulation = directed(3, PATIENT, request_timeout_ms=400)
+    leader = elect(simulation, 1)
+    leader.compute(12_000_000)
+    for other in (2, 3):
+        simulation.members[other].crash()
+    simulation.run_for(12_100)
+    write = ask(simulation, leader, Kind.WRITE, APPEND)
+    for _ in range(6):
+        leader.compute(350_000)
+        simulation.run_for(1900)
+    assert write.outcome is None
+    wait(simulation, write, within_ms=1000)
+
+
 def test_closed_links_show_that_a_leader_is_dead() -> None:
     simulation = directed(5, RaftSettings())
     old = leader_of(simulation)
