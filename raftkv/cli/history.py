@@ -48,7 +48,7 @@ def show_history(source: Source, keys: Sequence[str], since: str, until: str, ma
     first = read_moment("--since", since) if since else Moment(0)
     last = read_moment("--until", until) if until else Moment()
     archives = find_archives(source.path, first.date_ms if first.date_ms < NEVER else 0, last.date_ms)
-    listing = _Listing(source.files, keys_matcher(keys) if keys else None, machine_for)
+    listing = _ChangeList(source.files, keys_matcher(keys) if keys else None, machine_for)
     if archives.others or first.group or last.group:
         first, last = (_dated(archives, each, listing) for each in (first, last))
     _check_range(archives.first, first, last)
@@ -63,7 +63,7 @@ def show_history(source: Source, keys: Sequence[str], since: str, until: str, ma
     return listing.is_whole
 
 
-class _Listing:
+class _ChangeList:
     """Prints the changes in one archive after the other.
 
     owners: the groups that have had databases meanwhile. present: those that were not removed.
@@ -120,7 +120,7 @@ class _Listing:
 
 
 def _check_groups(
-    archives: ClusterArchives, read: Mapping[int, Archive], listing: _Listing, first: Moment, last: Moment
+    archives: ClusterArchives, read: Mapping[int, Archive], listing: _ChangeList, first: Moment, last: Moment
 ) -> None:
     """Name the groups whose changes may be missing."""
     newest_ms = min(last.date_ms, max(each.safe_ms for each in read.values()))
@@ -135,7 +135,7 @@ def _check_groups(
             listing.lacks(f"Group {group} has an older archive, too. To list its changes, name an earlier --until")
 
 
-def _dated(archives: ClusterArchives, moment: Moment, listing: _Listing) -> Moment:
+def _dated(archives: ClusterArchives, moment: Moment, listing: _ChangeList) -> Moment:
     """Return the date of an entry, which all groups understand."""
     if moment.index == NEVER or moment == Moment(0):
         return moment

@@ -66,13 +66,13 @@ def wrong_words(container: str, subcommand: bytes) -> Error:
     return Error(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.")
 
 
-ACROSS_GROUPS: Final = "ERR this uses databases of the groups"
+ACROSS_GROUPS: Final = "this uses databases of the groups"
 
 
 def across_groups(groups: Iterable[int]) -> Error:
     """The reply to a command or transaction that uses databases of these groups."""
     *others, last = sorted(set(groups))
     return Error(
-        f"{ACROSS_GROUPS} {', '.join(map(str, others))} and {last} at once, and was not carried out. Keep databases"
+        f"ERR {ACROSS_GROUPS} {', '.join(map(str, others))} and {last} at once, and was not carried out. Keep databases"
         " that are used together in one group"
     )

@@ -436,9 +436,9 @@ def _refusal(reply: Any, queued: list[Any]) -> _Refusal | None:
             raise NotDone(str(error))
         if isinstance(error, NotDone | OutcomeUnknown):
             raise error
-    if str(inner).startswith(ACROSS_GROUPS):
+    if ACROSS_GROUPS in str(reply):
         raise YourFault(
-            f"a database is in another group than the import has learned ({inner}). If it has just moved, repeat the"
+            "a database is in another group than the import has learned. If it has just moved, repeat the"
             " command. Otherwise give the user the rule +raft.status"
         )
     return _Refusal([error if isinstance(error, CommandError) else None for error in queued], reply)

@@ -33,7 +33,8 @@ def running(tmp_path_factory):
         for pattern in ("*-1/*.backup", "*.group2/*/*.backup"):
             wait_until("each group has an archive", lambda pattern=pattern: any(archive.glob(pattern)), PATIENCE_S)
         with cluster.members[1].client(PATIENCE_S) as client:
-            yield SimpleNamespace(archive=archive, client=client, at=f"127.0.0.1:{cluster.members[2].port}")
+            at = f"127.0.0.1:{cluster.members[2].port}"
+            yield SimpleNamespace(archive=archive, client=client, at=at, move=cluster.move)
 
 
 @pytest.fixture
@@ -176,6 +177,16 @@ async def test_a_new_import_stops_the_old_one_in_all_groups(cluster):
         with pytest.raises(YourFault, match="another import"):
             await old.carry([ImportCommand(1, [b"INCR", b"n"], Position())])
     assert keys(cluster.client) == [[b"n", STATE_KEY], [b"n", STATE_KEY], [], []]
+
+
+async def test_an_import_stops_when_a_database_has_moved(cluster):
+    async with background_tasks() as nursery:
+        carrier = Carrier([cluster.at], "", nursery)
+        await carrier.open()
+        cluster.move(3, 2)
+        with pytest.raises(YourFault, match="repeat the command"):
+            await carrier.carry([ImportCommand(3, [b"INCR", b"n"], Position())])
+    cluster.move(3, 1)
 
 
 @pytest.mark.long
