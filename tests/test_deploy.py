@@ -89,3 +89,14 @@ def test_a_service_of_systemd_may_write_the_files_of_the_manual() -> None:
     assert files == {"/var/lib/raftkv", "/etc/raftkv/users.acl", "/var/log/raftkv/audit.log"}
     writable = (f"/var/lib/{UNIT['StateDirectory']}", f"/var/log/{UNIT['LogsDirectory']}", UNIT["ReadWritePaths"])
     assert all(file.startswith(writable) for file in files)
+
+
+def test_the_service_for_each_group_differs_only_in_what_belongs_to_one_member() -> None:
+    plain, template = (
+        {line for line in (DEPLOY / name).read_text().splitlines() if not line.startswith("#")}
+        for name in ("raftkv.service", "raftkv@.service")
+    )
+    own = {"Description", "ExecStart", "StateDirectory", "WorkingDirectory", "LogsDirectory"}
+    assert {line.partition("=")[0] for line in plain - template} == own
+    assert all("%i" in line for line in template - plain)
+    assert "Environment=RAFTKV_CLUSTER_GROUP=%i" in template

@@ -21,13 +21,13 @@ import trio
 from rich.console import Console
 
 from raftkv.cli.dev import BasePorts, check_directories, check_owner, check_ports, plan
-from raftkv.cli.dev_news import ClusterNews, plain_line, summary_of
+from raftkv.cli.dev_news import ClusterNews, plain_line, summary_of, summary_of_groups
 from raftkv.cli.local_cluster import LocalCluster, LocalMember
 from raftkv.cli.status import Status
 from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Lost, NotSent
 from raftkv.config import load
-from raftkv.datadir.origin import origin_from_settings, store
+from raftkv.datadir.origin import ClusterOrigin, origin_from_settings, store
 from raftkv.errors import CommandError, RaftkvError, YourFault
 from raftkv.storage.directory import Owner, store_identity
 from raftkv.storage.files import Files
@@ -327,3 +327,26 @@ def is_running(pid: int) -> bool:
     except (FileNotFoundError, ProcessLookupError):
         return False
     return state != "Z"  # dead, and its new parent has not asked yet
+
+
+def test_groups_can_be_added_to_the_data_but_not_cut_anew(tmp_path: Path) -> None:
+    members = plan(3, tmp_path, BasePorts.from_client(7001), [], 2)
+    loaded = [load(None, {}, as_flags(member.flags)) for member in members]
+    assert [(each.cluster.group, len(each.cluster.members)) for each in loaded] == [(1, 3)] * 3 + [(2, 1)] * 3
+    for each in loaded:
+        store(Files(), each.node.data_dir, ClusterOrigin("c", {}, group=each.cluster.group))
+    check_directories(tmp_path, 3, 2)
+    check_directories(tmp_path, 3, 3)
+    for nodes, groups in ((3, 1), (6, 1), (2, 3)):
+        with pytest.raises(YourFault, match="--nodes 3 --groups 2, or another directory"):
+            check_directories(tmp_path, nodes, groups)
+    for number in (4, 5, 6):
+        (tmp_path / f"node{number}" / "REMOVED").touch()
+    check_directories(tmp_path, 3, 1)
+
+
+def test_the_line_has_the_leader_of_each_group() -> None:
+    well, lost = named(status(1, leader=1)), {"node2": NotSent("127.0.0.1:7002", "Connection refused")}
+    assert summary_of_groups({1: well}) == summary_of(well)
+    line = "group 1: node1 leads; group 2: no leader, node2 does not answer"
+    assert summary_of_groups({1: well, 2: lost}) == (line, False)

@@ -82,10 +82,10 @@ class GroupedCluster:
         )
 
     def move(self, database: int, group: int) -> None:
-        """Move an empty database. An election may come in between, and a move can be repeated."""
+        """Move an empty database, through member 1. An election may come in between, and a move can be repeated."""
 
         def has_moved() -> bool:
-            with self.groups[1].wait_leader().client(PATIENCE_S) as client:
+            with self.members[1].client(PATIENCE_S) as client:
                 try:
                     return bool(client("RAFT.GROUP", "MOVE", database, group))
                 except ReplyError as error:
