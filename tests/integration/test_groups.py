@@ -27,6 +27,19 @@ PATIENT = ("--raft-no-leader-wait-ms", "60000", "--raft-request-timeout-ms", "60
 """On a busy machine, an election may take longer than commands wait by default."""
 
 
+@pytest.fixture(autouse=True)
+def patient_commands(monkeypatch):
+    for module in ("group", "member", "member_asking"):
+        monkeypatch.setattr(f"raftkv.cli.{module}.REACH_S", PATIENCE_S)
+
+
+def status(member):
+    """Return the output of `raftkv status`, or nothing if a group has no leader."""
+    result = CliRunner().invoke(app, ["status", f":{member.port}", "--timeout-ms", str(1000 * PATIENCE_S)])
+    assert not isinstance(result.exception, Exception)
+    return result.output if result.exit_code == 0 else ""
+
+
 def run(member, *argv):
     """Return the output of a command of raftkv, or its error."""
     result = CliRunner().invoke(app, [*map(str, argv), "--at", f":{member.port}"])
@@ -87,7 +100,7 @@ def test_the_life_of_a_second_group(tmp_path):
             victim.kill()
             go_on()
             run_long_script(first, 1, 5_000_000)
-        shown = run(first, "status")
+        shown = wait_until("both groups have leaders", lambda: status(first), PATIENCE_S)
         assert "group 1: databases 0, 2-15\n" in shown
         assert "\ngroup 2: database 1\n" in shown
         assert f"127.0.0.1:{victim.port}  unreachable" in shown.partition("group 2")[2]
@@ -100,7 +113,7 @@ def test_the_life_of_a_second_group(tmp_path):
         assert "group 2 was removed" in run(first, "group", "remove", 2)
         victim.start()  # it was away, and has to be told
         assert [member.wait_exit(PATIENCE_S) for member in second] == [3, 3, 3]
-        assert "group" not in run(first, "status")
+        assert status(first).startswith("address ")
 
 
 @pytest.mark.long
@@ -138,7 +151,7 @@ def test_commands_for_members_see_one_cluster(tmp_path):
             member.kill()
         wait_until("group 2 has no leader", lambda: "none" in run(first, "group", "list"), PATIENCE_S)
         assert roles()[2:] == [(2, "unknown")] * 3
-        assert CliRunner().invoke(app, ["status", f":{first.port}"]).exit_code == 1
+        assert not status(first)
         assert run(first, "member", "verify").startswith("error: group 2: nothing was done")
 
 

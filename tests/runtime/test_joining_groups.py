@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -141,7 +142,8 @@ async def test_a_member_that_begins_a_group_goes_on_after_a_crash(members, monke
             patch.setattr(origin, "store", store_and_crash)
             await joining.group_begun_at(members.settings(2), members.peers[1], library_log(2))
             raise NotDone("crash")
-        begun = origin.load(Files(), str(members.directory / "2"))
+        stored = partial(origin.load, Files(), str(members.directory / "2"))
+        begun = stored()
         assert begun.is_unlisted
         is_late = crash == "and another one is first"
         if is_late:
@@ -149,9 +151,9 @@ async def test_a_member_that_begins_a_group_goes_on_after_a_crash(members, monke
             await members.wait_listed(1, 1)
         async with members.open(2, node_id=number):
             _, listed = await members.wait_listed(1, 1 + is_late)
+            await let_run_until("the mark is gone", lambda: (it := stored()) and not it.is_unlisted)
         assert (listed[b"cluster_id"].decode() != begun.cluster_id) == is_late
         assert 2 in [member[b"id"] for member in listed[b"members"]]
-        assert not origin.load(Files(), str(members.directory / "2")).is_unlisted
 
 
 @pytest.mark.long
