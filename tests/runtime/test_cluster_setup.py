@@ -235,6 +235,15 @@ async def test_a_number_that_another_process_uses_is_not_given_away(
             assert one.members[2] == "127.0.0.1:1"
 
 
+async def test_a_member_gets_its_cluster_while_another_one_asks_at_its_peer_port(
+    open_member: Open, connect: Connect
+) -> None:
+    """This connection has no user, so it ends with the incarnation that waited. The next one must not serve it."""
+    with local_members(1) as peers:
+        async with open_member(1, peers) as one, joining.connected(Settings(), peers[1], library_log(2)):
+            assert (await (await connect(one))("RAFT.CLUSTER INIT")).startswith("+OK ")
+
+
 async def test_a_member_with_data_is_not_added_to_another_cluster(open_member: Open, connect: Connect) -> None:
     """Nor does it stop: perhaps the member at that address has just lost its data."""
     settings = config.with_values({"node.id": 2, "peer.port": 1}, "test")
