@@ -59,7 +59,7 @@ GROUP_MODULES = {
     "migration": "snapshots.slices",
     "replay": "callbacks log_time state snapshots.slices system.commands system.groups system.machine system.state",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
-    " system.sessions timeouts system.groups",
+    " system.sessions timeouts system.groups system.group_changes",
 }
 """Folder -> the modules of group/ that it may import. Other folders import none."""
 

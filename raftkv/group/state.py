@@ -22,7 +22,7 @@ from raftkv.commands.replies import Reply
 from raftkv.errors import StorageCorrupt
 from raftkv.group.log_time import LogTime
 from raftkv.group.snapshots.slices import Slices, restore
-from raftkv.group.system import groups
+from raftkv.group.system import group_changes
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import DEFERRED, Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
@@ -114,7 +114,11 @@ class ReplicatedState:
         self.time.on_applied(entry.term, context.time_ms, context.date_ms, batch.date_lag_ms)
         execute = self.system_machine.handle_write if batch.system else self.machine.handle_write
         table = self.system_machine.groups
-        shared = groups.versions_of(self.system_machine) if table is not None and table.number == FIRST_GROUP else None
+        shared = (
+            group_changes.versions_of(self.system_machine)
+            if table is not None and table.number == FIRST_GROUP
+            else None
+        )
         if shares:
             mark = self.meter.begin()
             commands = batch.commands
@@ -127,7 +131,7 @@ class ReplicatedState:
         else:
             replies = execute(context, batch.commands)
         if shared is not None:
-            groups.note_changes(self.system_machine, entry.index, shared)
+            group_changes.note_changes(self.system_machine, entry.index, shared)
         if context.removed:
             self.time.on_keys_removed()
         if context.effects:
@@ -164,7 +168,7 @@ class ReplicatedState:
     def restore_slices(self, meta: SnapshotMeta, slices: Slices) -> None:
         """Like `restore`, for a snapshot that is in no store."""
         restore(meta.index, slices, self.system_machine, self.machine)
-        groups.tell_machine(self.system_machine)
+        group_changes.tell_machine(self.system_machine)
         self.applied = meta.index
         self.membership = decode_membership(meta.membership)
         self.time.on_applied(meta.term, meta.time_ms, meta.taken_ms, meta.date_lag_ms, is_sample=False)

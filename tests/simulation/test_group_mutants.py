@@ -18,10 +18,10 @@ from raftkv.group.request import part_of
 from raftkv.group.settings import GroupSettings
 from raftkv.group.sharding.outcomes import Outcomes
 from raftkv.group.sharding.remote_group import RemoteGroup
-from raftkv.group.sharding.responders import Pipeline, Step, ToAllGroups
+from raftkv.group.sharding.responders import InParts, Step, ToAllGroups
 from raftkv.group.sharding.routing import Routing
 from raftkv.group.sharding.sharing import Sharing
-from raftkv.group.system import groups
+from raftkv.group.system import group_changes
 from raftkv.group.system.sessions import Sessions
 from raftkv.raft.state import Role
 from raftkv.redis import sharing
@@ -174,14 +174,14 @@ def raises_no_watch_version_at_take(patch) -> None:
 def lets_a_copy_end_a_move(patch) -> None:
     def copy(original, state, change, time_ms):
         reply = original(state, change, time_ms)
-        groups._use(state, groups._with_owners(state.groups, change.shared.table.owners))
+        group_changes._use(state, group_changes._with_owners(state.groups, change.shared.table.owners))
         return reply
 
-    wrap(patch, groups, "_copy", copy)
+    wrap(patch, group_changes, "_copy", copy)
 
 
 def removes_a_group_in_a_move(patch) -> None:
-    wrap(patch, groups, "_remove", lambda f, table, *given: f(replace(table, move=None, owners={}), *given))
+    wrap(patch, group_changes, "_remove", lambda f, table, *given: f(replace(table, move=None, owners={}), *given))
 
 
 # ---- sessions
@@ -219,7 +219,7 @@ def sends_all_parts_at_once(patch) -> None:
             step = Step(request.responder, stop - start, partial(on_replies, start))
             self._routing.route_later_part(part_of(request, start, stop, step))
 
-    patch.setattr(Pipeline, "go_on", go_on)
+    patch.setattr(InParts, "go_on", go_on)
 
 
 def goes_on_after_a_part_has_failed(patch) -> None:

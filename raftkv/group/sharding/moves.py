@@ -14,7 +14,8 @@ from raftkv.commands.replies import Error
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.group.sharding.routing import Routing
-from raftkv.group.system.groups import Give, Keep, Move, Take, groups_command, keyspace_of
+from raftkv.group.system.group_changes import keyspace_of
+from raftkv.group.system.groups import Give, Keep, Move, Take, groups_command
 from raftkv.group.system.sessions import Session
 from raftkv.raft.state import Role
 

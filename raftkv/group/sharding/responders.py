@@ -1,6 +1,6 @@
 """Responders for the commands of one client that take several requests.
 
-`Pipeline`      Its commands need several groups. A part is sent when the one before is answered, and not at all if
+`InParts`       Its commands need several groups. A part is sent when the one before is answered, and not at all if
                 that one was not executed for certain. So nobody sees a later command without the earlier ones.
 `ToAllGroups`   FLUSHALL, and the commands for scripts and sessions.
 """
@@ -9,18 +9,30 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import EARLIER_FAILED, LEADERSHIP_LOST, NO_LEADER, Request, Responder, in_group, part_of
-from raftkv.group.sharding.placement import unwrapped
+from raftkv.group.sharding.placement import Placement, unwrapped
 from raftkv.group.system.groups import OpenSession, groups_command
 from raftkv.wire.resp_encode import encode
 
-if TYPE_CHECKING:
-    from raftkv.group.sharding.routing import Routing
+
+class Routes(Protocol):
+    """See `Routing`."""
+
+    number: int
+    placement: Placement
+
+    def is_down(self, number: int) -> bool: ...
+
+    def groups_that_are_up(self) -> list[int]: ...
+
+    def route_soon(self, request: Request) -> None: ...
+
+    def route_later_part(self, request: Request) -> None: ...
 
 
 def innermost(responder: Responder) -> Responder:
@@ -66,10 +78,10 @@ class Step:
         self.on_not_done(error)  # the error says which it is
 
 
-class Pipeline:
+class InParts:
     """`stops`: the position behind each part."""
 
-    def __init__(self, routing: Routing, request: Request, stops: list[int]) -> None:
+    def __init__(self, routing: Routes, request: Request, stops: list[int]) -> None:
         self._routing = routing
         self._request = request
         self._stops = iter(stops)
@@ -100,7 +112,7 @@ class ToAllGroups:
     left_out: these groups.
     """
 
-    def __init__(self, routing: Routing, request: Request, left_out: Sequence[int] = ()) -> None:
+    def __init__(self, routing: Routes, request: Request, left_out: Sequence[int] = ()) -> None:
         self._left_out = [*left_out]
         self._is_in_doubt = False
         self._routing = routing

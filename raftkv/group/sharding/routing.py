@@ -35,8 +35,9 @@ from raftkv.group.request import (
 )
 from raftkv.group.sharding.placement import ALL_GROUPS, Placement, fixed_group, unwrapped
 from raftkv.group.sharding.remote_group import RemoteGroup
-from raftkv.group.sharding.responders import Pipeline, Step, ToAllGroups, innermost
-from raftkv.group.system.groups import Change, GroupTable, groups_command, keyspace_of
+from raftkv.group.sharding.responders import InParts, Step, ToAllGroups, innermost
+from raftkv.group.system.group_changes import keyspace_of
+from raftkv.group.system.groups import Change, GroupTable, groups_command
 from raftkv.group.system.machine import PASSWORD
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import IN_DATABASE_0
@@ -223,7 +224,7 @@ class Routing(Part):
             is_one_by_one = group == ALL_GROUPS or isinstance(group, Error)
             stops += range(start + 1, start + count + 1) if is_one_by_one else [start + count]
         if len(stops) > 1:
-            return Pipeline(self, request, stops).go_on([])
+            return InParts(self, request, stops).go_on([])
         group = groups[0]
         if isinstance(group, Error):
             return request.responder.on_replies([group], 0, 1)

@@ -21,7 +21,8 @@ from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import OwnResponder, Request
 from raftkv.group.sharding.routing import Routing
-from raftkv.group.system.groups import Copy, GroupTable, Report, Shared, groups_command, shared_of
+from raftkv.group.system.group_changes import shared_of
+from raftkv.group.system.groups import CopyShared, GroupReport, GroupTable, Shared, groups_command
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.state import Role
 from raftkv.redis.engine.versions import GROUPS_SINCE
@@ -44,7 +45,7 @@ class Sharing(Part):
         """The number of the question whose answer counts. 0: there is none."""
 
         self._asked_ms: int | None = None
-        self._report: Report | None = None
+        self._report: GroupReport | None = None
         """The report that is on its way, or has just arrived."""
 
         self._report_due_ms = 0
@@ -111,7 +112,7 @@ class Sharing(Part):
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise ProtocolError(f"what all groups share is not decodable: {error}") from error
         if self.group.may_propose:
-            self._proposer.propose_alone(groups_command(Copy(self.group.settings.group, shared)))
+            self._proposer.propose_alone(groups_command(CopyShared(self.group.settings.group, shared)))
 
     # ---- to group 1
 
@@ -123,7 +124,7 @@ class Sharing(Part):
         listed = table.groups.get(table.number)
         if listed is None or not listed.addresses or (listed.addresses == addresses and move is None):
             return
-        report = Report(table.number, addresses, move)
+        report = GroupReport(table.number, addresses, move)
         if report != self._report or now_ms >= self._report_due_ms:
             self._report, self._report_due_ms = report, now_ms + AGAIN_MS
             self._routing.submit_change(FIRST_GROUP, report, lambda _: None)

@@ -39,7 +39,7 @@ import msgspec
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
-from raftkv.group.system import groups
+from raftkv.group.system import group_changes, groups
 from raftkv.group.system.commands import SYSTEM_COMMANDS, inner_of, once_refusal, session_refusal
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
@@ -78,7 +78,7 @@ class SystemMachine(SystemState):
         self._handlers[SET_SESSION_KEY.lower()] = self._set_session_key
         self._handlers[SETTINGS.lower()] = self._change_settings
         self._handlers[USERS.lower()] = self._change_users
-        self._handlers[groups.GROUPS.lower()] = partial(groups.execute, self)
+        self._handlers[groups.GROUPS.lower()] = partial(group_changes.execute, self)
         self._handlers[EFFECTS_DONE.lower()] = self._effects_done
         self._handlers[MARK.lower()] = self._mark
         self.is_marked = False

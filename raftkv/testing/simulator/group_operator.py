@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raftkv.commands.command import Kind
-from raftkv.group.system.groups import AddGroup, BeginMove, Change, Give, GroupMembers, RemoveGroup, groups_command
+from raftkv.group.system.groups import AddGroup, BeginMove, Give, GroupMembers, RemoveGroup, groups_command
 from raftkv.machine.internal_commands import settings_command, users_command
 from raftkv.raft.membership import Membership
 from raftkv.settings import FIRST_GROUP
@@ -47,9 +47,9 @@ class GroupOperator(SpecialClients, Observer):
     def set_up(self, groups: int) -> None:
         """See `Simulation.set_up_groups`. Ask for what is missing, again and again."""
         between = self._between
-        changes: list[Change] = [self._adding(group) for group in range(2, groups + 1) if group not in between.present]
+        additions = [self._adding(group) for group in range(2, groups + 1) if group not in between.present]
         wanted = [BeginMove(database, 1 + database % groups) for database in self.scenario.databases]
-        changes = changes or [move for move in wanted if between.owners_of(move.database) != [move.target]][:1]
+        changes = additions or [move for move in wanted if between.owners_of(move.database) != [move.target]][:1]
         self.is_set_up = not changes
         leaders = [member for member in self.clients.members.values() if member.leads and member.group == FIRST_GROUP]
         if changes and leaders and between.tables[FIRST_GROUP].move is None:

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from raftkv.group.system.groups import GroupTable, keyspace_of, shared_of
+from raftkv.group.system.group_changes import keyspace_of, shared_of
+from raftkv.group.system.groups import GroupTable
 from raftkv.settings import FIRST_GROUP
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.member import Observer, SimulatedMember
