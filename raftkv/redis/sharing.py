@@ -16,7 +16,7 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.scripting.host import sha_of
 
 
-class MachineSettings(msgspec.Struct, array_like=True, frozen=True):
+class SharedMachineSettings(msgspec.Struct, array_like=True, frozen=True):
     """What CONFIG SET has changed in the machine."""
 
     thresholds: Thresholds
@@ -29,12 +29,12 @@ Libraries = tuple[dict[bytes, bytes], dict[bytes, bytes]]
 """`ScriptStore.libraries` and `ScriptStore.functions`. Each change makes new dicts."""
 
 
-def settings_of(keyspace: Keyspace) -> MachineSettings:
+def settings_of(keyspace: Keyspace) -> SharedMachineSettings:
     stream = keyspace.stream_setting
-    return MachineSettings(keyspace.thresholds, keyspace.scripts.steps_max, stream.text, stream.length_max)
+    return SharedMachineSettings(keyspace.thresholds, keyspace.scripts.steps_max, stream.text, stream.length_max)
 
 
-def use_settings(keyspace: Keyspace, settings: MachineSettings) -> None:
+def use_settings(keyspace: Keyspace, settings: SharedMachineSettings) -> None:
     keyspace.thresholds, keyspace.scripts.steps_max = settings.thresholds, settings.steps_max
     change_stream.use_setting(keyspace, StreamSetting(settings.stream_text, settings.stream_length_max))
 

@@ -20,8 +20,8 @@ from raftkv.errors import ConfigError, Fatal, NotDone, RaftkvError, Removed
 from raftkv.raft.node import Node
 from raftkv.runtime.cluster_setup import Joiner, SetupRequest
 from raftkv.runtime.joining import (
+    JoinRefusal,
     NoSuchGroup,
-    Refusal,
     addresses_in,
     ask_to_be_added,
     blamed_on_settings,
@@ -87,7 +87,7 @@ class AutoJoiner(Joiner):
                     began = await self._ask_for_place(address)
                 except (ConfigError, Fatal):
                     raise
-                except Refusal:
+                except JoinRefusal:
                     with blamed_on_settings(self._settings):
                         raise
                 except Exception as error:  # another server may say anything

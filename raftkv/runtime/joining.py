@@ -43,7 +43,7 @@ Status = dict[bytes, Any]
 """The reply to RAFT.STATUS."""
 
 
-class Refusal(CommandError):
+class JoinRefusal(CommandError):
     """This member does not fit into the cluster. To ask again, or to ask another member, would not help."""
 
 
@@ -77,7 +77,7 @@ def blamed_on_settings(settings: Settings) -> Iterator[None]:
 
 
 async def ask_to_join(settings: Settings, addresses: Sequence[str], patience_s: float, log: Any) -> ClusterOrigin:
-    """Ask the addresses in turn how their cluster began. Raises Refusal, and NotDone if none gives a good answer in
+    """Ask the addresses in turn how their cluster began. Raises JoinRefusal, and NotDone if none gives a good answer in
     `patience_s`."""
     reasons: dict[str, str] = {}
     last: Exception | None = None
@@ -89,7 +89,7 @@ async def ask_to_join(settings: Settings, addresses: Sequence[str], patience_s: 
             for address in addresses:
                 try:
                     began = await cluster_at(settings, address, log)
-                except Refusal:
+                except JoinRefusal:
                     raise
                 except Exception as error:  # another server may say anything: that must not end this member
                     if str(error) != reasons.get(address):
@@ -261,11 +261,11 @@ def _check_cluster(cluster_id: str, machine: str, status: Status) -> None:
 
 
 def check_machine(machine: str, status: Status) -> None:
-    """Raises Refusal if the cluster has another machine. A member with this one would execute nothing of the log,
+    """Raises JoinRefusal if the cluster has another machine. A member with this one would execute nothing of the log,
     and could still lead."""
     other = status[b"machine"].decode()
     if other != machine:
-        raise Refusal(
+        raise JoinRefusal(
             f"ERR the cluster has the state machine {other!r}, and this member has {machine!r}: set machine.class as on"
             " the other members, and begin with an empty data directory"
         )
@@ -296,7 +296,7 @@ def _id_of_group(status: Status, group: int) -> str:
 
 async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str, Status]:
     """Return the address and the status of a member of this member's group. That is the one at `address`, or one that
-    it lists. Raises RaftkvError, such as NoSuchGroup and Refusal."""
+    it lists. Raises RaftkvError, such as NoSuchGroup and JoinRefusal."""
     status, group, own_id = await status_of(settings, address, log), settings.cluster.group, settings.node.id
     _check_fits(settings, status.get(b"groups") or [])
     if _group_of(status) == group:
@@ -304,7 +304,7 @@ async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str,
     listed = _listed(status, group)
     others = [member for member in listed[b"members"] if member[b"id"] != own_id]
     if not others:
-        raise Refusal(
+        raise JoinRefusal(
             f"ERR member {own_id} is the only member of group {group}, so nobody can send it the data of this group."
             " Start it with its old data directory, or restore a backup"
         )
@@ -317,16 +317,16 @@ async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str,
 
 
 def _check_fits(settings: Settings, groups: list[dict[bytes, Any]]) -> None:
-    """Raises Refusal if this member does not fit into a cluster with this list of groups."""
+    """Raises JoinRefusal if this member does not fit into a cluster with this list of groups."""
     own_id, databases = settings.node.id, sum(len(listed[b"databases"]) for listed in groups)
     for listed in groups:
         if listed[b"group"] != settings.cluster.group and any(each[b"id"] == own_id for each in listed[b"members"]):
-            raise Refusal(
+            raise JoinRefusal(
                 f"ERR member {own_id} is in group {listed[b'group']}, and a member's number is unique in the whole"
                 " cluster. Give this member another number (node.id), or its own group (cluster.group)"
             )
     if groups and databases != settings.redis.databases:
-        raise Refusal(
+        raise JoinRefusal(
             f"ERR the cluster has {databases} databases, and this member has {settings.redis.databases}: set"
             " redis.databases as on the other members"
         )
@@ -362,7 +362,7 @@ async def _begin_group(settings: Settings, client: Client | PeerClient, first_id
         begun = ClusterOrigin(clock.new_cluster_id(), members, group=group, first_cluster_id=first_id, is_unlisted=True)
         origin.store(files, data_dir, begun)
     if not begun.is_unlisted or own_id not in begun.members or begun.first_cluster_id != first_id:
-        raise Refusal(
+        raise JoinRefusal(
             f"ERR {data_dir} belongs to member {min(begun.members)} of cluster {begun.first_cluster_id}. Start that"
             " member with it, or use an empty data directory"
         )
@@ -373,6 +373,6 @@ async def _begin_group(settings: Settings, client: Client | PeerClient, first_id
             raise
         origin.give_up_unlisted(files, data_dir)
         if error.code == "ERR":
-            raise Refusal(str(error)) from error
+            raise JoinRefusal(str(error)) from error
         return None
     return begun

@@ -398,7 +398,7 @@ class BackupPlan(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=41)
 # ---- between groups (`group/sharding/`)
 
 
-class Owner(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class DatabaseOwner(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The group that has a database. `version` rises with each move of this database."""
 
     group: Number
@@ -409,11 +409,11 @@ class GroupState(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=42)
     """A leader tells what its log says: see `GroupTable`. If `leads` is false, it has just stepped down."""
 
     leads: bool
-    owners: dict[int, Owner] = {}
+    owners: dict[int, DatabaseOwner] = {}
     shared_index: Number = 0
 
 
-class Outcome(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=43):
+class GroupOutcome(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=43):
     """What applied entries have done for the receiver.
 
     index: the receiver has the outcomes of all entries up to this one. 0: more of the same entry follows.
@@ -479,7 +479,7 @@ PeerMessage = (
     | BackupOffer
     | BackupPlan
     | GroupState
-    | Outcome
+    | GroupOutcome
     | ChangesWanted
     | ChangedKeys
     | SharedWanted

@@ -17,10 +17,12 @@ from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.system.groups import GroupMembers, GroupTable
 from raftkv.storage.archive import folder_of_group
 from raftkv.storage.fetcher import Fetcher
-from raftkv.wire.peer import Owner
+from raftkv.wire.peer import DatabaseOwner
 from tests.cli.test_archive import BEGIN_S, Past, damage, source
 
-TABLE = GroupTable(1, {1: GroupMembers("a", {1: "old:1"}), 2: GroupMembers("b", {2: "old:2"})}, {1: Owner(2, 1)})
+TABLE = GroupTable(
+    1, {1: GroupMembers("a", {1: "old:1"}), 2: GroupMembers("b", {2: "old:2"})}, {1: DatabaseOwner(2, 1)}
+)
 
 
 def second_group(directory, table=TABLE, **options):
@@ -137,7 +139,7 @@ def test_the_owner_with_the_highest_version_counts(tmp_path):
     """Group 1 has not heard yet that database 1 has gone on to group 3."""
     table = replace(TABLE, groups=TABLE.groups | {3: GroupMembers("c", {3: "old:3"})})
     Past(tmp_path, table=table)
-    moved = replace(table, owners={1: Owner(3, 2)})
+    moved = replace(table, owners={1: DatabaseOwner(3, 2)})
     second_group(tmp_path, moved).send("SET stale 1", database=1)
     (tmp_path / "a.group3").mkdir()
     Past(tmp_path / "a.group3", "c", table=replace(moved, number=3)).send("SET new 1", database=1)

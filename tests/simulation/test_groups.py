@@ -15,7 +15,7 @@ from raftkv.testing.simulator.simulation import Simulation, run
 
 DEEP = pytest.mark.deep
 WINDOW_MS = 2000
-BY_THE_CLOCK = {"Health", "empty Outcome"}
+BY_THE_CLOCK = {"Health", "empty GroupOutcome"}
 
 
 @pytest.mark.long
@@ -37,7 +37,9 @@ class Messages(Observer):
 
     def on_send(self, member, peer, message) -> None:
         name = type(message).__name__
-        self.sent["empty Outcome" if name == "Outcome" and not (message.replies or message.served) else name] += 1
+        self.sent[
+            "empty GroupOutcome" if name == "GroupOutcome" and not (message.replies or message.served) else name
+        ] += 1
 
 
 def count_messages(groups: int) -> tuple[float, float]:

@@ -1,12 +1,12 @@
 """Replies for foreign members: why their clients notice no failover.
 
 A member of the group finds its replies when it applies an entry (`forwarding/forwarder.py`). A foreign member applies
-none. So it gets an `Outcome` for each entry that concerns it::
+none. So it gets an `GroupOutcome` for each entry that concerns it::
 
     foreign member                    leader                       follower
       │ ── Forward 17: INCR n ──────>   │ ── entry: INCR n; "17" ──>  │
       │                                 │ applies, and keeps "17: 8"  │ applies, and keeps "17: 8"
-      │ <── Outcome: 17 is 8 ─────────  │                             │
+      │ <── GroupOutcome: 17 is 8 ────  │                             │
 
 1. **All** members keep the outcomes in memory, until a later entry says that they have arrived, or for a minute. They
    are no part of the state: replies to reads differ between members.
@@ -31,7 +31,7 @@ from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.request import REPLY_TOO_LARGE, with_errors
 from raftkv.group.system.stored_replies import is_longer, pack
 from raftkv.machine.interface import Batch, Context
-from raftkv.wire.peer import Outcome
+from raftkv.wire.peer import GroupOutcome
 
 INTERVAL_MS: Final = 1000
 """How often the leader tells each foreign member how far it is."""
@@ -51,7 +51,7 @@ class _Kept(msgspec.Struct, eq=False):
     after: of the later entries, none is missing here that the member may lack.
     """
 
-    outcomes: deque[tuple[int, int, int, list[Outcome]]] = msgspec.field(default_factory=deque)
+    outcomes: deque[tuple[int, int, int, list[GroupOutcome]]] = msgspec.field(default_factory=deque)
     size_bytes: int = 0
     after: int = 0
 
@@ -76,7 +76,7 @@ class Outcomes(Part):
 
     def on_entry(self, batch: Batch, context: Context, replies: list[Reply]) -> None:
         """Keep what an entry has done for foreign members. The leader also sends it."""
-        outcomes: dict[int, list[Outcome]] = {}
+        outcomes: dict[int, list[GroupOutcome]] = {}
         for origin in batch.origins:
             if (foreign := origin.foreign) is not None:
                 self._on_received(foreign.member, foreign.received)
@@ -89,24 +89,24 @@ class Outcomes(Part):
                 if member := members.get(ticket):
                     is_too_long = is_longer(reply, self.group.settings.message_bytes_max // 2)
                     served = [(ticket, pack(REPLY_TOO_LARGE if is_too_long else reply))]
-                    outcomes.setdefault(member, []).append(Outcome(0, [], served))
+                    outcomes.setdefault(member, []).append(GroupOutcome(0, [], served))
         for member, messages in outcomes.items():
             messages[-1] = msgspec.structs.replace(messages[-1], index=context.index)
             self._keep(member, context.index, messages)
             if self._sync_sender.serves(member):
                 self._send(member, messages)
 
-    def _of_replies(self, number: int, replies: list[Reply], resp3: bool) -> Iterator[Outcome]:
+    def _of_replies(self, number: int, replies: list[Reply], resp3: bool) -> Iterator[GroupOutcome]:
         start, bytes_max = 0, self.group.settings.message_bytes_max
         for part in in_parts(encoded_for_member(replies, resp3, bytes_max), bytes_max):
-            yield Outcome(0, [(number, start, part)])
+            yield GroupOutcome(0, [(number, start, part)])
             start += len(part)
 
-    def _send(self, member: int, messages: Sequence[Outcome]) -> None:
+    def _send(self, member: int, messages: Sequence[GroupOutcome]) -> None:
         for message in messages:
             self.group.links.send(member, message)
 
-    def _keep(self, member: int, index: int, messages: list[Outcome]) -> None:
+    def _keep(self, member: int, index: int, messages: list[GroupOutcome]) -> None:
         size_bytes = 0
         for message in messages:
             size_bytes += _OUTCOME_BYTES + sum([len(packed) for _, packed in message.served])
@@ -138,6 +138,6 @@ class Outcomes(Part):
                 self._kept_after = max(self._kept_after, kept.drop_oldest())
             if not kept.outcomes and kept.after <= self._kept_after:
                 del self._kept[member]
-        progress = Outcome(self.group.state.applied)
+        progress = GroupOutcome(self.group.state.applied)
         for member in filter(self._sync_sender.serves, self.group.links.foreign):
             self.group.links.send(member, progress)

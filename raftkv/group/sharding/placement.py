@@ -17,7 +17,7 @@ from raftkv.commands.replies import Error
 from raftkv.group.request import Request, databases_of, names_of
 from raftkv.machine.internal_commands import as_sent, decode_transaction
 from raftkv.settings import FIRST_GROUP
-from raftkv.wire.peer import Owner
+from raftkv.wire.peer import DatabaseOwner
 
 ALL_GROUPS: Final = 0
 """The client's member sends the command to each group, and each one takes it."""
@@ -50,7 +50,7 @@ def fixed_group(argv: list[bytes]) -> int | None:
 class Placement:
     """`owners`: as in `GroupTable`. `databases`: how many there are."""
 
-    def __init__(self, owners: Mapping[int, Owner], databases: int) -> None:
+    def __init__(self, owners: Mapping[int, DatabaseOwner], databases: int) -> None:
         self.owners = owners
         self.groups = dict.fromkeys(range(databases), FIRST_GROUP)
         """Database -> its group."""

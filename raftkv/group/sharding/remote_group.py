@@ -2,7 +2,7 @@
 
 This works as for the member's own leader (`forwarding/`, `parts/blocking/clients.py`), with two differences.
 
-- The member applies no entry of this group. `Outcome` messages take their place (`outcomes.py`).
+- The member applies no entry of this group. `GroupOutcome` messages take their place (`outcomes.py`).
 - It takes no part in elections. The leader is whoever has sent the leader sync with the highest term, as long as it is
   heard and has not stepped down.
 
@@ -32,9 +32,9 @@ from raftkv.wire.peer import (
     ForwardRefused,
     ForwardReply,
     ForwardUnknown,
+    GroupOutcome,
     GroupState,
     LeaderSync,
-    Outcome,
     PeerMessage,
     WaitsForgotten,
 )
@@ -100,7 +100,7 @@ class RemoteGroup:
     def on_message(self, sender: int, message: PeerMessage) -> bool:
         """Return whether this is a message of a leader for a foreign member. Raises ProtocolError."""
         match message:
-            case Outcome():
+            case GroupOutcome():
                 self._on_outcome(sender, message)
             case ForwardReply():
                 self.forwarder.on_reply(sender, message, self._submit)
@@ -127,7 +127,7 @@ class RemoteGroup:
                 return False
         return True
 
-    def _on_outcome(self, sender: int, outcome: Outcome) -> None:
+    def _on_outcome(self, sender: int, outcome: GroupOutcome) -> None:
         """Outcomes are true whoever sends them. But only after a leader sync is none left out."""
         for number, start, replies in outcome.replies:
             self.forwarder.on_outcome(number, start, replies, self._submit)

@@ -42,7 +42,7 @@ from raftkv.group.system.machine import PASSWORD
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.settings import FIRST_GROUP
-from raftkv.wire.peer import Owner
+from raftkv.wire.peer import DatabaseOwner
 
 PAUSE_MS: Final = 5
 """How long a request that has come back waits before its next attempt."""
@@ -127,7 +127,7 @@ class Routing(Part):
         if own != self._own_placement.owners:
             self._own_placement = Placement(own, self._databases)
             self.group.events.append(KeysChanged([(None, 0)]))  # reads that wait here may have to wait elsewhere
-        owners: dict[int, Owner] = dict(own)
+        owners: dict[int, DatabaseOwner] = dict(own)
         for remote in self.remote.values():
             for number, owner in remote.state.owners.items():
                 if number not in owners or owner.version > owners[number].version:

@@ -33,7 +33,7 @@ from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP, GROUPS_MAX
-from raftkv.wire.peer import Owner
+from raftkv.wire.peer import DatabaseOwner
 from raftkv.wording import counted
 
 MALFORMED: Final = Error("ERR malformed change of the groups; nothing was changed")
@@ -113,7 +113,7 @@ def _use(state: SystemState, table: GroupTable) -> None:
     tell_machine(state)
 
 
-def _with_owners(table: GroupTable, owners: Mapping[int, Owner]) -> GroupTable:
+def _with_owners(table: GroupTable, owners: Mapping[int, DatabaseOwner]) -> GroupTable:
     """The higher version wins."""
     newer = {number: owner for number, owner in owners.items() if owner.version > table.owner_of(number).version}
     return replace(table, owners=table.owners | newer)
@@ -139,7 +139,7 @@ def _in_first_group(
     if change.addresses:
         table = _with_members(table, number, change.addresses)
     if (move := table.move) is not None and change.ended == move:
-        table = replace(_with_owners(table, {move.database: Owner(number, move.version)}), move=None)
+        table = replace(_with_owners(table, {move.database: DatabaseOwner(number, move.version)}), move=None)
     return table
 
 
@@ -230,5 +230,8 @@ def _move(state: SystemState, table: GroupTable, context: Context, change: Give 
     if isinstance(change, Take):
         sharing.take_over(keyspace, change.watch_version)
     has_moved = isinstance(change, Take) or sharing.give_up(keyspace, move.database)
-    _use(state, _with_owners(table, {move.database: Owner(move.target if has_moved else move.source, move.version)}))
+    _use(
+        state,
+        _with_owners(table, {move.database: DatabaseOwner(move.target if has_moved else move.source, move.version)}),
+    )
     return OK

@@ -27,10 +27,10 @@ import msgspec
 from raftkv.group.system.sessions import Session
 from raftkv.redis import sharing
 from raftkv.settings import FIRST_GROUP
-from raftkv.wire.peer import Owner
+from raftkv.wire.peer import DatabaseOwner
 
 GROUPS: Final = b"RAFT.GROUPS"
-NEVER_MOVED: Final = Owner(FIRST_GROUP, 0)
+NEVER_MOVED: Final = DatabaseOwner(FIRST_GROUP, 0)
 
 _Number = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
 
@@ -63,13 +63,13 @@ class GroupTable(msgspec.Struct, array_like=True, frozen=True):
 
     number: int
     groups: dict[int, GroupMembers]
-    owners: dict[int, Owner] = {}
+    owners: dict[int, DatabaseOwner] = {}
     move: Move | None = None
     shared_index: int = 0
     libraries_index: int = 0
     stream_database: int | None = None
 
-    def owner_of(self, database: int) -> Owner:
+    def owner_of(self, database: int) -> DatabaseOwner:
         return self.owners.get(database, NEVER_MOVED)
 
     @property
@@ -88,7 +88,7 @@ class Shared(msgspec.Struct, array_like=True, frozen=True):
     settings: dict[str, str]
     users_index: int
     users: dict[bytes, bytes]
-    machine_settings: sharing.MachineSettings
+    machine_settings: sharing.SharedMachineSettings
     libraries: sharing.Libraries | None
 
 
