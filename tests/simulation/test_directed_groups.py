@@ -11,6 +11,7 @@ from raftkv.group.events import ClientServed, WaitEnded
 from raftkv.group.request import EARLIER_FAILED, NO_LEADER, in_group
 from raftkv.group.settings import GroupSettings
 from raftkv.group.system.groups import BeginMove, RemoveGroup, groups_command
+from raftkv.group.system.sessions import SessionLimits
 from raftkv.machine.internal_commands import exec_command, settings_command, users_command, watch_command
 from raftkv.testing.simulator.history import Operation
 from raftkv.testing.simulator.scenario import Scenario
@@ -20,7 +21,12 @@ from tests.simulation.directing import IMPATIENT, PATIENT, elect, separate
 
 def grouped(raft=PATIENT, *, added: int = 2) -> Simulation:
     settings = GroupSettings(
-        raft=raft, request_timeout_ms=600, no_leader_wait_ms=600, stall_ms_max=100, proposals_inflight_max=5
+        raft=raft,
+        request_timeout_ms=600,
+        no_leader_wait_ms=600,
+        stall_ms_max=100,
+        proposals_inflight_max=5,
+        sessions=SessionLimits(sessions_max=2),
     )
     scenario = Scenario(
         groups=2, replica=settings, delay_us=(1000, 1000), sync_us=(500, 500), client_timeout_ms=60_000, frames=False
@@ -264,6 +270,12 @@ def test_a_session_that_a_group_opens_late() -> None:
     assert not is_applied_again(simulation, 2, line)
 
 
+def test_unused_sessions_give_way_in_all_groups() -> None:
+    simulation = grouped()
+    sessions = [ask(simulation, 1, 0, "RAFT.SESSION OPEN") for _ in range(3)]
+    assert ask(simulation, 1, 1, f"RAFT.ONCE {sessions[-1]} 1 INCR n") == 1
+
+
 # ---- pipelines
 
 
@@ -273,6 +285,17 @@ def test_a_pipeline_ends_at_a_part_whose_outcome_is_unknown() -> None:
     first, second = replies(simulation, simulation.pipeline_clients.send(simulation.members[2], [1, 0]))
     assert says(first, "UNKNOWN")
     assert second == ("error", EARLIER_FAILED.text)
+
+
+def test_a_pipeline_ends_at_a_part_that_a_move_has_cut_in_two() -> None:
+    simulation = grouped()
+    for other in (1, 4):
+        simulation.network.delay(other, 2, 200_000)
+    simulation.network.delay(2, 4, 2_000_000)
+    move(simulation, 2, 2)
+    first, *others = replies(simulation, simulation.pipeline_clients.send(simulation.members[2], [2, 0, 1]))
+    assert says(first, "UNKNOWN")
+    assert others == [("error", EARLIER_FAILED.text)] * 2
 
 
 def test_a_later_part_of_a_pipeline_needs_the_newest_rights() -> None:

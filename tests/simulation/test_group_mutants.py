@@ -16,6 +16,7 @@ from raftkv.group.parts.users import UserChanges
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import part_of
 from raftkv.group.settings import GroupSettings
+from raftkv.group.sharding import responders
 from raftkv.group.sharding.outcomes import Outcomes
 from raftkv.group.sharding.remote_group import RemoteGroup
 from raftkv.group.sharding.responders import InParts, Step, ToAllGroups
@@ -38,11 +39,6 @@ def wrap(patch, owner, name: str, wrapper) -> None:
     """Replace a function by `wrapper`, which gets the original as its first argument."""
     original = getattr(owner, name)
     patch.setattr(owner, name, lambda *given, **named: wrapper(original, *given, **named))
-
-
-def fix(patch, owner, name: str, value) -> None:
-    """Let an attribute always have this value."""
-    patch.setattr(owner, name, property(lambda self: value, lambda self, _: None), raising=False)
 
 
 # ---- kinds of runs
@@ -200,7 +196,7 @@ def closes_no_sessions_that_the_source_lacks(patch) -> None:
 
 
 def tells_a_session_that_may_be_opened_later(patch) -> None:
-    fix(patch, ToAllGroups, "_is_in_doubt", False)
+    patch.setattr(ToAllGroups, "_is_in_doubt", property(lambda self: False, lambda self, _: None), raising=False)
 
 
 # ---- pipelines, and what groups share
@@ -223,7 +219,7 @@ def sends_all_parts_at_once(patch) -> None:
 
 
 def goes_on_after_a_part_has_failed(patch) -> None:
-    fix(patch, Step, "was_executed", True)
+    patch.setattr(responders, "_has_failed", lambda reply: False)
 
 
 def checks_no_rights_for_later_parts(patch) -> None:

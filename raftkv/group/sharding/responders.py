@@ -55,9 +55,6 @@ class Step:
         """See `Accounts` in `frontend/`."""
 
         self.group = group
-        self.was_executed = True
-        """False once the commands were refused, or their outcome is unknown."""
-
         self._count = count
         self._then = then
 
@@ -71,11 +68,16 @@ class Step:
         self.on_not_done(LEADERSHIP_LOST)
 
     def on_not_done(self, error: Error) -> None:
-        self.was_executed = False
         self._then([error] * self._count)
 
     def on_unknown(self, error: Error) -> None:
-        self.on_not_done(error)  # the error says which it is
+        self._then([error] * self._count)
+
+
+def _has_failed(reply: Reply) -> bool:
+    """Whether a command was not executed for certain. Only the reply tells: a part may take several requests."""
+    data = encode(reply, resp3=False) if isinstance(reply, Error | Encoded) else b""
+    return data.startswith((b"-CLUSTERDOWN ", b"-TRYAGAIN ", b"-UNKNOWN "))
 
 
 class InParts:
@@ -86,18 +88,16 @@ class InParts:
         self._request = request
         self._stops = iter(stops)
         self._replies: list[Reply] = []
-        self._step: Step | None = None
 
     def go_on(self, replies: list[Reply]) -> None:
         """The error of an executed command ends nothing, as in Redis."""
-        last, self._step = self._step, None  # a reference cycle
         self._replies += replies
         request, start, stop = self._request, len(self._replies), next(self._stops, None)
-        if stop is None or (last is not None and not last.was_executed):
+        if stop is None or (replies and _has_failed(replies[-1])):
             give_replies(request.responder, self._replies + [EARLIER_FAILED] * (len(request.commands) - start))
         else:
-            self._step = Step(request.responder, stop - start, self.go_on)
-            self._routing.route_later_part(part_of(request, start, stop, self._step))
+            step = Step(request.responder, stop - start, self.go_on)
+            self._routing.route_later_part(part_of(request, start, stop, step))
 
 
 class ToAllGroups:

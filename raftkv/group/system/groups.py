@@ -163,3 +163,11 @@ Change = AddGroup | RemoveGroup | BeginMove | GroupReport | CopyShared | Give | 
 
 def groups_command(change: Change) -> list[bytes]:
     return [GROUPS, msgspec.msgpack.encode(change)]
+
+
+_OPEN_SESSION: Final = groups_command(OpenSession(0, None))[1][:-2]
+"""How each `OpenSession` begins."""
+
+
+def is_open_session(argv: list[bytes]) -> bool:
+    return len(argv) == 2 and argv[0] == GROUPS and argv[1].startswith(_OPEN_SESSION)
