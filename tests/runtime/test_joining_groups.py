@@ -17,6 +17,8 @@ from raftkv.errors import CommandError, ConfigError, NotDone, Removed
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.runtime import auto_joining, cluster_setup, joining
 from raftkv.runtime.logs import library_log
+from raftkv.runtime.peers import commands
+from raftkv.runtime.peers.streams import PROBE_REPLY
 from raftkv.server.embed import local_members
 from raftkv.storage.files import Files
 from tests.support.waiting import let_run_until
@@ -82,6 +84,18 @@ async def first_group(members):
 
         await let_run_until("it can have groups", is_upgraded)
         yield
+
+
+async def test_a_peer_port_is_known_although_its_member_has_just_got_its_cluster(nursery, monkeypatch):
+    monkeypatch.setattr(commands, "PROBE_S_MAX", 60.0)
+    replies = [b"", PROBE_REPLY]
+
+    async def answer(stream):
+        await stream.receive_some()
+        await stream.send_all(replies.pop(0))
+
+    [listener] = await nursery.start(partial(trio.serve_tcp, answer, 0, host="127.0.0.1"))
+    assert await commands.is_peer_port(f"127.0.0.1:{listener.socket.getsockname()[1]}")
 
 
 def test_the_file_of_one_group_says_nothing_of_groups(tmp_path):

@@ -51,16 +51,25 @@ class PeerClient:
 
 
 async def is_peer_port(address: str) -> bool:
-    """Whether a peer port answers at `address`. Raises NotSent if nobody listens there."""
-    with suppress(trio.BrokenResourceError, trio.TooSlowError), time_limit(PROBE_S_MAX, "no reply"):
+    """Whether a peer port answers at `address`. Raises NotSent if nobody listens there.
+
+    A member closes the connections that are in the handshake when it gets its cluster. So a connection that ends
+    without a reply is tried once more."""
+    return (await _probe(address) or await _probe(address)) == PROBE_REPLY
+
+
+async def _probe(address: str) -> bytes:
+    """Return the reply to PROBE. Empty: the connection has ended. Silence counts as another reply."""
+    with suppress(trio.TooSlowError), time_limit(PROBE_S_MAX, "no reply"):
         try:
             stream = await open_tcp_stream(*split_address(address))
         except OSError as error:
             raise NotSent(address, str(error)) from error
-        with stream.socket:
+        with stream.socket, suppress(trio.BrokenResourceError):
             await stream.send_all(PROBE)
-            return await stream.receive_some() == PROBE_REPLY
-    return False
+            return bytes(await stream.receive_some())
+        return b""
+    return b"silence"
 
 
 @asynccontextmanager
