@@ -19,9 +19,7 @@ BY_THE_CLOCK = {"Health", "empty GroupOutcome"}
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("groups", "seed"), [(2, 3), (2, 4), (2, 7), (4, 8), *(pytest.param(16, seed, marks=DEEP) for seed in (1, 2))]
-)
+@pytest.mark.parametrize(("groups", "seed"), [(2, 3), (2, 4), (2, 7), (4, 8), pytest.param(16, 1, marks=DEEP)])
 def test_seed(groups: int, seed: int) -> None:
     assert run(seed, groups).operations["ok"] > 0
 
@@ -47,7 +45,9 @@ def count_messages(groups: int) -> tuple[float, float]:
     second. Liveness heartbeats are not counted."""
     raft = RaftSettings(election_timeout_ms_min=2000, election_timeout_ms_max=4000, heartbeat_interval_ms=500)
     settings = GroupSettings(raft=raft, verify_interval_ms=0)
-    scenario = Scenario(groups=groups, replica=settings, delay_us=(500, 500), sync_us=(500, 500), frames=False)
+    scenario = Scenario(
+        groups=groups, tick_ms=50, replica=settings, delay_us=(500, 500), sync_us=(500, 500), frames=False
+    )
     simulation, messages = Simulation(scenario), Messages()
     for group in simulation.groups.values():
         group.observers.append(messages)

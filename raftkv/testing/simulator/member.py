@@ -319,11 +319,12 @@ class SimulatedMember:
         self._schedule.after(self._scenario.replica.raft.heartbeat_interval_ms * 1000, self._send_liveness, incarnation)
 
     def _hear_liveness(self, replica: Replica) -> None:
-        for peer, (link, liveness, heard_ms) in self._liveness.items():
+        for peer, (link, liveness, heard_ms) in list(self._liveness.items()):
             if self._links.get(peer) is not link:
                 continue
             if peer in replica.groups.foreign:
                 replica.groups.on_liveness(peer, heard_ms)
+                del self._liveness[peer]  # to tell it again changes nothing, and there may be hundreds
             else:
                 replica.node.on_liveness(peer, liveness.term, heard_ms, leads=liveness.leads)
 

@@ -259,7 +259,7 @@ class Network:
 
 
 def _may_link(a: Endpoint, b: Endpoint) -> bool:
-    return a.group == b.group or ((a.dials(b.id) or b.dials(a.id)) and a.lets_in(b.group) and b.lets_in(a.group))
+    return a.group == b.group or (a.lets_in(b.group) and b.lets_in(a.group) and (a.dials(b.id) or b.dials(a.id)))
 
 
 def _pair(a: int, b: int) -> tuple[int, int]:
