@@ -61,7 +61,8 @@ class Timeouts(Part):
         if pause_ms >= STALL_MS_MIN and now_ms > self._excused_until_ms:
             self._excused_until_ms = now_ms + EXCUSED_MS
             node.on_stalled(now_ms)
-        busy_ms = max(pause_ms, node.leader_busy_ms)
+        follows = node.leader_id not in (None, node.id)  # otherwise `leader_busy_ms` is about a former leader
+        busy_ms = max(pause_ms, node.leader_busy_ms if follows else 0)
         if busy_ms >= STALL_MS_MIN or self._is_voter_busy(now_ms):
             # The sum has a limit. Otherwise a member that is always busy would never give up a request.
             added_ms = min(self._uncounted_ms + pause_ms, 2 * self.group.settings.stall_ms_max)

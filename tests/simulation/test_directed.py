@@ -283,6 +283,18 @@ def test_clients_wait_while_the_leader_is_busy_and_then_its_followers() -> None:
     assert len(simulation.observed.leaders) == 1
 
 
+def test_a_leader_that_has_died_while_it_was_busy_is_no_excuse() -> None:
+    simulation, leader = busy_leader(everybody=False)
+    simulation.run_for(600)
+    left, other = (member for member in simulation.members.values() if member is not leader)
+    for member in (leader, other):
+        member.crash()
+    simulation.run_for(500)
+    write = ask(simulation, left, Kind.WRITE, APPEND)
+    wait(simulation, write, within_ms=simulation.scenario.replica.no_leader_wait_ms + 500)
+    assert write.outcome is Outcome.NOT_DONE
+
+
 def test_a_busy_follower_is_no_excuse_while_a_quorum_answers() -> None:
     simulation = directed(3, IMPATIENT, request_timeout_ms=400)
     leader = leader_of(simulation)
