@@ -550,7 +550,7 @@ class Replica:
         chunks = self.snapshots.chunks() if node.wanting_snapshot or self.snapshots.sender.transfers else ()
         jobs = self.snapshots.take_jobs() if self.snapshots.jobs else []
         told = (node.role, node.term, node.leader_id, node.members)
-        if told != self._told:
+        if told != self._told or told[3] is not self._told[3]:  # a promotion leaves the set of members equal
             if told[:3] != self._told[:3]:
                 group.events.append(RoleChanged(node.role.value, node.term, node.leader_id))
             if told[3] is not self._told[3]:

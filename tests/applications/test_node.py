@@ -14,7 +14,6 @@ import threading
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
-from unittest.mock import ANY
 
 import pytest
 
@@ -107,14 +106,11 @@ def test_jobs(scripts: Path, running: Members, members: list[Member], own: int) 
     assert own == 0 or (account["errors"], account["twice"]) == ({}, 0)
 
 
-def test_scripts_of_bullmq(scripts: Path, members: list[Member], sizes: tuple[int, ...]) -> None:
-    """They do the same as on a real redis-server. SCRIPT EXISTS tells which ones have run. With several groups, it
-    tells only of scripts that all groups have."""
+def test_scripts_of_bullmq(scripts: Path, members: list[Member]) -> None:
+    """They do the same as on a real redis-server."""
     with start_redis_server() as port:
         expected = execute(scripts, "bullmq_scripts.mjs", port)
     assert len(expected["used"]) > 40
-    if len(sizes) > 1:
-        expected = {"used": [], "unused": ANY}
     for member in members[:2]:
         assert execute(scripts, "bullmq_scripts.mjs", member.port) == expected
     assert verify(members[0])["equal"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push, Simple
+from raftkv.group.events import MembersChanged
 from tests.support.cluster import Client, Cluster
 
 QUEUED = Simple("QUEUED")
@@ -155,11 +156,12 @@ def test_scripts_and_functions_are_loaded_once(groups, at) -> None:
     assert says(ask(connect(groups, 6), "FCALL put 1 n"), "not found")
 
 
-def test_a_script_exists_only_if_all_groups_have_it(groups) -> None:
+def test_script_exists_tells_whether_evalsha_would_find_it(groups) -> None:
     client = connect(groups, 1)
     assert ask(client, "EVAL return(7) 0") == 7
     [sha] = groups.replicas[4].machine.keyspace.scripts.evaled
-    assert ask(client, f"SCRIPT EXISTS {sha.decode()}") == [0]
+    line = f"SCRIPT EXISTS {sha.decode()}"
+    assert pipeline(client, line, "SELECT 0", line) == [[1], OK, [0]]
 
 
 def test_long_reads_are_spread_over_rounds(groups) -> None:
@@ -399,6 +401,13 @@ def test_the_last_group_tells_where_its_stream_has_stayed(groups) -> None:
     changes = ("MOVE 0 2", "MOVE 0 1", "MOVE 1 1", "REMOVE 2")
     assert [ask(client, f"RAFT.GROUP {line}") for line in changes] == [OK] * 4
     assert client.ask("RAFT.STATUS")[b"stream_db"] == 2
+
+
+def test_a_change_of_the_voters_alone_is_an_event(make_cluster) -> None:
+    cluster, seen = make_cluster(voters=3), []
+    cluster.frontend._handlers[MembersChanged].append(seen.append)
+    assert ask(cluster.connect(), "RAFT.NODE DEMOTE 3") == OK
+    assert seen
 
 
 def test_one_group_has_no_routing(make_cluster) -> None:

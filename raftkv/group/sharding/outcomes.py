@@ -1,7 +1,7 @@
 """Replies for foreign members: why their clients notice no failover.
 
 A member of the group finds its replies when it applies an entry (`forwarding/forwarder.py`). A foreign member applies
-none. So it gets an `GroupOutcome` for each entry that concerns it::
+none. So it gets a `GroupOutcome` for each entry that concerns it::
 
     foreign member                    leader                       follower
       │ ── Forward 17: INCR n ──────>   │ ── entry: INCR n; "17" ──>  │

@@ -28,7 +28,7 @@ _FIXED: Final = {
 }
 _FIXED_SUBCOMMANDS: Final = {
     b"function": dict.fromkeys((b"load", b"delete", b"flush", b"restore"), FIRST_GROUP),
-    b"script": dict.fromkeys((b"load", b"exists", b"flush"), ALL_GROUPS),
+    b"script": dict.fromkeys((b"load", b"flush"), ALL_GROUPS),
     b"raft.session": dict.fromkeys((b"open", b"keepalive", b"close"), ALL_GROUPS),
 }
 _SPECIAL: Final = frozenset({*_FIXED, *_FIXED_SUBCOMMANDS, b"exec", b"swapdb", b"onbehalf", b"raft.once"})

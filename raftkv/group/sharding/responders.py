@@ -151,7 +151,7 @@ class ToAllGroups:
         groups = routing.placement.with_databases if self._is_flush else routing.groups_that_are_up()
         others = [other for other in groups if other not in self._asked and other not in self._left_out]
         if not others:
-            return request.responder.on_encoded([self._joined()])
+            return request.responder.on_encoded([self._reply()])
         if is_opening:
             ttl_ms = parse_integer(self._argv[3]) if len(self._argv) > 3 else None
             command = groups_command(OpenSession(int(self._replies[0][1:]), ttl_ms))
@@ -160,11 +160,8 @@ class ToAllGroups:
             self._ask(other, request)
         return None
 
-    def _joined(self) -> bytes:
+    def _reply(self) -> bytes:
         errors = [reply for reply in self._replies if reply.startswith(b"-")]
         if self._is_flush and errors:
             return b"-UNKNOWN FLUSHALL was carried out in some groups, repeat it for the others: " + errors[0][1:]
-        if self._words != [b"script", b"exists"]:
-            return self._replies[0]
-        arrays = [reply.split(b"\r\n") for reply in self._replies if reply not in errors]
-        return b"\r\n".join(map(min, zip(*arrays, strict=True)))  # ":0" is less than ":1"
+        return self._replies[0]
