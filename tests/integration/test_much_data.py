@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.much_data import run
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.deep]
 
 PATIENT = (
     *("--raft-election-timeout-ms-min", "3000", "--raft-election-timeout-ms-max", "4000"),

@@ -202,6 +202,7 @@ def test_a_redis_moves_its_keys_to_a_member_and_gets_them_back(member: Member) -
 
 
 @pytest.mark.long
+@pytest.mark.deep
 @pytest.mark.parametrize("depth", [1, 16])
 def test_benchmark(member: Member, depth: int) -> None:
     tests = "ping_inline,ping_mbulk,set,get,incr,mset"

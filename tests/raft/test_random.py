@@ -83,6 +83,7 @@ def test_the_checkers_find_each_bug(
 CHANGING_MUTANTS = mutants.CHANGING_MUTANTS
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(("mutant", "properties"), CHANGING_MUTANTS, ids=[m.__name__ for m, _ in CHANGING_MUTANTS])
 def test_the_checkers_find_each_bug_of_changes(
     mutant: mutants.Mutant, properties: frozenset[str], monkeypatch: pytest.MonkeyPatch

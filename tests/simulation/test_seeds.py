@@ -17,7 +17,7 @@ from tests.simulation.runs import first_run
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("seed", range(1, 201))
+@pytest.mark.parametrize("seed", [*range(1, 101), *(pytest.param(n, marks=pytest.mark.deep) for n in range(101, 201))])
 def test_seed(seed: int) -> None:
     report = first_run(seed)
     assert report.operations["ok"] > 0
