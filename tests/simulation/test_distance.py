@@ -101,7 +101,8 @@ def test_rounds_that_are_confirmed_too_early_are_found(monkeypatch: pytest.Monke
 
 
 def of_an_older_member(question: Forward) -> Forward:
-    return msgspec.msgpack.decode(msgspec.msgpack.encode(msgspec.to_builtins(question)[:-1]), type=Forward)
+    known = msgspec.to_builtins(question)[: Forward.__struct_fields__.index("may_skip_round")]
+    return msgspec.msgpack.decode(msgspec.msgpack.encode(known), type=Forward)
 
 
 def of_an_earlier_term(question: Forward) -> Forward:
