@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from raftkv.commands.command import WRITE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push, Simple
 from raftkv.group.events import MembersChanged
+from raftkv.group.replica import Replica
+from raftkv.group.request import ErrorResponder
 from tests.support.cluster import Client, Cluster
 
 QUEUED = Simple("QUEUED")
@@ -142,6 +145,16 @@ def test_flushall_reaches_all_groups(groups, at) -> None:
     assert pipeline(client, "SET a 1", "SELECT 0", "SET b 1", "FLUSHALL", "SET c 1")[3:] == [OK, OK]
     assert (keys_at(groups, 1, 0), keys_at(groups, 4, 1)) == ([b"c"], [])
     assert says(ask(client, "FLUSHALL wrong"), "syntax")
+
+
+@pytest.mark.parametrize("at", [1, 2])
+def test_flushall_reaches_all_groups_from_a_member_that_has_not_heard_of_them(groups, at) -> None:
+    """After a restart, a member of group 1 knows of no other group until it has applied enough of its log."""
+    assert pipeline(connect(groups, 3), "SET a 1", "SELECT 0", "SET b 1") == [OK] * 3
+    ends = []
+    Replica.submit(groups.replicas[at], WRITE, [[b"FLUSHALL"]], {}, 8, ErrorResponder(ends.append))
+    groups.advance(100)
+    assert (ends, keys_at(groups, 1, 0), keys_at(groups, 4, 1)) == ([None], [], [])
 
 
 @EVERYWHERE

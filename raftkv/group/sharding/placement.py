@@ -72,10 +72,11 @@ class Placement:
         ]
 
     def is_for(self, group: int, request: Request) -> bool:
-        """Whether `group` may execute all commands of a request."""
+        """Whether `group` may execute all commands of a request. A command for all groups has the flag `system` if its
+        member sends it to each of them. A member that is behind in its log may not know of the others."""
         if not request.commands or self.group_of_plain(request.commands, request.databases) == group:
             return True
-        return all(needed in (group, ALL_GROUPS) for needed in self.groups_of(request))
+        return all(each == group or (each == ALL_GROUPS and request.system) for each in self.groups_of(request))
 
     def _group_of(self, argv: list[bytes], database: int) -> int | Error:
         name, selected = argv[0].lower(), self.groups.get(database, FIRST_GROUP)

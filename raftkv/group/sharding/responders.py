@@ -132,7 +132,9 @@ class ToAllGroups:
     def _ask(self, group: int, request: Request) -> None:
         self._asked.add(group)
         step = Step(self._request.responder, 1, partial(self._on_reply, group), group)
-        self._routing.route_soon(part_of(request, 0, 1, step))
+        part = part_of(request, 0, 1, step)
+        part.system = True  # see `Placement.is_for`
+        self._routing.route_soon(part)
 
     def _on_reply(self, group: int, replies: list[Reply]) -> None:
         """The owners are looked up again and again: a database may move to a group that was not asked."""
