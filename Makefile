@@ -69,7 +69,7 @@ test: env ## run all but the long tests; or any that you name: make test ARGS="t
 # The exit code 5 means that ARGS has left no test.
 test-long: env ## run the long tests: random runs, killed members, hostile clients
 	@$(PYTEST) $(PARALLEL) $(CORES) -m "long and not (processes or deep)" $(ARGS); first=$$?; \
-		$(PYTEST) -m "long and processes" $(ARGS); [[ $$first$$? =~ ^(00|05|50)$$ ]]
+		$(PYTEST) -m "long and processes and not deep" $(ARGS); [[ $$first$$? =~ ^(00|05|50)$$ ]]
 
 test-pure: env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled.py)
 	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) -m "not long" $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
