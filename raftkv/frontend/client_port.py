@@ -165,5 +165,5 @@ class ClientPort:
     def adopt(self, client: ClientConnection) -> None:
         self._last_client_id = max(self._last_client_id, client.id)
         client.move_to(self._frontend)
-        if not client.closed:  # it is if this incarnation lacks its user, as for connections of the peer port
+        if not client.closed:  # `move_to` closes a connection whose user is unknown, such as one of the peer port
             self._serve(client)

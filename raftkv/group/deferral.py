@@ -45,9 +45,9 @@ class Submit(Protocol):
         databases: Mapping[int, int],
         size_bytes: int,
         responder: Responder,
-        system: bool,
-        *,
-        cost: int,
+        system: bool = False,
+        clients: int = 1,
+        cost: int = 0,
     ) -> None: ...
 
 
@@ -61,14 +61,14 @@ def estimating(submit: Submit, state: ReplicatedState) -> Submit:
         databases: Mapping[int, int],
         size_bytes: int,
         responder: Responder,
-        system: bool,
-        *,
-        cost: int,
+        system: bool = False,
+        clients: int = 1,
+        cost: int = 0,
     ) -> None:
         inner, cost_of = state.system_machine.inner, state.machine.steps_of
         estimate = sum(cost_of(inner(argv) or argv, databases.get(at, 0)) for at, argv in enumerate(commands))
         size_bytes, more = split_weight((estimate - cost) * BYTES_PER_COST, size_bytes)
-        submit(kind, commands, databases, size_bytes, responder, system, cost=cost + more)
+        submit(kind, commands, databases, size_bytes, responder, system, clients, cost + more)
 
     return submit_again
 

@@ -85,8 +85,11 @@ class LeaderSyncSender(Part):
         for member in (self._node.id, *sorted(self.group.links.connected), *sorted(self.group.links.foreign)):
             self._sync_with(member)
 
+    def _still_leads(self) -> bool:
+        return self._node.role is Role.LEADER and self._node.term == self._term
+
     def on_link(self, peer: int, *, is_up: bool) -> None:
-        if is_up and self._node.role is Role.LEADER and self._node.term == self._term:
+        if is_up and self._still_leads():
             self._sync_with(peer)
         else:
             self._forget(peer)
@@ -121,7 +124,7 @@ class LeaderSyncSender(Part):
             then()
 
     def poll(self) -> bool:
-        if self._node.role is not Role.LEADER or self._node.term != self._term:
+        if not self._still_leads():
             self._delayed.clear()
         while self._delayed and self._delayed[0][0] <= self.group.state.applied:
             self._delayed.popleft()[2]()
@@ -133,12 +136,11 @@ class LeaderSyncSender(Part):
 
     def serves(self, member: int) -> bool:
         """Whether this member leads, and has synced with `member`."""
-        return member in self._numbers and self._node.role is Role.LEADER and self._node.term == self._term
+        return member in self._numbers and self._still_leads()
 
     def has_synced(self, member: int, term: int, number: int) -> bool:
         """Whether a request of `member` follows the newest leader sync, so that it counts."""
-        node = self._node
-        return node.role is Role.LEADER and term == node.term == self._term and self._numbers.get(member) == number
+        return self._still_leads() and term == self._term and self._numbers.get(member) == number
 
 
 class LeaderSyncReceiver(Part):

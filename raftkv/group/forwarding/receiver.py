@@ -82,11 +82,9 @@ class ForwardReceiver(Part):
         inner, cost_of = state.system_machine.inner, state.machine.steps_of
         for position, argv in enumerate(message.commands):
             database = message.databases.get(position, 0)
-            cost = (
-                cost_of(inner(argv) or argv if message.system else argv, database)
-                if check.has_database(database)
-                else 0
-            )
+            if not check.has_database(database):
+                continue
+            cost = cost_of((inner(argv) or argv) if message.system else argv, database)
             if cost and position and message.kind == Kind.READ and weight + cost * BYTES_PER_COST > ROUND_WEIGHT_MAX:
                 return message.commands[:position], weight
             weight += cost * BYTES_PER_COST

@@ -79,9 +79,9 @@ def encoded_for_member(replies: list[Reply], resp3: bool, bytes_max: int) -> lis
     for reply, share in zip(replies, encode_separately(replies, resp3), strict=True):
         if type(share) is not bytes:
             share = encode(REPLY_TOO_LARGE if is_longer(reply, bytes_max) else reply, resp3)
-        encoded.append(
-            b"" if reply is DEFERRED else encode(REPLY_TOO_LARGE, resp3) if len(share) > bytes_max else share
-        )
+        if len(share) > bytes_max:
+            share = encode(REPLY_TOO_LARGE, resp3)
+        encoded.append(b"" if reply is DEFERRED else share)
     return encoded
 
 

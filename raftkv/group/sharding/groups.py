@@ -12,6 +12,7 @@ from typing import Final
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Reply
 from raftkv.errors import ProtocolError
+from raftkv.group.deferral import Submit
 from raftkv.group.events import MembersChanged
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.part import Applied, Part, ReplicaContext
@@ -23,7 +24,7 @@ from raftkv.group.request import Responder
 from raftkv.group.sharding.announcements import Announcements
 from raftkv.group.sharding.moves import Moves
 from raftkv.group.sharding.outcomes import Outcomes
-from raftkv.group.sharding.routing import Routing, SubmitHere
+from raftkv.group.sharding.routing import Routing
 from raftkv.group.sharding.sharing import Sharing
 from raftkv.group.status import GroupSummary
 from raftkv.group.system.groups import Change, GroupTable, groups_command
@@ -54,7 +55,7 @@ class Groups(Part):
         queue: WaitingQueue,
         users: UserChanges,
         waiting: WaitingClients,
-        submit: SubmitHere,
+        submit: Submit,
         on_routing: Callable[[Routing], None],
     ) -> None:
         """`on_routing`: is called once, when commands have to be routed from now on."""

@@ -12,12 +12,12 @@ from collections import deque
 from collections.abc import Callable, Container, Mapping
 from functools import partial
 from itertools import groupby
-from typing import Final, Protocol
+from typing import Final
 
 from raftkv.commands.command import WRITE, Kind
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
-from raftkv.group.deferral import give_replies
+from raftkv.group.deferral import Submit, give_replies
 from raftkv.group.events import KeysChanged, WaitEnded
 from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.clients import WaitingClients
@@ -48,24 +48,8 @@ PAUSE_MS: Final = 5
 """How long a request that has come back waits before its next attempt."""
 
 
-class SubmitHere(Protocol):
-    """`Replica.submit` of a cluster with one group."""
-
-    def __call__(
-        self,
-        kind: Kind,
-        commands: list[list[bytes]],
-        databases: Mapping[int, int],
-        size_bytes: int,
-        responder: Responder,
-        system: bool = False,
-        clients: int = 1,
-        cost: int = 0,
-    ) -> None: ...
-
-
 class Routing(Part):
-    def __init__(self, group: ReplicaContext, submit: SubmitHere, waiting: WaitingClients, users: UserChanges) -> None:
+    def __init__(self, group: ReplicaContext, submit: Submit, waiting: WaitingClients, users: UserChanges) -> None:
         super().__init__(group)
         waiting.on_sent_back, users.requeue = self._wait_again, self.route_again
         users.holders.append(self.take_older_than)
