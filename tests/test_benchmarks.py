@@ -244,7 +244,7 @@ if find_compiler() is not None:
 
     def parsed(loadgen: Path, protocol: str, data: bytes, chunk: int) -> dict[str, int | str]:
         command = [str(loadgen), "--parse", protocol, "--chunk", str(chunk)]
-        done = subprocess.run(command, input=data, capture_output=True, check=True, timeout=30)
+        done = subprocess.run(command, input=data, capture_output=True, check=True, timeout=60)
         result: dict[str, int | str] = json.loads(done.stdout)
         return result
 

@@ -115,7 +115,7 @@ def test_an_operator_who_lost_the_password(tmp_path: Path) -> None:
         asked = followers(cluster)[0]
         assert reply_of(asked, "CONFIG", "SET", "requirepass", "lost") == b"OK"
         command = [sys.executable, "-m", "raftkv", "password", str(asked.data)]
-        done = subprocess.run(command, input=b"found\n", capture_output=True, timeout=30, check=False)
+        done = subprocess.run(command, input=b"found\n", capture_output=True, timeout=60, check=False)
         assert (done.returncode, done.stdout[:5]) == (0, b"Done."), done
         for member in cluster:
             wait_until("the new one counts", lambda m=member: role(m, "found") if is_right(m, "found") else None)

@@ -132,7 +132,7 @@ class Member:
         """Ask the member to stop. Returns its exit code."""
         assert self.process is not None
         self.process.terminate()
-        return self.process.wait(timeout=15)
+        return self.process.wait(timeout=60)
 
     def wait_exit(self, timeout_s: float = 15) -> int:
         assert self.process is not None

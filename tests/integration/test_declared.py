@@ -34,7 +34,7 @@ def ask(member: Member, *args: object) -> object:
 
 def cli(member: Member, *args: str) -> str:
     done = subprocess.run(
-        ["redis-cli", "-p", str(member.port), *args], capture_output=True, text=True, check=True, timeout=20
+        ["redis-cli", "-p", str(member.port), *args], capture_output=True, text=True, check=True, timeout=60
     )
     return done.stdout.strip()
 
@@ -87,5 +87,5 @@ def test_its_log_is_refused_under_another_machine(tmp_path: Path) -> None:
         member.kill()
         member.start("--machine", "examples.counter:Counter")
         assert member.process is not None
-        assert member.process.wait(timeout=20) == 3
+        assert member.process.wait(timeout=60) == 3
         assert "belongs to machine 'bank', the settings say 'counter'" in member.log.read_text()

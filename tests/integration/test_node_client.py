@@ -109,7 +109,7 @@ class Running:
     def stop(self) -> dict[str, Any]:
         """Stop the scripts, and return their reports."""
         assert self._ask(lambda client: client("SET", "stop", "now")) == b"OK"
-        return {kind: json.loads(process.communicate(timeout=30)[0]) for kind, process in self.processes.items()}
+        return {kind: json.loads(process.communicate(timeout=60)[0]) for kind, process in self.processes.items()}
 
     def _ask(self, command: Callable[[Client], Any]) -> Any:
         """Return the answer of the present leader."""

@@ -29,7 +29,7 @@ def try_cli(
 ) -> subprocess.CompletedProcess[bytes]:
     """Run redis-cli. It may fail, but it must end."""
     command = ["redis-cli", "-p", str(member.port), *argv]
-    return subprocess.run(command, input=stdin, capture_output=True, timeout=15, check=False, cwd=directory)
+    return subprocess.run(command, input=stdin, capture_output=True, timeout=60, check=False, cwd=directory)
 
 
 def cli(member: Member, *argv: str, stdin: bytes | None = None) -> str:

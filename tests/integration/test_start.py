@@ -391,25 +391,26 @@ def test_dev(tmp_path: Path) -> None:
                 info = client("INFO", "server").decode()
                 pids.append(int(info.split("process_id:")[1].split()[0]))
         process.send_signal(signal.SIGINT)
-        assert process.wait(timeout=15) == 0, log.read_text()
+        assert process.wait(timeout=60) == 0, log.read_text()
         assert not [pid for pid in pids if Path(f"/proc/{pid}").exists()]
         assert "[info" not in log.read_text()
         assert '"info"' not in log.read_text()
-        code, _ = _dev_again([*command, "--verbose"])
-        assert code == 0
+        assert _dev_again([*command, "--verbose"], log) == (0, "1")
     finally:
         process.kill()
         process.wait()
 
 
-def _dev_again(command: list[str]) -> tuple[int, str]:
+def _dev_again(command: list[str], log: Path) -> tuple[int, str]:
     """The same command finds its old data."""
     port = int(command[command.index("--base-port") + 1])
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True)
+    with log.open("ab") as output:
+        process = subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True)
     try:
         member = Member(1, port, 0, Path("/"), [])
 
         def read() -> bytes | None:
+            assert process.poll() is None, log.read_text()
             with contextlib.suppress(OSError, ReplyError), member.client() as client:
                 value: bytes | None = client("GET", "a")
                 return value
@@ -417,7 +418,7 @@ def _dev_again(command: list[str]) -> tuple[int, str]:
 
         value = wait_until("the value is there", read)
         process.send_signal(signal.SIGINT)
-        return process.wait(timeout=15), value.decode()
+        return process.wait(timeout=60), value.decode()
     finally:
         process.kill()
         process.wait()
@@ -427,6 +428,6 @@ def test_dev_says_which_ports_are_taken(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         number = taken.getsockname()[1]
         command = [sys.executable, "-m", "raftkv", "dev", "--base-port", str(number), "--data", str(tmp_path / "data")]
-        done = subprocess.run(command, capture_output=True, timeout=30, check=False)
+        done = subprocess.run(command, capture_output=True, timeout=60, check=False)
     assert done.returncode == 2
     assert str(number) in (done.stdout + done.stderr).decode()

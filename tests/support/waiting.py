@@ -10,7 +10,9 @@ from typing import Any, TypeVar
 import trio
 
 T = TypeVar("T")
-TIMEOUT_S = 20.0
+TIMEOUT_S = 60.0
+"""Only a test that fails waits so long. On two busy cores, `raftkv dev` alone needs 10 s and more to start."""
+
 PAUSE_S_MIN, PAUSE_S_MAX = 0.01, 0.05
 
 
