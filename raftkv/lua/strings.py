@@ -117,7 +117,7 @@ class _Strings:
         pattern = text_argument(pattern, 2, "find")
         self.runtime.spend_reading(len(pattern))
         begin = _start(start, "find", len(text))
-        if (plain is not None and plain is not False) or _SPECIAL.search(pattern.partition(b"\0")[0]) is None:
+        if (plain is not None and plain is not False) or _is_plain(pattern):
             place = self._find_plain(text, pattern, begin)
             return None if place < 0 else [place + 1.0, float(place + len(pattern))]
         match = pattern_of(self.runtime, pattern).find(self.runtime, text, begin)
@@ -276,6 +276,12 @@ def _place(number: int, size: int) -> int:
     return max(number + size + 1, 0) if number < 0 else number
 
 
+def _is_plain(pattern: bytes) -> bool:
+    """Tell whether a pattern has no special character. A search by `re` would take far longer than its steps."""
+    read = pattern.partition(b"\0")[0]  # as in C
+    return len(read.translate(None, _SPECIAL)) == len(read)
+
+
 def _start(value: Value, function: str, size: int) -> int:
     """Return where a search begins, from 0."""
     if value is None:
@@ -283,7 +289,7 @@ def _start(value: Value, function: str, size: int) -> int:
     return min(max(_place(integer_argument(value, 3, function), size) - 1, 0), size)
 
 
-_SPECIAL: Final = re.compile(rb"[\^$*+?.(\[%-]")
+_SPECIAL: Final = b"^$*+?.([%-"
 """The characters that make a text a pattern."""
 
 _SHORT_TEXT: Final = 2500

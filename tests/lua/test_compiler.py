@@ -276,7 +276,7 @@ def test_a_function_may_be_called_after_its_program() -> None:
         function(2.0)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "script",
     [
