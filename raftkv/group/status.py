@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from raftkv.commands.slots import SlotRanges
 from raftkv.group.events import ConsistencyVerdict
 from raftkv.raft.membership import Membership
 from raftkv.wire.peer import BackupPlan
@@ -90,6 +91,7 @@ class GroupSummary(msgspec.Struct, frozen=True):
     """One of several groups, as this member knows it.
 
     addresses: member -> peer address. leader_id: None while this member knows no leader.
+    databases: those that are whole in this group. slots: spread database -> the slots that this group has, if any.
     """
 
     number: int
@@ -97,3 +99,4 @@ class GroupSummary(msgspec.Struct, frozen=True):
     addresses: Mapping[int, str]
     leader_id: int | None
     databases: list[int]
+    slots: Mapping[int, SlotRanges] = {}

@@ -31,6 +31,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.errors import ProtocolError
 from raftkv.raft.messages import Number, RaftMessage
 from raftkv.wire.limits import FRAME_BYTES_MAX
@@ -396,13 +397,6 @@ class BackupPlan(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=41)
 
 
 # ---- between groups (`group/sharding/`)
-
-
-class DatabaseOwner(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The group that has a database. `version` rises with each move of this database."""
-
-    group: Number
-    version: Number
 
 
 class GroupState(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=42):

@@ -13,11 +13,11 @@ from raftkv.cli.migration import export_file
 from raftkv.cli.past import state_at
 from raftkv.cli.restore import new_member, restore_file
 from raftkv.cli.source import Source
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.system.groups import GroupMembers, GroupTable
 from raftkv.storage.archive import folder_of_group
 from raftkv.storage.fetcher import Fetcher
-from raftkv.wire.peer import DatabaseOwner
 from tests.cli.test_archive import BEGIN_S, Past, damage, source
 
 TABLE = GroupTable(

@@ -104,7 +104,9 @@ class Groups(Part):
             leader_id = self.group.node.leader_id if number == self.number else routing.remote_group(number).leader_id
             databases = [each for each, owner in routing.placement.groups.items() if owner == number]
             listed = table.groups[number]
-            found.append(GroupSummary(number, listed.cluster_id, listed.addresses, leader_id, databases))
+            spread = sorted(each for each, owner in routing.placement.owners.items() if owner.is_spread)
+            slots = {each: own for each in spread if (own := routing.placement.owners[each].slots_of(number))}
+            found.append(GroupSummary(number, listed.cluster_id, listed.addresses, leader_id, databases, slots))
         return found
 
     def change(self, change: Change, responder: Responder) -> None:

@@ -14,10 +14,10 @@ import msgspec
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import across_groups
 from raftkv.commands.replies import Error
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.group.request import Request, databases_of, names_of
 from raftkv.machine.internal_commands import as_sent, decode_transaction
 from raftkv.settings import FIRST_GROUP
-from raftkv.wire.peer import DatabaseOwner
 
 ALL_GROUPS: Final = 0
 """The client's member sends the command to each group, and each one takes it."""

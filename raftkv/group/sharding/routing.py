@@ -17,6 +17,7 @@ from typing import Final
 from raftkv.commands.command import WRITE, Kind
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.group.deferral import Submit, give_replies
 from raftkv.group.events import KeysChanged, WaitEnded
 from raftkv.group.part import Part, ReplicaContext, Tick
@@ -42,7 +43,6 @@ from raftkv.group.system.machine import PASSWORD
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.settings import FIRST_GROUP
-from raftkv.wire.peer import DatabaseOwner
 
 PAUSE_MS: Final = 5
 """How long a request that has come back waits before its next attempt."""

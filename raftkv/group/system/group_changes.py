@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
+from raftkv.commands.slots import SPREAD, DatabaseOwner
 from raftkv.group.system.groups import (
     AddGroup,
     BeginMove,
@@ -33,7 +34,6 @@ from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP, GROUPS_MAX
-from raftkv.wire.peer import DatabaseOwner
 from raftkv.wording import counted
 
 MALFORMED: Final = Error("ERR malformed change of the groups; nothing was changed")
@@ -72,9 +72,12 @@ def tell_machine(state: SystemState) -> None:
     """Call this when the owners may have changed, or the machine has been restored."""
     if (table := state.groups) is not None:
         keyspace = keyspace_of(state)
-        groups = (table.owner_of(number).group for number in range(len(keyspace.databases)))
+        owners = {number: table.owner_of(number) for number in range(len(keyspace.databases))}
         keyspace.group, keyspace.stream_database = table.number, table.stream_database or 0
-        keyspace.elsewhere = {number: group for number, group in enumerate(groups) if group != table.number}
+        keyspace.elsewhere = {
+            number: owner.group for number, owner in owners.items() if owner.group not in (table.number, SPREAD)
+        }
+        keyspace.spread = {number: owner for number, owner in owners.items() if owner.is_spread}
 
 
 def execute(state: SystemState, context: Context, _position: int, argv: list[bytes]) -> Reply:

@@ -24,10 +24,10 @@ from typing import Annotated, Final
 
 import msgspec
 
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.group.system.sessions import Session
 from raftkv.redis import sharing
 from raftkv.settings import FIRST_GROUP
-from raftkv.wire.peer import DatabaseOwner
 
 GROUPS: Final = b"RAFT.GROUPS"
 NEVER_MOVED: Final = DatabaseOwner(FIRST_GROUP, 0)

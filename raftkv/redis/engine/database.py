@@ -37,6 +37,7 @@ from typing import Any, Final, TypeVar, cast
 
 from raftkv.commands.refusals import WRONG_TYPE, Refused, across_groups
 from raftkv.commands.replies import LazyItems, Reply
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
 from raftkv.redis.engine import lazy_free, tables
@@ -94,6 +95,7 @@ class Keyspace:
     stream_setting: which events a stream records. Call `on_stream_setting` when it has changed.
     group, elsewhere, stream_database: with several groups, the number of this one; database -> its group, if that is
         another one; and where the stream of changes is. They follow from raftkv's own state (`group/system/groups.py`).
+    spread: database -> who has its slots, if it is spread. It follows from the same state.
     entry: the entry that is being executed, or None while reads are answered.
     budget: how much work the commands may still do.
     entry_budget: the same for the whole entry, also while a transaction or a script has a budget of its own.
@@ -134,6 +136,7 @@ class Keyspace:
         "script_seed",
         "script_steps",
         "scripts",
+        "spread",
         "stream_database",
         "stream_setting",
         "thresholds",
@@ -155,6 +158,7 @@ class Keyspace:
         self.stream_setting = StreamSetting()
         self.group, self.stream_database = 1, 0
         self.elsewhere: Mapping[int, int] = {}
+        self.spread: Mapping[int, DatabaseOwner] = {}
         self.on_stream_setting: Callable[[], None] = lambda: None
         self._frozen: dict[int, Collection] = {}
         """Collections that have a frozen copy, by their ids. They may keep changes aside."""
