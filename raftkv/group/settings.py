@@ -26,6 +26,21 @@ class SnapshotSettings(msgspec.Struct, frozen=True):
     cannot change this."""
 
 
+class MoveLimits(msgspec.Struct, frozen=True):
+    """For `sharding/moves.py`. Users cannot change these.
+
+    parcel_pieces, parcel_bytes: what one entry takes to the target: about 10 ms of work at both ends.
+    portion_keys: `Give` and `Take` need about 3 microseconds for each key of a portion.
+    slot_keys_max, last_round_bytes_max: clients would wait long for more, so an operator has to allow it.
+    """
+
+    parcel_pieces: int = 2048
+    parcel_bytes: int = 512 * 1024
+    portion_keys: int = 4096
+    slot_keys_max: int = 100_000
+    last_round_bytes_max: int = 16 * 1024 * 1024
+
+
 class GroupSettings(msgspec.Struct, frozen=True):
     """Fields without an explanation are explained in `raftkv/settings.py`, under the same name."""
 
@@ -33,6 +48,7 @@ class GroupSettings(msgspec.Struct, frozen=True):
     sessions: SessionLimits = SessionLimits()
     snapshots: SnapshotSettings = SnapshotSettings()
     eviction: EvictionSettings = EvictionSettings()
+    moves: MoveLimits = MoveLimits()
     proposals_inflight_max: int = DEFAULTS.raft.proposals_inflight_max
     joining_patience_ms: int = DEFAULTS.raft.joining_patience_ms
     clock_offset_ms_max: int = DEFAULTS.raft.clock_offset_ms_max

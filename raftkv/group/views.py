@@ -16,7 +16,6 @@ from raftkv.group.reads import ReadExecutor
 from raftkv.group.request import databases_of
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import changes_of, waiting_of
-from raftkv.redis.engine.tables import HashTable
 from raftkv.redis.handlers.functions import preparing_restore
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.scripting.growth import has_no_writes_flag
@@ -128,8 +127,7 @@ class MachineView:
         """All keys that a database has now, expired ones too. Only the Redis machine has any."""
         if not isinstance(self._machine, RedisMachine):
             return iter(())
-        values = self._machine.keyspace.databases[database].values
-        return iter(values.frozen_view() if type(values) is HashTable else list(values))
+        return self._machine.keyspace.databases[database].key_names()
 
     def existing_keys(self, database: int, keys: Iterable[bytes]) -> list[bytes]:
         """Those keys from `list_keys` that are neither deleted nor expired."""

@@ -205,7 +205,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
             digest.update(msgspec.msgpack.encode(self.keyspace.stream_setting))
         for script in self.keyspace.scripts.stored():
             digest.update(msgspec.msgpack.encode(script))
-        for number, database in enumerate(self.keyspace.databases):
+        keyspace = self.keyspace
+        for number, database in enumerate(keyspace.with_hidden if keyspace.hidden.values else keyspace.databases):
             for part in _digest_parts(number, database):
                 digest.update(b"%d:%b" % (len(part), part))
         return digest.digest()
@@ -221,12 +222,12 @@ class RedisMachine(StateMachine, Waiting, Changes):
         """Free the old state first, so that the new one can have its memory."""
         old, first = self.keyspace, list(islice(slices, 1))  # a snapshot of this very machine begins only now
         old.entry = None  # no entry has removed these keys
-        for database in old.databases:
+        for database in old.with_hidden:
             database.clear()
         while free_some():
             pass
         self._use(keyspace_from(chain(first, slices), len(old.databases)))
-        old.databases = []  # a reference cycle
+        old.databases = old.with_hidden = []  # a reference cycle
         self._unsaved = 0
 
     def count_types(self, items_max: int) -> Mapping[str, int]:

@@ -53,20 +53,3 @@ def keep_scripts(keyspace: Keyspace, texts: Iterable[bytes]) -> None:
     for text in texts:
         with suppress(Refused):
             keyspace.scripts.add_loaded(sha_of(text), text)
-
-
-def give_up(keyspace: Keyspace, number: int) -> bool:
-    """Let a database leave if it is empty. Returns whether it is. Its watches end, because nobody here will see the
-    changes of its keys."""
-    database = keyspace.databases[number]
-    if database.values:
-        return False
-    keyspace.watches.drop_all(database.watched)
-    database.update_has_observers()
-    return True
-
-
-def take_over(keyspace: Keyspace, watch_version: int) -> None:
-    """A database arrives from a group with this `Watches.version`. A stamp of that group must not fit a watch that
-    begins here."""
-    keyspace.watches.version = max(keyspace.watches.version, watch_version)

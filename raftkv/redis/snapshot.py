@@ -105,7 +105,7 @@ _TYPES: Final[dict[str, type[Collection]]] = {kind.type_name: kind for kind in (
 
 
 class SnapshotHead(msgspec.Struct, array_like=True, tag="head"):
-    """The first record. `databases`: how many there are."""
+    """The first record. `databases`: how many there are. This is also the number of the hidden one."""
 
     format: int
     log_time_ms: int
@@ -170,7 +170,7 @@ class _SourceDatabase:
     """
 
     def __init__(self, keyspace: Keyspace, number: int) -> None:
-        database = keyspace.databases[number]
+        database = keyspace.with_hidden[number]
         self.number = number
         self.names: list[bytes] = []
         self.expires = database.expires
@@ -179,7 +179,7 @@ class _SourceDatabase:
 
     def owner(self) -> Database | None:
         """Return the database that has these contents now, or None if they were flushed."""
-        databases = self.keyspace.databases
+        databases = self.keyspace.with_hidden
         likely = databases[self.number]  # SWAPDB is rare, and there may be 10,000 databases
         return next((each for each in chain([likely], databases) if each.old_contents is self.old_contents), None)
 
@@ -194,7 +194,7 @@ def slices_of(keyspace: Keyspace) -> Iterator[bytes]:
     keyspace."""
     head, keys = (
         _encode([_head(keyspace), *_settings(keyspace)]),
-        sum(len(database.values) for database in keyspace.databases),
+        sum(len(database.values) for database in keyspace.with_hidden),
     )
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
     with closing(_walk(keyspace, _slices_of, _NOTHING)) as walk:
@@ -259,9 +259,9 @@ def _walk(
 ) -> Generator[T, None, None]:
     """Read the state as of the first `next`: begin to save old contents, list the keys, and then yield the parts of
     each database. After a piece of work that has no result, yield `nothing`."""
-    if any(database.old_contents is not None for database in keyspace.databases):
+    if any(database.old_contents is not None for database in keyspace.with_hidden):
         raise BrokenInvariant("a snapshot is under way already; close it before the next one begins")
-    sources = [_SourceDatabase(keyspace, number) for number in range(len(keyspace.databases))]
+    sources = [_SourceDatabase(keyspace, number) for number in range(len(keyspace.with_hidden))]
     try:
         yield nothing
         for _ in _list_keys(sources):
@@ -271,7 +271,7 @@ def _walk(
             for _ in _free_old_contents(each):
                 yield nothing
     finally:
-        for database in keyspace.databases:
+        for database in keyspace.with_hidden:
             if database.old_contents is not None:
                 database.end_snapshot()
         keyspace.merge()
@@ -466,9 +466,9 @@ class _Reader:
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._space = keyspace
-        self._values: list[MutableMapping[bytes, Stored]] = [{} for _ in keyspace.databases]
-        self._expires: list[MutableMapping[bytes, int]] = [{} for _ in keyspace.databases]
-        self._hashes: list[list[bytes]] = [[] for _ in keyspace.databases]
+        self._values: list[MutableMapping[bytes, Stored]] = [{} for _ in keyspace.with_hidden]
+        self._expires: list[MutableMapping[bytes, int]] = [{} for _ in keyspace.with_hidden]
+        self._hashes: list[list[bytes]] = [[] for _ in keyspace.with_hidden]
         """For each database: the keys whose fields have deadlines."""
 
         self._watched: list[WatchEntry] = []
@@ -506,7 +506,7 @@ class _Reader:
             raise StorageCorrupt(f"the snapshot is incomplete: {keys} keys, {told}")
         # The watches come first, because `Database.load` sets `has_observers`.
         self._space.watches.load(self._head.watch_version, self._watched)
-        for number, database in enumerate(self._space.databases):
+        for number, database in enumerate(self._space.with_hidden):
             database.load(self._values[number], self._expires[number], self._hashes[number])
 
     def _grow(self, number: int) -> None:

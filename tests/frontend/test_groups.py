@@ -350,13 +350,12 @@ def test_a_snapshot_has_the_groups(groups) -> None:
 
 
 @EVERYWHERE
-def test_only_an_empty_database_moves(groups, at) -> None:
+def test_a_group_is_removed_when_its_databases_have_moved(groups, at) -> None:
     client = connect(groups, at)
     assert ask(client, "SET k 1") == OK
-    assert says(ask(client, "RAFT.GROUP MOVE 1 1"), "has keys", "stays in group 2")
     assert says(ask(client, "RAFT.GROUP REMOVE 2"), "1 database (1)")
-    assert pipeline(client, "RAFT.GROUP MOVE 1 2", "DEL k", "RAFT.GROUP MOVE 1 1", "SET j 1") == [OK, 1, OK, OK]
-    assert (keys_at(groups, 1, 1), keys_at(groups, 4, 1)) == ([b"j"], [])
+    assert pipeline(client, "RAFT.GROUP MOVE 1 2", "RAFT.GROUP MOVE 1 1", "SET j 1") == [OK, OK, OK]
+    assert (keys_at(groups, 1, 1), keys_at(groups, 4, 1)) == ([b"j", b"k"], [])
     assert ask(client, "RAFT.GROUP REMOVE 2") == OK
     assert says(ask(groups.connect(), "RAFT.GROUP MOVE 2 2"), "no group 2")
     assert says(ask(groups.connect(), "RAFT.GROUP ADD 2 other 9 127.0.0.1:1"), "never used again")
@@ -384,6 +383,12 @@ def test_clients_follow_a_move(groups, at) -> None:
         ("MOVE 16 2", "out of range"),
         ("MOVE -1 2", "not an integer"),
         ("MOVE 0 99999999999999999999", "not an integer"),
+        ("MOVE 0 2 SLOTS", "syntax"),
+        ("MOVE 0 2 SLOTS 1", "syntax"),
+        ("MOVE 0 2 FORCE SLOTS 1 2", "syntax"),
+        ("MOVE 0 2 SLOTS 2 1", "first and last slot"),
+        ("MOVE 0 2 SLOTS 0 16384", "first and last slot"),
+        ("MOVE 0 2 SLOTS 5 9 0 5", "overlap"),
         ("ADD 2 other 9 127.0.0.1:1", "exists already"),
         ("ADD 3 other 5 127.0.0.1:1", "member 5 is in group 2"),
         ("ADD 1001 other 9 127.0.0.1:1", "from 2 to 1000"),

@@ -7,16 +7,18 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftkv.commands.keys import SLOTS
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_AN_INTEGER, Refused
+from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX, Refused
 from raftkv.commands.replies import OK, Encoded, Error, Reply
+from raftkv.commands.slots import ALL_SLOTS, count_slots, ranges_of, slots_in
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.members import Asked
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.request import BAD_ADDRESS, NO_LEADER, in_group
 from raftkv.group.status import GroupSummary
-from raftkv.group.system.groups import AddGroup, BeginMove, Change, GroupMembers, RemoveGroup
+from raftkv.group.system.groups import AddGroup, BeginMove, Change, GroupMembers, RemoveGroup, StopMove
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
 
@@ -26,6 +28,9 @@ MOVE_MS_MAX: Final = 30_000
 """How long a client waits for a move."""
 
 ONE_GROUP: Final = Error("ERR only the Redis machine can have several groups: raftkv does not know the keys of others")
+BAD_SLOTS: Final = Error(
+    f"ERR each range needs its first and last slot, from 0 to {SLOTS - 1}, and no two may overlap; nothing was changed"
+)
 NOT_UPGRADED: Final = Error(
     f"TRYAGAIN Several groups need version {GROUPS_SINCE} of the machine on every member; nothing was changed. Upgrade"
     " all members first"
@@ -48,13 +53,23 @@ def fields_of_groups(frontend: Frontend) -> dict[bytes, Reply]:
     table = groups.table
     if not groups.are_several:
         return {b"stream_db": table.stream_database} if table is not None and table.stream_database else {}
-    move = None if table is None else table.move
     return {
         b"group": groups.number,
         b"groups": _described(frontend),
-        b"moving": None if move is None else {b"db": move.database, b"from": move.source, b"to": move.target},
+        b"moving": _moving(frontend),
         b"stream_db": None if table is None else table.stream_database,
     }
+
+
+def _moving(frontend: Frontend) -> Reply:
+    groups = frontend.replica.groups
+    if groups.table is None or groups.routing is None or (move := groups.table.move) is None:
+        return None
+    by_slot = groups.routing.placement.owners.get(move.database, move.before).by_slot
+    moved = sum(by_slot[slot] == move.target for slot in slots_in(move.slots))
+    fields: dict[bytes, Reply] = {b"db": move.database, b"from": move.source, b"to": move.target}
+    fields |= {b"slots": count_slots(move.slots), b"slots_moved": moved}
+    return fields | dict(zip((b"keys", b"keys_copied"), groups.keys_moving or (), strict=False))
 
 
 @command("raft.group|list", 2, "loading stale", acl="admin dangerous")
@@ -69,6 +84,10 @@ def _described(frontend: Frontend) -> Reply:
             b"cluster_id": group.cluster_id,
             b"leader": group.leader_id,
             b"databases": [*group.databases],
+            b"slots": [
+                {b"db": database, b"ranges": [[first, last] for first, last in ranges]}
+                for database, ranges in group.slots.items()
+            ],
             b"members": [
                 {
                     b"id": member,
@@ -106,32 +125,63 @@ def remove(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return client.answer_when(lambda: asked.reply)
 
 
-@command("raft.group|move", 4, "admin noscript")
+@command("raft.group|move", -4, "admin noscript")
 def move_database(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
-    """The reply comes when the move has ended, and the target serves the database."""
-    frontend, database, target = client.frontend, _number(argv[2]), _number(argv[3])
+    """The reply comes when the target serves all these slots. Those of each source are a move of their own."""
+    frontend, wanted = client.frontend, _wanted_move(argv)
     groups, due_ms = frontend.replica.groups, frontend.now_ms() + MOVE_MS_MAX
-    for group in summaries(frontend):  # a move cannot be taken back, so none begins that could not end
-        if group.leader_id is None and (group.number == target or database in group.databases):
+    for group in summaries(frontend):  # other moves would have to wait for this one
+        if group.leader_id is None and _takes_part(group, wanted):
             return in_group(NO_LEADER, group.number)
-    asked = _ask(client, argv, BeginMove(database, target))
+    asked = _ask(client, argv, wanted)
 
     def poll() -> Reply | NoReply:
-        version = parse_integer(asked.reply.data[1:-2]) if isinstance(asked.reply, Encoded) else asked.reply
-        if not isinstance(version, int):
+        nonlocal asked
+        move_id = parse_integer(asked.reply.data[1:-2]) if isinstance(asked.reply, Encoded) else asked.reply
+        if not isinstance(move_id, int):
             return asked.reply
-        if (table := groups.table) is None:
+        if not move_id or (table := groups.table) is None:
             return OK
-        owner = table.owner_of(database)
-        if owner.version >= version and (table.move is None or table.move.database != database):
-            return OK if owner.group == target else _has_keys(database, owner.group)
-        return _goes_on(database) if frontend.now_ms() >= due_ms or frontend.is_stopping else NO_REPLY
+        if table.shared_index >= move_id and (table.move is None or table.move.id != move_id):
+            if table.ended is not None and table.ended.id == move_id and table.ended.reason:
+                return _stopped(wanted.database, table.ended.reason)
+            asked = _ask(client, argv, wanted)
+        return _goes_on(wanted.database) if frontend.now_ms() >= due_ms or frontend.is_stopping else NO_REPLY
 
     return client.answer_when(poll)
 
 
-def _has_keys(database: int, group: int) -> Error:
-    return Error(f"ERR database {database} has keys, so it stays in group {group}. Only an empty database can move")
+def _wanted_move(argv: list[bytes]) -> BeginMove:
+    options = [word.upper() for word in argv[4:]]
+    is_forced = options[-1:] == [b"FORCE"]
+    options = options[: len(options) - is_forced]
+    if options and (options[0] != b"SLOTS" or len(options) % 2 == 0 or len(options) == 1):
+        raise Refused(SYNTAX)
+    numbers = [_number(word) for word in options[1 : 2 * SLOTS + 3]]
+    ranges = sorted(zip(numbers[::2], numbers[1::2], strict=True))
+    ends = [-1, *(last for _, last in ranges)]
+    if not all(before < first <= last < SLOTS for before, (first, last) in zip(ends, ranges, strict=False)):
+        raise Refused(BAD_SLOTS)
+    slots = ranges_of(slots_in(tuple(ranges))) or ALL_SLOTS
+    return BeginMove(_number(argv[2]), _number(argv[3]), slots, is_forced)
+
+
+def _takes_part(group: GroupSummary, move: BeginMove) -> bool:
+    own = ALL_SLOTS if move.database in group.databases else group.slots.get(move.database, ())
+    return group.number == move.target or not {*slots_in(own)}.isdisjoint(slots_in(move.slots))
+
+
+@command("raft.group|stop", 2, "admin noscript")
+def stop_move(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    asked = _ask(client, argv, StopMove())
+    return client.answer_when(lambda: asked.reply)
+
+
+def _stopped(database: int, reason: str) -> Error:
+    return Error(
+        f"MOVESTOPPED The move of database {database} has stopped: {reason}. No key is lost: each slot is in its old"
+        " group or in the new one. Repeat the command to go on"
+    )
 
 
 def _goes_on(database: int) -> Error:

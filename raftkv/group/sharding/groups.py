@@ -109,6 +109,12 @@ class Groups(Part):
             found.append(GroupSummary(number, listed.cluster_id, listed.addresses, leader_id, databases, slots))
         return found
 
+    @property
+    def keys_moving(self) -> tuple[int, int] | None:
+        """At the leader of a move's source: about how many keys it has to move, and how many it has sent."""
+        driver = None if self.routing is None else self._moves.driver
+        return None if driver is None else (driver.keys, driver.keys_copied)
+
     def change(self, change: Change, responder: Responder) -> None:
         """Submit a change to group 1. It is answered when all members have it."""
         command = groups_command(change)
@@ -157,7 +163,7 @@ class Groups(Part):
         self._announcements = Announcements(group, self._sync_sender)
         self._outcomes = Outcomes(group, self._sync_sender)
         self._sharing = Sharing(group, self._proposer, routing)
-        moves = Moves(group, self._proposer, routing)
+        self._moves = moves = Moves(group, self._proposer, routing)
         self._parts = (self._announcements, self._outcomes, self._sharing, moves, routing)
         for part in self._parts:
             group.handlers.update(part.messages())

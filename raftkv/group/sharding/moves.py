@@ -1,27 +1,62 @@
-"""The leader of the source hands a database over. `group/system/groups.py` has the entries.
+"""The leader of the source drives a move. `group/system/groups.py` has the entries.
 
-It keeps nothing but its progress. After a failure or a failover, the state says what is left: `Give` if the database is
-still here, and otherwise all `Keep` and `Take` again.
+It keeps nothing but its progress. After a failure or a failover, the state says what is left. Before `Give`, the copy
+of the portion begins again. After it, the keys of the last round are sent again, and then `Take`.
+
+The steps are generators. They yield WORK after a few milliseconds of work, and WAIT if they need an answer or an entry.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from functools import partial
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import closing
+from itertools import count
 from typing import Final
 
+from raftkv.commands.keys import hash_slot
+from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
+from raftkv.commands.slots import SlotRanges, ranges_of, slots_in
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
+from raftkv.group.sharding.portions import SORTED_MAX, Portions
 from raftkv.group.sharding.routing import Routing
 from raftkv.group.system.group_changes import keyspace_of
-from raftkv.group.system.groups import Give, Keep, Move, Take, groups_command
+from raftkv.group.system.groups import (
+    Arrival,
+    Arrive,
+    Attempt,
+    Change,
+    Done,
+    End,
+    Fill,
+    Give,
+    Given,
+    GroupTable,
+    Keep,
+    Move,
+    Take,
+    groups_command,
+)
+from raftkv.group.system.move_changes import TAKEN
 from raftkv.group.system.sessions import Session
 from raftkv.raft.state import Role
+from raftkv.redis.parcels import ParcelSize, parcels_of
 
-KEEP_BYTES: Final = 64 * 1024
-"""A `Keep` takes no further sessions once it has this size."""
+WORK: Final = True
+WAIT: Final = False
+Steps = Generator[bool, None, None]
 
+AGAIN_MS: Final = 20
+"""The pause after the target has not taken a step."""
+
+PATIENCE_MS: Final = 20_000
+"""The move stops if the target has taken no step for so long."""
+
+ROUNDS_MAX: Final = 8
+"""After so many rounds, the last one need not be short."""
+
+_FORCE: Final = "With FORCE, the move goes on, and clients wait longer"
 _NUMBER_BYTES: Final = 16
 _ID_MAX: Final = 2**63 - 1
 
@@ -29,62 +64,266 @@ _ID_MAX: Final = 2**63 - 1
 class Moves(Part):
     def __init__(self, group: ReplicaContext, proposer: Proposer, routing: Routing) -> None:
         super().__init__(group)
+        self.driver: Driver | None = None
+        """None unless this member leads the source of a move."""
+
         self._proposer = proposer
         self._routing = routing
-        self._system_machine = group.state.system_machine
-        self._steps: Iterator[Keep | Take] | None = None
-        """What is left to send for `_move`. None: begin anew."""
-
-        self._move: Move | None = None
-
-    def on_role(self, entered: Sequence[Role]) -> None:
-        if entered:
-            self._steps = None
 
     def on_tick(self, tick: Tick) -> None:
         self._look()
 
     def on_applied(self, applied: Applied) -> None:
         if applied.is_system:
-            self.wake()
+            self._look()
 
     def poll(self) -> bool:
+        return self.driver is not None
+
+    def work(self) -> bool:
         self._look()
-        return False
+        return self.driver is not None and self.group.may_propose and next(self.driver.steps, WAIT)
 
     def _look(self) -> None:
-        table = self._system_machine.groups
-        if table is None or (move := table.move) is None or move.source != table.number or not self.group.may_propose:
-            return
-        owner = table.owner_of(move.database)
-        if owner.version < move.version:
-            self._proposer.propose_alone(groups_command(Give(move)))
-        elif owner.group == move.target and (self._steps is None or move != self._move):
-            self._move, self._steps = move, self._changes(move)
-            self._go_on(self._steps, None)
+        node, table, driver = self.group.node, self.group.state.system_machine.groups, self.driver
+        drives = node.role is Role.LEADER and table is not None and not table.has_ended
+        move = table.move if table is not None and drives else None
+        if driver is not None and (move is None or (move.id, node.term) != (driver.move.id, driver.term)):
+            driver.steps.close()
+            self.driver = None
+        if self.driver is None and move is not None and move.source == self._routing.number:
+            self.driver = Driver(self.group, self._proposer, self._routing, move)
+            self.wake()
 
-    def _go_on(self, steps: Iterator[Keep | Take], error: Error | None) -> None:
-        """Send the next change, now that the target has applied the last one."""
-        if steps is not self._steps:
-            return
-        if error is not None:
-            self._steps = None
-        elif (change := next(steps, None)) is not None:
-            self._routing.submit_change(change.move.target, change, partial(self._go_on, steps))
 
-    def _changes(self, move: Move) -> Iterator[Keep | Take]:
+class _Stop(Exception):
+    """The rest of the slots stays. The text says why."""
+
+
+class Driver:
+    """One move, in one term. Its steps run only while the leader may propose.
+
+    keys, keys_copied: about how many keys it has to move, and has sent.
+    """
+
+    def __init__(self, group: ReplicaContext, proposer: Proposer, routing: Routing, move: Move) -> None:
+        self.move, self.term = move, group.node.term
+        self.keys = self.keys_copied = 0
+        self.steps = self._drive()
+        self._group, self._proposer, self._routing = group, proposer, routing
+        self._state = group.state.system_machine
+        self._keyspace = keyspace_of(self._state)
+        self._database = self._keyspace.databases[move.database]
+        self._limits = limits = group.settings.moves
+        self._size = ParcelSize(limits.parcel_pieces, min(limits.parcel_bytes, group.settings.message_bytes_max // 4))
+        self._attempts = count(1)
+        self._attempt: Attempt = (self.term, 0)
+        self._answered_ms = group.node.now_ms
+        self._scripts: set[bytes] = set()
+        """The hashes of the scripts that the target has."""
+
+    @property
+    def _table(self) -> GroupTable:
+        assert self._state.groups is not None
+        return self._state.groups
+
+    @property
+    def _version(self) -> int:
+        return self._table.owner_of(self.move.database).version
+
+    def _slots_left(self) -> SlotRanges:
+        by_slot = self._table.owner_of(self.move.database).by_slot
+        return ranges_of(slot for slot in slots_in(self.move.slots) if by_slot[slot] == self.move.source)
+
+    def _drive(self) -> Steps:
+        reason = ""
+        while self._table.given is not None or (not reason and self._slots_left()):
+            try:
+                yield from self._move_portions() if self._table.given is None else self._hand_over(is_repeat=True)
+            except _Stop as stop:
+                reason = str(stop)
+            except Refused as refused:
+                if self._table.given is None:
+                    reason = self._reason_to_stop(refused.reply)
+                due_ms = self._group.node.now_ms + AGAIN_MS
+                while self._group.node.now_ms < due_ms:
+                    yield WAIT
+        yield from self._propose(End(self.move.id, reason))
+
+    def _reason_to_stop(self, error: Error) -> str:
+        if error.text.startswith(("OOM", "MISCONF")):
+            return f"group {self.move.target} is full: {error.text}"
+        if self._group.node.now_ms - self._answered_ms > PATIENCE_MS:
+            return f"group {self.move.target} does not take the keys: {error.text}"
+        return ""
+
+    # ---- while clients use the keys
+
+    def _move_portions(self) -> Steps:
+        """Returns early if the keys have to be listed again."""
+        self._check_wanted()
+        with closing(Portions(self._database, self._slots_left())) as portions:
+            yield from _working(portions.list_keys())
+            self.keys, self.keys_copied = portions.total, 0
+            while portions.is_valid and self._slots_left():
+                yield from self._copy(portions)
+                if self._table.given is not None:
+                    yield from self._hand_over(is_repeat=False)
+
+    def _check_wanted(self) -> None:
+        if self._table.move is not None and self._table.move.is_stopping:
+            raise _Stop("an operator has stopped it")
+
+    def _copy(self, portions: Portions) -> Steps:
+        """Copy the next portion, and give it up."""
+        self._attempt = attempt = (self.term, next(self._attempts))
+        yield from self._send(Arrive(self.move.id, Arrival(self._version + 1, attempt, attempt)))
+        yield from self._send_scripts()
+        names = portions.choose(self._limits.portion_keys, self._size.size_bytes)
+        self._check_portion(portions)
+        for rounds in count(1):
+            for parcel in parcels_of(self._database, names, self._size, self._now_ms):
+                self._check_wanted()
+                yield from self._send(Fill(attempt, parcel))
+                if not portions.is_valid:
+                    return
+                self.keys_copied += sum(part.is_last for part in parcel.parts) if rounds == 1 else 0
+            self._check_wanted()
+            yield from self._settle(portions, rounds)
+            if not portions.is_valid or self._table.given is not None:
+                return
+            names = portions.next_round()
+
+    def _settle(self, portions: Portions, rounds: int) -> Steps:
+        """Give the portion up, unless another round has to follow.
+
+        `Give` names the keys that have changed. So no other entry may be in flight, and nothing yields between the last
+        look and `Give`. A key that has expired without being removed yet would come back at the target for a moment.
+        """
+        group = self._group
+        if portions.is_valid:
+            yield from _working(portions.sort_changes())
+        if not portions.is_valid or not self._may_be_last(portions, rounds):
+            return
+        while portions.is_valid and (
+            self._database.overdue or portions.unsorted > SORTED_MAX or group.state.applied < group.node.log.last_index
+        ):
+            if portions.unsorted > SORTED_MAX:
+                yield from _working(portions.sort_changes())
+                continue
+            if not self._database.overdue:
+                group.barrier_index = group.node.log.last_index
+            yield WAIT
+            self._check_wanted()
+        if portions.is_valid and not list(portions.sort_changes()) and self._may_be_last(portions, rounds):
+            names = None if portions.names is None else list(portions.names)
+            give = Give(self.move.id, self._version, Given(self._attempt, portions.slots, list(portions.unsent)), names)
+            self._proposer.propose_alone(self._command(give))
+            yield WAIT
+
+    def _may_be_last(self, portions: Portions, rounds: int) -> bool:
+        """Whether clients may wait for the keys that are not sent. Raises _Stop if that will not get better."""
+        limits, unsent = self._limits, portions.unsent
+        if rounds >= ROUNDS_MAX and self._is_forced:
+            return True
+        if len(unsent) > limits.portion_keys:
+            if rounds < ROUNDS_MAX:
+                return False
+            raise _Stop(f"keys change faster than they are copied. {_FORCE}")
+        sizes = [(self._database.size_bytes(name, samples=5), name) for name in unsent]
+        size_bytes = sum(size for size, _ in sizes)
+        if rounds >= ROUNDS_MAX and size_bytes > limits.last_round_bytes_max:
+            size, name = max(sizes)
+            raise _Stop(f"the key {repr(name[:100])[1:]} has {size >> 20} MB, and changes all the time. {_FORCE}")
+        return rounds >= ROUNDS_MAX or size_bytes <= self._size.size_bytes
+
+    def _check_portion(self, portions: Portions) -> None:
+        """`Give` and `Take` go through all keys of a portion, and a slot cannot be divided."""
+        if portions.names is not None and len(portions.names) > self._limits.slot_keys_max and not self._is_forced:
+            slot = hash_slot(next(reversed(portions.names)))
+            raise _Stop(f"slot {slot} has {len(portions.names)} keys, which move at once. {_FORCE}")
+
+    @property
+    def _is_forced(self) -> bool:
+        return self._table.move is not None and self._table.move.is_forced
+
+    # ---- while clients wait
+
+    def _hand_over(self, *, is_repeat: bool) -> Steps:
+        given, owner = self._table.given, self._table.owner_of(self.move.database)
+        assert given is not None
+        try:
+            if is_repeat:
+                self._attempt = (self.term, next(self._attempts))
+                yield from self._send(Arrive(self.move.id, Arrival(owner.version, given.copy, self._attempt)))
+            for parcel in parcels_of(self._keyspace.hidden, given.changed, self._size, self._now_ms):
+                yield from self._send(Keep(self._attempt, parcel))
+            yield from self._send_scripts()
+            yield from self._send_sessions()
+            yield from self._send(Take(self._attempt, owner, self._keyspace.watches.version))
+        except Refused as refused:
+            if refused.reply != TAKEN:
+                raise
+        yield from self._propose(Done(self.move.id, owner.version))
+
+    def _send_scripts(self) -> Steps:
+        missing = [each for each in self._keyspace.scripts.loaded.items() if each[0] not in self._scripts]
+        while missing:
+            part, size_bytes = dict[bytes, bytes](), 0
+            while missing and size_bytes < self._size.size_bytes and len(part) < self._size.pieces:
+                sha, text = missing.pop()
+                part[sha], size_bytes = text, size_bytes + len(text)
+            yield from self._send(Keep(self._attempt, scripts=list(part.values())))
+            self._scripts.update(part)
+
+    def _send_sessions(self) -> Steps:
         """The sessions are read as they are at each step. They have all numbers that were applied before `Give`."""
-        keyspace, sessions = keyspace_of(self._system_machine), self._system_machine.sessions
-        for text in list(keyspace.scripts.loaded.values()):
-            yield Keep(move, 0, -1, {}, [text])
+        sessions = self._state.sessions
         part: dict[int, Session] = {}
         first = size_bytes = 0
         for session_id in sorted(sessions.table):
             if (session := sessions.table.get(session_id)) is not None:
                 part[session_id] = session
                 size_bytes += session.reply_bytes + _NUMBER_BYTES * (4 + len(session.applied))
-            if size_bytes >= KEEP_BYTES:
-                yield Keep(move, first, session_id, part, [])
+            if size_bytes >= self._size.size_bytes:
+                yield from self._send(Keep(self._attempt, sessions=part, first=first, last=session_id))
                 part, first, size_bytes = {}, session_id + 1, 0
-        yield Keep(move, first, _ID_MAX, part, [])
-        yield Take(move, keyspace.watches.version)
+        yield from self._send(Keep(self._attempt, sessions=part, first=first, last=_ID_MAX))
+
+    # ---- entries
+
+    def _now_ms(self) -> int:
+        return self._group.state.time.now_ms
+
+    def _command(self, change: Change) -> list[bytes]:
+        command = groups_command(change)
+        if len(command[1]) > self._group.settings.message_bytes_max:
+            raise _Stop("an element, or the names of the keys of a slot, are larger than peer.frame_bytes_max")
+        return command
+
+    def _send(self, change: Change) -> Steps:
+        """Wait until the target has applied a change. Raises Refused."""
+        answers: list[Error | None] = []
+
+        def on_end(error: Error | None) -> None:
+            answers.append(error)
+            self._group.ask_turn()
+
+        if isinstance(change, Fill):
+            self._command(change)
+        self._routing.submit_change(self.move.target, change, on_end)
+        while not answers:
+            yield WAIT
+        if answers[0] is not None:
+            raise Refused(answers[0])
+        self._answered_ms = self._group.node.now_ms
+
+    def _propose(self, change: Done | End) -> Steps:
+        index = self._proposer.propose_system([groups_command(change)])
+        self._group.ask_turn()
+        while self._group.state.applied < index:
+            yield WAIT
+
+
+def _working(steps: Iterable[None]) -> Iterator[bool]:
+    return (WORK for _ in steps)

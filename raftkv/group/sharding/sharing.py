@@ -117,14 +117,13 @@ class Sharing(Part):
     # ---- to group 1
 
     def _report_to_first(self, table: GroupTable) -> None:
-        addresses, move, now_ms = self.group.state.membership.addresses, table.move, self.group.node.now_ms
-        if move is not None:
-            owner = table.owner_of(move.database)
-            move = move if (owner.group, owner.version) == (table.number, move.version) else None
+        addresses, now_ms = self.group.state.membership.addresses, self.group.node.now_ms
+        is_source = table.move is not None and table.move.source == table.number
+        ended = table.ended if is_source and table.has_ended else None
         listed = table.groups.get(table.number)
-        if listed is None or not listed.addresses or (listed.addresses == addresses and move is None):
+        if listed is None or not listed.addresses or (listed.addresses == addresses and ended is None):
             return
-        report = GroupReport(table.number, addresses, move)
+        report = GroupReport(table.number, addresses, ended)
         if report != self._report or now_ms >= self._report_due_ms:
             self._report, self._report_due_ms = report, now_ms + AGAIN_MS
             self._routing.submit_change(FIRST_GROUP, report, lambda _: None)

@@ -8,23 +8,30 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE
+from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
-from raftkv.commands.slots import SPREAD, DatabaseOwner
+from raftkv.commands.slots import SPREAD, DatabaseOwner, ranges_of, slots_in
+from raftkv.group.system import move_changes
 from raftkv.group.system.groups import (
     AddGroup,
+    Arrive,
     BeginMove,
     Change,
     CopyShared,
+    Done,
+    End,
+    Fill,
     Give,
     GroupMembers,
-    GroupReport,
     GroupTable,
+    InFirstGroup,
     Keep,
     Move,
+    MoveEnd,
     OpenSession,
     RemoveGroup,
     Shared,
+    StopMove,
     Take,
 )
 from raftkv.group.system.state import SystemState
@@ -50,6 +57,7 @@ def keyspace_of(state: SystemState) -> Keyspace:
 def shared_of(state: SystemState, table: GroupTable) -> Shared:
     keyspace, users = keyspace_of(state), state.users
     settings, libraries = sharing.settings_of(keyspace), sharing.libraries_of(keyspace)
+    table = replace(table, given=None, arrival=None)
     return Shared(table, dict(state.settings), users.index, dict(users.texts), settings, libraries)
 
 
@@ -93,27 +101,35 @@ def execute(state: SystemState, context: Context, _position: int, argv: list[byt
         return _copy(state, change, context.time_ms)
     if isinstance(change, OpenSession):
         return state.sessions.open(context.time_ms, change.ttl_ms, change.session_id)
-    if isinstance(change, Give | Keep | Take):
-        return MALFORMED if table is None else _move(state, table, context, change)
+    if not isinstance(change, InFirstGroup):
+        return MALFORMED if table is None else _move(state, table, context.time_ms, change)
     if table is None:
-        first = change.first if isinstance(change, AddGroup) else GroupMembers("", {0: ""})
-        table = GroupTable(FIRST_GROUP, {FIRST_GROUP: first}, libraries_index=context.index, stream_database=0)
-    changed = _in_first_group(table, change, len(keyspace_of(state).databases))
+        first = {FIRST_GROUP: change.first if isinstance(change, AddGroup) else GroupMembers("", {0: ""})}
+        table = GroupTable(FIRST_GROUP, first, libraries_index=context.index, stream_database=0, has_had_keys=True)
+    changed = _in_first_group(table, change, context.index, len(keyspace_of(state).databases))
     if isinstance(changed, Error):
         return changed
     if changed != table:
         _use(state, replace(changed, shared_index=context.index))
     if isinstance(change, BeginMove):
-        return changed.move.version if changed.move else changed.owner_of(change.database).version
+        return 0 if changed.move is None else changed.move.id
     return OK
 
 
 def _use(state: SystemState, table: GroupTable) -> None:
-    """The stream of changes stays in its database as long as the group has it."""
-    numbers = range(len(keyspace_of(state).databases))
+    """The stream of changes stays in its database as long as the group has that whole. A copy ends with its move."""
+    keyspace = keyspace_of(state)
+    if table.arrival is not None and state.groups is not None and _id_of(table.move) != _id_of(state.groups.move):
+        keyspace.hidden.clear()
+        table = replace(table, arrival=None)
+    numbers = range(len(keyspace.databases))
     own = [number for number in numbers if table.owner_of(number).group == table.number]
     state.groups = replace(table, stream_database=own[0]) if own and table.stream_database not in own else table
     tell_machine(state)
+
+
+def _id_of(move: Move | MoveEnd | None) -> int:
+    return 0 if move is None else move.id
 
 
 def _with_owners(table: GroupTable, owners: Mapping[int, DatabaseOwner]) -> GroupTable:
@@ -125,24 +141,24 @@ def _with_owners(table: GroupTable, owners: Mapping[int, DatabaseOwner]) -> Grou
 # ---- group 1
 
 
-def _in_first_group(
-    table: GroupTable, change: AddGroup | RemoveGroup | BeginMove | GroupReport, databases: int
-) -> GroupTable | Error:
+def _in_first_group(table: GroupTable, change: InFirstGroup, index: int, databases: int) -> GroupTable | Error:
     if table.number != FIRST_GROUP:
         return MALFORMED
     if isinstance(change, AddGroup):
         return _add(table, change.number, change.members)
     if isinstance(change, RemoveGroup):
         return _remove(table, change.number, databases)
+    if isinstance(change, StopMove):
+        return table if table.move is None else replace(table, move=replace(table.move, is_stopping=True))
     number = change.target if isinstance(change, BeginMove) else change.number
     if number not in table.present:
         return Error(f"ERR there is no group {number}")
     if isinstance(change, BeginMove):
-        return _begin_move(table, change.database, number) if change.database < databases else DATABASE_OUT_OF_RANGE
+        return _begin_move(table, change, index) if change.database < databases else DATABASE_OUT_OF_RANGE
     if change.addresses:
         table = _with_members(table, number, change.addresses)
-    if (move := table.move) is not None and change.ended == move:
-        table = replace(_with_owners(table, {move.database: DatabaseOwner(number, move.version)}), move=None)
+    if (move := table.move) is not None and (ended := change.ended) is not None and ended.id == move.id:
+        table = replace(_with_owners(table, {move.database: ended.owner}), move=None, ended=ended)
     return table
 
 
@@ -171,20 +187,26 @@ def _remove(table: GroupTable, number: int, databases: int) -> GroupTable | Erro
         return Error(f"ERR there is no group {number}")
     if table.move is not None and number in (table.move.source, table.move.target):
         return _is_moving(table.move)
-    own = [each for each in range(databases) if table.owner_of(each).group == number]
+    own = [each for each in range(databases) if number in table.owner_of(each).groups]
     if own:
         listed = ", ".join(map(str, own[:20]))
-        return Error(f"ERR group {number} has {counted(len(own), 'database')} ({listed}): move them first")
+        return Error(f"ERR group {number} has keys of {counted(len(own), 'database')} ({listed}): move them first")
     return _with_members(table, number, {})
 
 
-def _begin_move(table: GroupTable, database: int, target: int) -> GroupTable | Error:
-    if table.move is not None:
-        return table if (table.move.database, table.move.target) == (database, target) else _is_moving(table.move)
-    owner = table.owner_of(database)
-    if owner.group == target:
+def _begin_move(table: GroupTable, change: BeginMove, index: int) -> GroupTable | Error:
+    if (move := table.move) is not None:
+        if (move.database, move.target) != (change.database, change.target) or move.is_stopping:
+            return _is_moving(move)
+        return replace(table, move=replace(move, is_forced=move.is_forced or change.is_forced))
+    owner = table.owner_of(change.database)
+    by_slot = owner.by_slot
+    elsewhere = [slot for slot in slots_in(change.slots) if by_slot[slot] != change.target]
+    if not elsewhere:
         return table
-    return replace(table, move=Move(database, owner.group, target, owner.version + 1))
+    source = by_slot[elsewhere[0]]
+    slots = ranges_of(slot for slot in elsewhere if by_slot[slot] == source)
+    return replace(table, move=Move(index, change.database, source, change.target, slots, owner, change.is_forced))
 
 
 def _is_moving(move: Move) -> Error:
@@ -200,9 +222,10 @@ def _is_moving(move: Move) -> Error:
 def _copy(state: SystemState, change: CopyShared, time_ms: int) -> Reply:
     shared, keyspace = change.shared, keyspace_of(state)
     first, before = shared.table, state.groups or GroupTable(change.number, {})
-    # Only `Take` ends a move here: the sessions must come first.
-    owners = {number: each for number, each in first.owners.items() if not first.move or number != first.move.database}
-    table = replace(before, groups=first.groups, move=first.move, shared_index=first.shared_index)
+    # If group 1 is the source, it knows of a portion before the target has it. Only `Take` may bring it here.
+    owners = first.owners | ({} if first.move is None else {first.move.database: first.move.before})
+    ended = before.ended if _id_of(before.ended) == _id_of(first.move) != 0 else first.ended
+    table = replace(before, groups=first.groups, move=first.move, ended=ended, shared_index=first.shared_index)
     if shared.libraries is not None:
         sharing.use_libraries(keyspace, shared.libraries)
         table = replace(table, libraries_index=first.libraries_index)
@@ -218,23 +241,19 @@ def _copy(state: SystemState, change: CopyShared, time_ms: int) -> Reply:
 # ---- the two groups of a move
 
 
-def _move(state: SystemState, table: GroupTable, context: Context, change: Give | Keep | Take) -> Reply:
-    move, keyspace = change.move, keyspace_of(state)
-    is_ours = table.number == (move.source if isinstance(change, Give) else move.target)
-    if not is_ours or not 0 <= move.database < len(keyspace.databases):
-        return MALFORMED
-    if table.owner_of(move.database).version >= move.version:
-        return OK
-    if isinstance(change, Keep):
-        is_new = table.stream_database is None
-        state.sessions.merge(change.sessions, range(change.first, change.last + 1), context.time_ms, adopts=is_new)
-        sharing.keep_scripts(keyspace, change.scripts)
-        return OK
-    if isinstance(change, Take):
-        sharing.take_over(keyspace, change.watch_version)
-    has_moved = isinstance(change, Take) or sharing.give_up(keyspace, move.database)
-    _use(
-        state,
-        _with_owners(table, {move.database: DatabaseOwner(move.target if has_moved else move.source, move.version)}),
-    )
+def _move(
+    state: SystemState, table: GroupTable, time_ms: int, change: Give | Done | End | Arrive | Fill | Keep | Take
+) -> Reply:
+    keyspace = keyspace_of(state)
+    try:
+        if isinstance(change, Give | Done | End):
+            changed = move_changes.at_source(table, keyspace, change)
+        elif isinstance(change, Arrive):
+            changed = move_changes.arrive(table, keyspace, change)
+        else:
+            changed = move_changes.at_target(table, keyspace, state.sessions, time_ms, change)
+    except Refused as refused:
+        return refused.reply
+    if changed is not table:
+        _use(state, changed)
     return OK

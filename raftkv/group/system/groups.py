@@ -1,19 +1,24 @@
 """The replicated state of a cluster with several groups (`GroupTable`), and the entries that change it.
 
 Each change is one internal command, ``RAFT.GROUPS <change in MessagePack>``. `group/sharding/` says who sends them, and
-`group_changes.py` executes them.
+`group_changes.py` and `move_changes.py` execute them.
 
 **Group 1 has what all groups share** (`Shared`): the list of groups, users, shared settings and function libraries. The
 other groups copy it into their logs.
 
-**Each group's log says which databases it has.** Each database has a version, which rises with each move. Only its
-owner raises it, so there is never more than one owner. A database that has never moved is in group 1::
+**Each group's log says which databases and slots it has** (`DatabaseOwner`). A database that has never moved is in
+group 1. There is one move at a time. It takes slots in *portions*, and a whole database as one. Each portion raises the
+version of the database. Only the source does so, and so no slot ever has two owners::
 
-    group 1     BeginMove     notes the move, unless the target was removed
-    source      Give          gives up the database if it is empty, and otherwise keeps it. Either raises its version
-    target      Keep ...      takes in the sessions and scripts of the source
-    target      Take          owns the database
-    group 1     GroupReport   of the owner: forgets the move
+    group 1   BeginMove     notes the move
+    target    Arrive        empties its hidden database (`redis/moving.py`) for a new copy of a portion
+    target    Fill ...      puts all keys there, and then those that have changed, round after round
+    source    Give          gives up the portion, and moves its keys to its own hidden database. Clients wait from here
+    target    Keep ...      takes in the keys of the last round, and the sessions and scripts of the source
+    target    Take          makes the keys visible, and owns the portion. Clients go on
+    source    Done          drops its hidden keys. Then the next portion follows
+    source    End           gives no more, because all slots have moved or the move has to stop
+    group 1   GroupReport   of the source: forgets the move
 
 Every change can be repeated, and one that comes late has no effect.
 """
@@ -24,9 +29,10 @@ from typing import Annotated, Final
 
 import msgspec
 
-from raftkv.commands.slots import DatabaseOwner
+from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner, SlotRanges
 from raftkv.group.system.sessions import Session
 from raftkv.redis import sharing
+from raftkv.redis.parcels import Parcel
 from raftkv.settings import FIRST_GROUP
 
 GROUPS: Final = b"RAFT.GROUPS"
@@ -43,12 +49,52 @@ class GroupMembers(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Move(msgspec.Struct, array_like=True, frozen=True):
-    """A database on its way from group `source` to group `target`. `version`: the one that it gets."""
+    """Slots of a database on their way from group `source` to group `target`.
 
+    id: the entry of group 1 that has begun the move. before: who had the database then.
+    is_forced: whether clients may have to wait for large keys that change all the time.
+    is_stopping: whether an operator wants no further portion to move.
+    """
+
+    id: int
     database: int
     source: int
     target: int
-    version: int
+    slots: SlotRanges
+    before: DatabaseOwner
+    is_forced: bool = False
+    is_stopping: bool = False
+
+
+class MoveEnd(msgspec.Struct, array_like=True, frozen=True):
+    """owner: who has the database after the move `id`. reason: why slots have stayed, or empty."""
+
+    id: _Number
+    owner: DatabaseOwner
+    reason: str
+
+
+Attempt = tuple[_Number, _Number]
+"""The term of the source's leader, and a number that this leader counts up. The target obeys only the highest."""
+
+
+class Given(msgspec.Struct, array_like=True, frozen=True):
+    """The portion between `Give` and `Done`. `changed`: the keys that differ from what the attempt `copy` has sent."""
+
+    copy: Attempt
+    slots: SlotRanges
+    changed: list[bytes]
+
+
+class Arrival(msgspec.Struct, array_like=True, frozen=True):
+    """The portion between `Arrive` and `Take`, which gives the database this `version`.
+
+    copy: the attempt that has begun with an empty hidden database. attempt: the one that may add to it.
+    """
+
+    version: _Number
+    copy: Attempt
+    attempt: Attempt
 
 
 class GroupTable(msgspec.Struct, array_like=True, frozen=True):
@@ -56,9 +102,10 @@ class GroupTable(msgspec.Struct, array_like=True, frozen=True):
 
     number: of this group.
     owners: database -> its owner, if it has ever been in a move. It may be outdated for the databases of other groups.
-    move: there is one at a time.
+    move: the one that is under way. ended: the last one that has ended. given, arrival: at its source and its target.
     shared_index: the entry of group 1 that has changed `Shared` last. libraries_index: the same for the libraries.
-    stream_database: where this group's stream of changes is. None: the group has never had a database.
+    has_had_keys: whether this group has ever owned a slot.
+    stream_database: where this group's stream of changes is. None: the group has never had a whole database.
     """
 
     number: int
@@ -68,9 +115,18 @@ class GroupTable(msgspec.Struct, array_like=True, frozen=True):
     shared_index: int = 0
     libraries_index: int = 0
     stream_database: int | None = None
+    ended: MoveEnd | None = None
+    given: Given | None = None
+    arrival: Arrival | None = None
+    has_had_keys: bool = False
 
     def owner_of(self, database: int) -> DatabaseOwner:
         return self.owners.get(database, NEVER_MOVED)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the source has ended `move`. Only the source knows that before group 1 does."""
+        return self.move is not None and self.ended is not None and self.ended.id == self.move.id
 
     @property
     def present(self) -> list[int]:
@@ -108,18 +164,24 @@ class RemoveGroup(msgspec.Struct, array_like=True, tag="remove"):
 
 
 class BeginMove(msgspec.Struct, array_like=True, tag="move"):
-    """The reply is the version that the database has after the move."""
+    """Begins to move those of the slots that one other group has. The reply is `Move.id`, or 0 if none is left."""
 
     database: _Number
     target: _Number
+    slots: SlotRanges = ALL_SLOTS
+    is_forced: bool = False
+
+
+class StopMove(msgspec.Struct, array_like=True, tag="stop"):
+    pass
 
 
 class GroupReport(msgspec.Struct, array_like=True, tag="report"):
-    """A leader tells the members of its group, and the move after which it has the database."""
+    """A leader tells the members of its group, and the move that it has ended."""
 
     number: _Number
     addresses: dict[int, str]
-    ended: Move | None
+    ended: MoveEnd | None
 
 
 # ---- changes in any group
@@ -133,21 +195,52 @@ class CopyShared(msgspec.Struct, array_like=True, tag="copy"):
 
 
 class Give(msgspec.Struct, array_like=True, tag="give"):
-    move: Move
+    """version: of the database, before this portion. names: all keys of the portion. None: it is the whole database."""
+
+    move_id: _Number
+    version: _Number
+    given: Given
+    names: list[bytes] | None
+
+
+class Done(msgspec.Struct, array_like=True, tag="done"):
+    """The target has the portion that has given the database this `version`."""
+
+    move_id: _Number
+    version: _Number
+
+
+class End(msgspec.Struct, array_like=True, tag="end"):
+    move_id: _Number
+    reason: str
+
+
+class Arrive(msgspec.Struct, array_like=True, tag="arrive"):
+    move_id: _Number
+    arrival: Arrival
+
+
+class Fill(msgspec.Struct, array_like=True, tag="fill"):
+    """Keys for the hidden database, before `Give`. A target that is full refuses them."""
+
+    attempt: Attempt
+    parcel: Parcel
 
 
 class Keep(msgspec.Struct, array_like=True, tag="keep"):
-    """Scripts of the source, and all its sessions with ids from `first` to `last`."""
+    """Keys as in `Fill`, scripts of the source, and all its sessions with ids from `first` to `last`."""
 
-    move: Move
-    first: int
-    last: int
-    sessions: dict[int, Session]
-    scripts: list[bytes]
+    attempt: Attempt
+    parcel: Parcel | None = None
+    scripts: list[bytes] = []
+    sessions: dict[int, Session] = {}
+    first: int = 0
+    last: int = -1
 
 
 class Take(msgspec.Struct, array_like=True, tag="take"):
-    move: Move
+    attempt: Attempt
+    owner: DatabaseOwner
     watch_version: _Number
 
 
@@ -158,16 +251,15 @@ class OpenSession(msgspec.Struct, array_like=True, tag="open"):
     ttl_ms: _Number | None
 
 
-Change = AddGroup | RemoveGroup | BeginMove | GroupReport | CopyShared | Give | Keep | Take | OpenSession
+InFirstGroup = AddGroup | RemoveGroup | BeginMove | StopMove | GroupReport
+Change = InFirstGroup | CopyShared | OpenSession | Give | Done | End | Arrive | Fill | Keep | Take
 
 
 def groups_command(change: Change) -> list[bytes]:
     return [GROUPS, msgspec.msgpack.encode(change)]
 
 
-_OPEN_SESSION: Final = groups_command(OpenSession(0, None))[1][:-2]
-"""How each `OpenSession` begins."""
-
-
-def is_open_session(argv: list[bytes]) -> bool:
-    return len(argv) == 2 and argv[0] == GROUPS and argv[1].startswith(_OPEN_SESSION)
+def is_change(argv: list[bytes], kind: type[OpenSession | Fill]) -> bool:
+    """Whether a command is a change of this kind. Its tag follows the one byte with which an array begins."""
+    tag = msgspec.msgpack.encode(kind.__struct_config__.tag)
+    return len(argv) == 2 and argv[0] == GROUPS and argv[1].startswith(tag, 1)

@@ -23,15 +23,16 @@ Rules for command handlers:
 
 Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py), watched keys
 (watches.py), awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
-notifications (`Keyspace.notifier`), and look-ups while keys are overdue. The flag `has_observers` is true if there is
-any of these seven. So a command usually tests one flag only. While a snapshot lists the keys, an `Overlay` takes the
-place of the dict of values (overlay.py). A large database has tables (tables.py), and needs no index and no overlay.
+notifications (`Keyspace.notifier`), a move to another group (`changed`), and look-ups while keys are overdue. The flag
+`has_observers` is true if there is any of these. So a command usually tests one flag only. While a snapshot lists the
+keys, an `Overlay` takes the place of the dict of values (overlay.py). A large database has tables (tables.py), and
+needs no index and no overlay.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Container, Iterable, Mapping, MutableMapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from random import Random
 from typing import Any, Final, TypeVar, cast
 
@@ -62,6 +63,7 @@ from raftkv.redis.types.order import PAIR_BYTES, Order
 from raftkv.redis.types.rope import Rope
 
 C = TypeVar("C", bound=Collection)
+_Changed = TypeVar("_Changed", bound=MutableMapping[bytes, None] | None)
 
 SWEEP_KEYS_MAX: Final = 1000
 """One entry removes at most this many overdue keys: about a millisecond of work."""
@@ -96,6 +98,7 @@ class Keyspace:
     group, elsewhere, stream_database: with several groups, the number of this one; database -> its group, if that is
         another one; and where the stream of changes is. They follow from raftkv's own state (`group/system/groups.py`).
     spread: database -> who has its slots, if it is spread. It follows from the same state.
+    with_hidden: the databases, and then the hidden one, which has the keys of a move (`redis/moving.py`).
     entry: the entry that is being executed, or None while reads are answered.
     budget: how much work the commands may still do.
     entry_budget: the same for the whole entry, also while a transaction or a script has a budget of its own.
@@ -143,6 +146,7 @@ class Keyspace:
         "tracked",
         "use",
         "watches",
+        "with_hidden",
     )
 
     def __init__(self, databases: int) -> None:
@@ -177,6 +181,11 @@ class Keyspace:
         self.budget = self.entry_budget = self.reading_budget = Budget()
         self.watches = Watches(databases)
         self.databases = [Database(self, number) for number in range(databases)]
+        self.with_hidden = [*self.databases, HiddenDatabase(self, databases)]
+
+    @property
+    def hidden(self) -> Database:
+        return self.with_hidden[-1]
 
     @property
     def version(self) -> int:
@@ -267,15 +276,15 @@ class Keyspace:
     def merge(self) -> None:
         """Merge some changes from the overlays into their dicts."""
         budget = MERGE_KEYS_MAX
-        for database in self.databases:
+        for database in self.with_hidden:
             budget = database.merge(budget)
-        self.is_merging = any(isinstance(database.values, Overlay) for database in self.databases)
+        self.is_merging = any(isinstance(database.values, Overlay) for database in self.with_hidden)
 
     def pack_oldest(self) -> None:
         """Pack the collections that have been unpacked for the longest time. Call this only between two commands: a
         handler may be about to change a collection, and this change would be lost."""
         self.is_packing = False
-        for database in self.databases:
+        for database in self.with_hidden:
             while len(database.unpacked_keys) > UNPACKED_KEYS_MAX:
                 key, _ = database.unpacked_keys.popitem(last=False)
                 if (small := packed(database.values.get(key))) is not None:
@@ -367,6 +376,7 @@ class Database:
 
     __slots__ = (
         "awaited",
+        "changed",
         "deadline_sum_ms",
         "deadlines",
         "expires",
@@ -385,7 +395,7 @@ class Database:
     def __init__(self, keyspace: Keyspace, number: int) -> None:
         self.keyspace = keyspace
         self.number = number
-        self.watched = keyspace.watches.tables[number]
+        self.watched = keyspace.watches.tables[number] if number < len(keyspace.watches.tables) else OrderedDict()
         self.awaited: dict[bytes, bool] = {}
         """Keys that clients wait for. It has keys only while an entry is executed that may serve these clients
         (serving.py)."""
@@ -417,6 +427,9 @@ class Database:
         self.overdue = False
         self.index: KeyIndex | None = None
         self.old_contents: OldContents | None = None
+        self.changed: MutableMapping[bytes, None] | None = None
+        """See `note_changes`. It is no part of the state."""
+
         self.update_has_observers()
 
     def use_tables(self) -> None:
@@ -436,6 +449,11 @@ class Database:
             if mine is not None or theirs is not None:
                 self.touch(key)
                 other.touch(key)
+        self.exchange(other)
+
+    def exchange(self, other: Database) -> None:
+        """Like `swap_with`, but no key counts as changed."""
+        self.changed = other.changed = None
         for slot in (
             *("values", "expires", "deadlines", "deadline_sum_ms", "overdue", "index", "old_contents"),
             "unpacked_keys",
@@ -697,6 +715,40 @@ class Database:
         self.keyspace.is_merging = True
         return LazyItems(len(names), lambda: names)
 
+    def key_names(self) -> Iterator[bytes]:
+        """Return all keys that the database has now, overdue ones too. Commands may change it meanwhile."""
+        return iter(self.values.frozen_view() if type(self.values) is HashTable else list(self.values))
+
+    # Moves to another group
+
+    def note_changes(self, changed: _Changed) -> _Changed:
+        """From now on, put each key that may change into `changed`, and return that. If the whole contents are
+        replaced, `Database.changed` becomes None instead."""
+        self.changed = changed
+        self.update_has_observers()
+        return changed
+
+    def take_out(self, key: bytes) -> tuple[Stored, int | None] | None:
+        """Remove a key, overdue or not, and return its value and deadline. It does not count as changed."""
+        if (value := self.values.get(key)) is None:
+            return None
+        self._preserve(key, is_change=False)
+        del self.values[key]
+        if self.index is not None:
+            self.index.discard(key)
+        return value, self._pop_deadline(key)
+
+    def put_in(self, key: bytes, value: Stored, deadline_ms: int | None) -> None:
+        """The opposite of `take_out`. If the deadline has passed, the next sweep removes the key."""
+        self.put_unnoticed(key, value)
+        self._pop_deadline(key)
+        if deadline_ms is not None:
+            self._set_deadline(key, deadline_ms)
+        if type(value) is ExpiringHash:
+            self.note_deadlines(key)
+        if len(self.values) > tables.DICT_KEYS_MAX and type(self.values) is not HashTable:
+            self.use_tables()
+
     # Watched keys
 
     def watch(self, key: bytes) -> None:
@@ -800,8 +852,10 @@ class Database:
         self.end_key_listing()
         self.update_has_observers()
 
-    def _preserve(self, key: bytes) -> None:
-        """Preserve the key's old contents for a running snapshot, if this is their first change."""
+    def _preserve(self, key: bytes, *, is_change: bool = True) -> None:
+        """The key may change. Preserve its old contents for a running snapshot, if this is their first change."""
+        if self.changed is not None and is_change:
+            self.changed[key] = None
         old_contents = self.old_contents
         if old_contents is None or key in old_contents.values or (value := self.values.get(key)) is None:
             return
@@ -816,10 +870,11 @@ class Database:
             old_contents.deadlines[key] = deadline_ms
 
     def update_has_observers(self) -> None:
-        """Set `has_observers` again after one of the seven reasons has come or gone."""
+        """Set `has_observers` again after one of its reasons has come or gone."""
         self.has_observers = (
             self.index is not None
             or self.old_contents is not None
+            or self.changed is not None
             or self.overdue
             or self.keyspace.tracked is not None
             or self.keyspace.notifier is not None
@@ -836,6 +891,9 @@ class Database:
         if self.has_observers:
             self._preserve(key)
             self.touch(key)
+        self._set_deadline(key, deadline_ms)
+
+    def _set_deadline(self, key: bytes, deadline_ms: int) -> None:
         before = self.expires.get(key)
         self.expires[key] = deadline_ms
         self.deadline_sum_ms += deadline_ms - (before or 0)
@@ -850,12 +908,14 @@ class Database:
             self._preserve(key)
             if key in self.expires:
                 self.touch(key)
+        return self._pop_deadline(key) is not None
+
+    def _pop_deadline(self, key: bytes) -> int | None:
         deadline_ms = self.expires.pop(key, None)
-        if deadline_ms is None:
-            return False
-        self.deadline_sum_ms -= deadline_ms
-        self.deadlines.take(deadline_ms, key)
-        return True
+        if deadline_ms is not None:
+            self.deadline_sum_ms -= deadline_ms
+            self.deadlines.take(deadline_ms, key)
+        return deadline_ms
 
     def first_deadline_ms(self) -> int | None:
         return self.expires[self.deadlines.names(0, 1)[0]] if self.expires else None  # the order has only floats
@@ -923,6 +983,18 @@ class Database:
     def _tell_expired(self, key: bytes, named: list[bytes], count: int) -> None:
         self.keyspace.meter.expired_fields += count
         self.tell_removed("h", b"hexpired", key, named)
+
+
+class HiddenDatabase(Database):
+    """Nothing expires here, and no client hears of it."""
+
+    __slots__ = ()
+
+    def is_due(self, key: bytes) -> bool:  # noqa: ARG002
+        return False
+
+    def _report_all(self) -> None:
+        pass
 
 
 def _as(value: Stored, kind: type[C]) -> C:

@@ -109,8 +109,8 @@ class Watches:
                 budget -= 1
         return budget < ENDED_MAX
 
-    def drop_all(self, table: WatchTable) -> None:
-        for key in list(table):
+    def drop(self, table: WatchTable, keys: list[bytes]) -> None:
+        for key in keys:
             self._drop(table, key)
 
     def _drop(self, table: WatchTable, key: bytes) -> None:

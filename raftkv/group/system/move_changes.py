@@ -1,0 +1,71 @@
+"""Executes the entries of a move, at its source and at its target. `groups.py` has their order.
+
+Each function returns the group's next table, or raises Refused.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import Error
+from raftkv.group.system.groups import Arrive, Done, End, Fill, Give, GroupTable, Keep, MoveEnd, Take
+from raftkv.group.system.sessions import Sessions
+from raftkv.redis import moving, parcels, sharing
+from raftkv.redis.engine.database import Keyspace
+
+NOT_NOW: Final = Error("TRYAGAIN This step of a move is too early or too late; nothing was changed")
+TAKEN: Final = Error("TAKEN This group has the portion already")
+
+
+def at_source(table: GroupTable, keyspace: Keyspace, change: Give | Done | End) -> GroupTable:
+    move = table.move
+    if move is None or (move.id, move.source) != (change.move_id, table.number) or table.has_ended:
+        raise Refused(NOT_NOW)
+    owner = table.owner_of(move.database)
+    if isinstance(change, Done) and table.given is not None and change.version == owner.version:
+        keyspace.hidden.clear()
+        return replace(table, given=None)
+    if isinstance(change, End) and table.given is None:
+        return replace(table, ended=MoveEnd(move.id, owner, change.reason))
+    if isinstance(change, Give) and table.given is None and change.version == owner.version:
+        moving.give_up(keyspace, move.database, change.given.slots, change.names)
+        owners = table.owners | {move.database: owner.after_move(change.given.slots, move.target)}
+        return replace(table, owners=owners, given=change.given)
+    raise Refused(NOT_NOW)
+
+
+def arrive(table: GroupTable, keyspace: Keyspace, change: Arrive) -> GroupTable:
+    """A copy begins, or a new leader of the source goes on with the copy that `Give` has named."""
+    move, before, arrival = table.move, table.arrival, change.arrival
+    if move is None or (move.id, move.target) != (change.move_id, table.number):
+        raise Refused(NOT_NOW)
+    if table.owner_of(move.database).version >= arrival.version:
+        raise Refused(TAKEN)
+    if before is not None and before.attempt >= arrival.attempt:
+        raise Refused(NOT_NOW)
+    if arrival.copy == arrival.attempt:
+        keyspace.hidden.clear()
+    elif before is None or before.copy != arrival.copy:
+        raise Refused(NOT_NOW)
+    return replace(table, arrival=arrival)
+
+
+def at_target(
+    table: GroupTable, keyspace: Keyspace, sessions: Sessions, time_ms: int, change: Fill | Keep | Take
+) -> GroupTable:
+    if table.move is None or table.arrival is None or table.arrival.attempt != change.attempt:
+        raise Refused(NOT_NOW)
+    if isinstance(change, Take):
+        moving.take_over(keyspace, table.move.database, change.watch_version)
+        owners = table.owners | {table.move.database: change.owner}
+        return replace(table, owners=owners, arrival=None, has_had_keys=True)
+    if change.parcel is not None:
+        parcels.unpack(change.parcel, keyspace.hidden, time_ms)
+    if isinstance(change, Keep):
+        sharing.keep_scripts(keyspace, change.scripts)
+        if ids := range(change.first, change.last + 1):
+            sessions.merge(change.sessions, ids, time_ms, adopts=not table.has_had_keys)
+    return table

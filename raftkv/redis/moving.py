@@ -1,0 +1,46 @@
+"""Keys leave a database, or come into it, when their slots move (`group/system/groups.py`).
+
+Both happen through the hidden database, which no command, deadline or eviction reaches. Clients hear of no change:
+for them the keys are the same. These functions run inside an entry, so they follow the rules of handlers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from raftkv.commands.keys import hash_slot
+from raftkv.commands.slots import SlotRanges, slots_in
+from raftkv.redis.engine.database import Database, Keyspace
+
+
+def give_up(keyspace: Keyspace, number: int, slots: SlotRanges, names: Iterable[bytes] | None) -> None:
+    """Hide the keys of these slots. `names`: at least these keys. None: the database has no others.
+
+    Their watches end, because nobody here will see their changes.
+    """
+    database, leaving = keyspace.databases[number], {*slots_in(slots)}
+    keyspace.watches.drop(database.watched, [key for key in database.watched if hash_slot(key) in leaving])
+    database.update_has_observers()
+    keyspace.hidden.clear()
+    if names is None:
+        database.exchange(keyspace.hidden)
+    else:
+        _carry(names, database, keyspace.hidden)
+
+
+def take_over(keyspace: Keyspace, number: int, watch_version: int) -> None:
+    """Show the hidden keys. They come from a group with this `Watches.version`. A stamp of that group must not fit a
+    watch that begins here."""
+    database, hidden = keyspace.databases[number], keyspace.hidden
+    keyspace.watches.version = max(keyspace.watches.version, watch_version)
+    if database.values:
+        _carry(list(hidden.values), hidden, database)
+    else:
+        database.exchange(hidden)
+    hidden.clear()
+
+
+def _carry(names: Iterable[bytes], source: Database, target: Database) -> None:
+    for name in names:
+        if (taken := source.take_out(name)) is not None:
+            target.put_in(name, *taken)

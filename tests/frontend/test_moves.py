@@ -1,0 +1,266 @@
+"""Databases and slots move with their data, from group 1 (members 1 to 3) to group 2 (members 4 to 6)."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.commands.keys import hash_slot
+from raftkv.commands.replies import OK
+from raftkv.group.settings import MoveLimits
+from raftkv.wire.resp_encode import encode
+from tests.frontend.test_groups import ask, kill, pipeline, revive, says, wait
+from tests.support.cluster import Client, Cluster
+
+pytestmark = pytest.mark.slow
+
+TINY = MoveLimits(parcel_pieces=8, parcel_bytes=600, portion_keys=6, slot_keys_max=20, last_round_bytes_max=4000)
+WHOLE, HALF = "RAFT.GROUP MOVE 0 2", "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383"
+BOTH = pytest.mark.parametrize("move", [WHOLE, HALF])
+
+
+@pytest.fixture
+def groups(make_cluster) -> Cluster:
+    cluster = make_cluster(voters=3, newest=True)
+    cluster.add_group(2, [4, 5, 6])
+    limit(cluster, TINY)
+    return cluster
+
+
+def limit(cluster: Cluster, limits: MoveLimits) -> None:
+    for replica in cluster.replicas.values():
+        replica.follow_settings(replace(replica.group.settings, moves=limits))
+
+
+def fill(client: Client, members: int = 40) -> None:
+    """All types, each small and large, in both halves of the slots."""
+    lines = []
+    for tag, count in (("{a}", members), ("{b}", members), ("{c}", 2), ("{d}", 2)):
+        pairs = " ".join(f"{number} m{number}" for number in range(count))
+        lines += [
+            f"SET {tag}string {'x' * 50 * count} EX 1000",
+            f"SETRANGE {tag}sparse {count * 1000} end",
+            f"SET {tag}number 12",
+            f"RPUSH {tag}list {pairs}",
+            f"SADD {tag}set {pairs}",
+            f"SADD {tag}integers {' '.join(map(str, range(count)))}",
+            f"ZADD {tag}zset {pairs}",
+            f"HSET {tag}hash {pairs}",
+            f"HSET {tag}fields {pairs}",
+            f"HEXPIRE {tag}fields 1000 FIELDS 2 0 {count - 1}",
+            f"EXPIRE {tag}list 2000",
+            *(f"XADD {tag}stream {number + 1}-0 f {'v' * 100}" for number in range(count)),
+            f"XGROUP CREATE {tag}stream g 0",
+            f"XREADGROUP GROUP g c COUNT 2 STREAMS {tag}stream >",
+        ]
+    pipeline(client, *lines, *(f"SET k{number} {number}" for number in range(20)))
+
+
+def keyspace_at(cluster: Cluster, member: int):
+    return cluster.replicas[member].machine.keyspace
+
+
+def read(cluster: Cluster, member: int, line: str):
+    return cluster.replicas[member]._reader.read([line.encode().split()], {})[0]
+
+
+def contents(cluster: Cluster, members=(2, 5)) -> dict:
+    """All keys of database 0, without their times. No key may be in two groups."""
+    found = {}
+    for member in members:
+        for key in map(bytes.decode, keyspace_at(cluster, member).databases[0].values):
+            assert key not in found
+            whole = {"stream": f"XRANGE {key} - +", "fields": f"HGETALL {key}"}.get(key[3:], f"DUMP {key}")
+            replies = [read(cluster, member, line) for line in (whole, f"OBJECT ENCODING {key}")]
+            found[key] = encode(replies, resp3=False), read(cluster, member, f"TTL {key}") > 0
+    return found
+
+
+def check_ended(cluster: Cluster) -> None:
+    cluster.advance(1500)
+    for first, *others in ((1, 2, 3), (4, 5, 6)):
+        replica = cluster.replicas[first]
+        table, keyspace = replica.groups.table, keyspace_at(cluster, first)
+        assert (table.move, table.given, table.arrival, len(keyspace.hidden.values)) == (None, None, None, 0)
+        assert all(table.owner_of(0).by_slot[hash_slot(key)] == table.number for key in keyspace.databases[0].values)
+        for other in others:
+            assert cluster.replicas[other].machine.state_hash() == replica.machine.state_hash()
+            assert keyspace_at(cluster, other).databases[0].changed is None
+
+
+def begin(cluster: Cluster, line: str, at: int = 3) -> Client:
+    operator = cluster.connect(at=at)
+    operator.post(line.encode().split())
+    return operator
+
+
+def step_until(cluster: Cluster, condition) -> None:
+    for count in range(20_000):
+        if condition():
+            return
+        cluster.step()
+        if count % 5 == 0:
+            cluster.now_ms += 1
+            for replica in cluster.replicas.values():
+                replica.on_quiet()
+                replica.needs_turn = True
+    raise AssertionError("it has not come to that")
+
+
+@BOTH
+@pytest.mark.parametrize(("members", "limits"), [(40, TINY), (3000, MoveLimits())])
+def test_all_types_move_and_come_back(groups, move, members, limits) -> None:
+    limit(groups, limits)
+    client = groups.connect()
+    fill(client, members)
+    before = contents(groups)
+    for line in (move, "RAFT.GROUP MOVE 0 1"):
+        assert ask(client, line) == OK
+        check_ended(groups)
+        assert contents(groups) == before
+        assert bool(contents(groups, [5])) == (line == move)
+    assert not groups.replicas[5].groups.table.owner_of(0).is_spread
+
+
+@pytest.mark.parametrize("ahead_ms", [0, 7_000_000])
+def test_times_follow_the_running_time_of_the_target(groups, ahead_ms) -> None:
+    groups.replicas[1].state.time._bound.ahead_ms += ahead_ms
+    client = groups.connect()
+    fill(client)
+    groups.advance(3000)
+    assert ask(client, WHOLE) == OK
+    assert ask(client, "TTL {a}string") == ask(client, "HTTL {a}fields FIELDS 1 39")[0] == 997
+    assert 3000 <= ask(client, "XPENDING {a}stream g - + 1")[0][2] < 3500
+    assert ask(client, "HPEXPIRE {a}fields 10 FIELDS 1 5") == [1]
+    groups.advance(100)
+    assert ask(client, "HLEN {a}fields") == 39
+
+
+@BOTH
+@pytest.mark.parametrize("seed", range(3))
+def test_writes_during_the_copy_arrive(groups, make_cluster, move, seed) -> None:
+    """Both clusters get the same writes, each with one key."""
+    random, alone = Random(seed), make_cluster(voters=1, newest=True)
+    client, other = groups.connect(at=2), alone.connect()
+    fill(client)
+    fill(other)
+    operator = begin(groups, move)
+    while operator.is_silent:
+        tag, number = random.choice("abcd"), random.randrange(30)
+        line = random.choice(
+            [f"INCR k{number}", f"DEL k{number}", f"LPOP {{{tag}}}list", f"HDEL {{{tag}}}hash {number}"]
+            + [f"XADD {{{tag}}}stream 99-* f v", f"EXPIRE k{number} 500", f"SETBIT {{{tag}}}number {number} 1"]
+        )
+        client.post(line.encode().split())
+        step_until(groups, lambda: groups.event_loop.send_all() or not client.is_silent)
+        assert client.receive() == other.ask(line)
+    assert operator.receive() == OK
+    check_ended(groups)
+    assert contents(groups) == contents(alone, [1])
+
+
+@pytest.mark.parametrize("line", ["FLUSHDB", "SWAPDB 0 3"])
+def test_a_copy_begins_anew_when_the_contents_are_replaced(groups, line) -> None:
+    client = groups.connect()
+    fill(client)
+    operator = begin(groups, WHOLE)
+    step_until(groups, lambda: len(keyspace_at(groups, 5).hidden.values) > 5)
+    assert [*pipeline(client, line, "SET new 1"), wait(operator)] == [OK, OK, OK]
+    assert list(contents(groups)) == ["new"]
+
+
+STEPS = {
+    "copying": lambda cluster: len(keyspace_at(cluster, 5).hidden.values) > 2,
+    "given": lambda cluster: cluster.replicas[1].groups.table.given is not None,
+    "taken": lambda cluster: bool(keyspace_at(cluster, 4).databases[0].values),
+}
+
+
+@BOTH
+@pytest.mark.parametrize("step", STEPS)
+@pytest.mark.parametrize("leader", [1, 4])
+def test_a_move_goes_on_after_a_failover(groups, move, step, leader) -> None:
+    fill(groups.connect())
+    before, operator = contents(groups), begin(groups, move)
+    step_until(groups, lambda: STEPS[step](groups))
+    kill(groups, leader)
+    assert wait(operator) == OK
+    revive(groups, leader)
+    check_ended(groups)
+    assert contents(groups) == before
+
+
+@BOTH
+@pytest.mark.parametrize(("step", "member"), [("copying", 5), ("given", 2), ("given", 5)])
+def test_a_snapshot_has_the_hidden_keys(groups, move, step, member) -> None:
+    fill(groups.connect())
+    before, operator = contents(groups), begin(groups, move)
+    step_until(groups, lambda: STEPS[step](groups) and keyspace_at(groups, member).hidden.values)
+    machine = groups.replicas[member].machine
+    expected, slices = machine.state_hash(), machine.snapshot()
+    first = next(slices)
+    assert wait(operator) == OK
+    restored = type(machine)()
+    restored.restore(iter([first, *slices]))
+    assert restored.state_hash() == expected
+    assert contents(groups) == before
+
+
+@BOTH
+@pytest.mark.parametrize("trouble", ["memory_is_full", "disks_are_full", "gone", "stopped"])
+def test_the_source_keeps_its_data_if_the_move_stops(groups, move, trouble) -> None:
+    client = groups.connect()
+    fill(client)
+    before, operator = contents(groups), begin(groups, move)
+    step_until(groups, lambda: STEPS["copying"](groups))
+    if trouble == "gone":
+        kill(groups, 4, 5, 6)
+        groups.advance(28_000, step_ms=100)
+    elif trouble == "stopped":
+        assert ask(client, "RAFT.GROUP STOP") == OK
+    else:
+        setattr(groups.replicas[4].admission, trouble, True)
+    why = {"gone": "group 2 does not take", "stopped": "an operator"}.get(trouble, "group 2 is full")
+    assert says(wait(operator), "MOVESTOPPED", why)
+    assert contents(groups, [2]) == before
+    if trouble == "gone":
+        revive(groups, 4, 5, 6)
+        groups.advance(3000)
+    groups.replicas[4].admission.memory_is_full = groups.replicas[4].admission.disks_are_full = False
+    check_ended(groups)
+    assert ask(client, move) == OK
+    assert contents(groups) == before
+
+
+def test_a_large_key_that_changes_all_the_time_needs_force(groups) -> None:
+    client = groups.connect()
+    assert client.call(b"RPUSH", b"hot\xff\r\n", *[b"x" * 100] * 100) == 100
+    for line in (WHOLE, f"{WHOLE} FORCE"):
+        operator = begin(groups, line)
+        while operator.is_silent:
+            client.post([b"LSET", b"hot\xff\r\n", b"0", b"y" * 100])
+            step_until(groups, lambda: groups.event_loop.send_all() or not client.is_silent)
+            assert client.receive() == OK
+        reply = operator.receive()
+        assert reply == OK if "FORCE" in line else says(reply, r"'hot\xff\r\n'", "FORCE")
+    assert client.call(b"LLEN", b"hot\xff\r\n") == 100
+
+
+def test_a_slot_with_very_many_keys_needs_force(groups) -> None:
+    client = groups.connect()
+    pipeline(client, *(f"SET {{a}}{number} 1" for number in range(21)))
+    assert says(ask(client, HALF), "MOVESTOPPED", f"slot {hash_slot(b'a')} has 21 keys", "FORCE")
+    assert ask(client, f"{HALF} FORCE") == OK
+    assert len(contents(groups, [5])) == 21
+
+
+def test_a_move_is_no_change_of_a_key(groups) -> None:
+    client, listener = groups.connect(), groups.connect(resp3=True, at=5)
+    fill(client)
+    assert ask(client, "CONFIG SET notify-keyspace-events KEA") == OK
+    ask(listener, "PSUBSCRIBE *")
+    assert [ask(client, HALF), ask(client, WHOLE)] == [OK, OK]
+    groups.advance(100)
+    assert listener.is_silent
