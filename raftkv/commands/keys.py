@@ -4,13 +4,13 @@ A command's key specs say where its keys are. A key spec has a start (an index, 
 and a rule how to continue (a range with a step, or a number of keys that is itself an argument). Key specs cannot
 describe SORT, SET, BITFIELD and XREAD completely. Redis has extra code for these commands, and so has this file.
 
-Clients of Redis Cluster use hash slots to find the member for a key. In raftkv all slots belong to the leader.
+A spread database is divided by hash slots (`slots.py`). Clients of Redis Cluster use them to find the member for a key.
 """
 
 from __future__ import annotations
 
 from binascii import crc_hqx
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from raftkv.commands.command import Command
@@ -159,3 +159,38 @@ def hash_slot(key: bytes) -> int:
         if end > start + 1:
             key = key[start + 1 : end]
     return crc_hqx(key, 0) % SLOTS
+
+
+ALL_KEYS_COMMANDS: Final = frozenset({b"dbsize", b"flushdb", b"keys", b"randomkey", b"scan"})
+"""These commands name no key, and are about all keys of their database."""
+
+
+def slots_of_keys(keys: Sequence[bytes]) -> set[int]:
+    """Return the slots of these keys, but at most two: a second one is a reason to refuse."""
+    slots: set[int] = set()
+    for key in keys:
+        slots.add(hash_slot(key))
+        if len(slots) > 1:
+            break
+    return slots
+
+
+class SlotFinder:
+    """Finds the slots of commands. `commands`: name, in lower and in upper case -> spec."""
+
+    def __init__(self, commands: Mapping[bytes, Command]) -> None:
+        self._commands = commands
+        self.with_one_key = frozenset(
+            name for name, spec in commands.items() if spec.keys == (1, 1, 1) and "movablekeys" not in spec.flags
+        )
+        """The names of the commands whose only key is their first argument. These are most."""
+
+    def slots_of(self, argv: list[bytes]) -> set[int]:
+        """See `slots_of_keys`. A command whose arguments make no sense has none: it fails before it looks at a key."""
+        spec = self._commands.get(argv[0]) or self._commands.get(argv[0].lower())
+        if spec is None or not (spec := spec.meant(argv)).takes(len(argv)):
+            return set()
+        if "movablekeys" in spec.flags:
+            return slots_of_keys([key for key, _ in keys_of(spec, argv) or ()])
+        first, last, step = spec.keys
+        return slots_of_keys(argv[first : last + 1 or None : step]) if first else set()

@@ -125,7 +125,7 @@ class FastPath:
 
     def _of_one_group(self, clients: list[FastPathClient], groups: Mapping[int, int]) -> list[FastPathClient]:
         """A batch goes to one group. Execute the commands for all groups but one, and return the clients of this one.
-        `groups`: database -> its group."""
+        `groups`: database -> its group. Batches for spread databases are divided later, by their keys."""
         first, *others = dict.fromkeys(map(groups.get, map(_database_of, clients)))
         for group in others:
             self.clients = [client for client in clients if groups[client.db] == group]
@@ -156,9 +156,15 @@ class FastPath:
 
     def _submit(self, batches: dict[int, ClientBatch]) -> None:
         """Have the commands executed, those that write first."""
-        frontend = self._frontend
-        for kind in sorted(batches):
-            batch = batches[kind]
+        frontend, by_kind = self._frontend, sorted(batches.items())
+        if (routing := frontend.replica.groups.routing) is not None and routing.placement.spread:
+            groups_of = routing.placement.groups_of
+            by_kind = [
+                (kind, part)
+                for kind, batch in by_kind
+                for part in ([batch] if kind == LOCAL else batch.divided(groups_of(batch.commands, batch.databases)))
+            ]
+        for kind, batch in by_kind:
             commands = batch.commands
             if not commands:  # its only command was too long to join
                 continue
@@ -214,6 +220,28 @@ class ClientBatch(msgspec.Struct, eq=False):
         self.clients.append(client)
         self.counts.append(count)
         self.commands += commands
+
+    def divided(self, groups: Sequence[object]) -> list[ClientBatch]:
+        """Return one batch for each group, and one for the clients that need several. `groups`: that of each command.
+        Hot in a spread database."""
+        if len(set(groups)) < 2:
+            return [self]
+        parts: dict[object, ClientBatch] = {}
+        start = 0
+        for client, count in zip(self.clients, self.counts, strict=True):
+            stop = start + count
+            group = groups[start] if count == 1 or len(set(groups[start:stop])) == 1 else None
+            if group not in parts:
+                parts[group] = ClientBatch(self.event_loop, self.resp3, self.readonly)
+            parts[group].add(client, self.commands[start:stop])
+            start = stop
+        size_bytes = self.size_bytes
+        for part in parts.values():
+            part.size_bytes = self.size_bytes * len(part.commands) // start
+            part.cost = self.cost * len(part.commands) // start
+            size_bytes -= part.size_bytes
+        part.size_bytes += size_bytes  # INFO counts each byte
+        return list(parts.values())
 
     def _shares(self, items: Sequence[T]) -> Iterator[Sequence[T]]:
         """Divide `items`, of which there is one for each command, among the clients."""

@@ -19,6 +19,7 @@ from typing import Final
 
 from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend.access import database_after, is_quick, too_large, transaction_refusal
 from raftkv.frontend.frontend import ClientState, Frontend, Transaction
@@ -202,7 +203,9 @@ def _exec_reply(reply: Reply) -> Reply:
     """EXEC's reply, made from the machine's reply."""
     if isinstance(reply, Encoded) and reply.data.startswith(b"-"):
         reply = Error(reply.data[1:-2].decode(errors="replace"))
-    return exec_abort(reply) if isinstance(reply, Error) and not reply.text.startswith(_NO_REFUSALS) else reply
+    if not isinstance(reply, Error) or reply.text.startswith(_NO_REFUSALS):
+        return reply
+    return reply if reply == CROSS_SLOT else exec_abort(reply)  # as in Redis Cluster
 
 
 def _own_reply(client: ClientState, spec: Command, argv: list[bytes]) -> Reply:

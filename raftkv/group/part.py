@@ -40,7 +40,14 @@ class OwnerCheck(Protocol):
     def send_back(self, requests: list[Request]) -> None:
         """Take out of `requests` what this group must not execute. Their members try again."""
 
-    def has_database(self, database: int) -> bool: ...
+    def is_here(self, argv: list[bytes], database: int) -> bool:
+        """Whether this group has the keys of a command, and may execute it."""
+
+    def has_part_of(self, database: int) -> bool:
+        """Whether this group has a database, or some of its slots."""
+
+    def refusal_of(self, argv: list[bytes], database: int) -> Error | None:
+        """Why no group may execute a command, as far as this member knows. None: one may."""
 
 
 class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):

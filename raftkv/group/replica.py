@@ -626,4 +626,4 @@ class Replica:
 def _route(replica: Replica, routing: Routing) -> None:
     """The cluster has several groups from now on. With one, `submit` and `waiting` know nothing of them."""
     replica.submit, replica.waiting = routing.submit, routing  # type: ignore[method-assign]
-    replica.keys.limit_to(routing.has_database)
+    replica.keys.limit_to(routing)

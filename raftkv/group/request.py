@@ -284,6 +284,17 @@ def part_of(request: Request, start: int, stop: int, responder: Responder) -> Re
     )
 
 
+def innermost(responder: Responder) -> Responder:
+    """Return the first responder of commands that were deferred (`deferral.py`)."""
+    clients: list[Responder] = getattr(responder, "clients", None) or [responder]
+    return clients[0]
+
+
+def share_in(request: Request) -> bytes:
+    """The slots that the request's group must have (`sharding/gathering.py`). Empty for nearly all requests."""
+    return getattr(innermost(request.responder), "share", b"")
+
+
 def names_of(commands: list[list[bytes]]) -> Iterator[bytes]:
     """The names of these commands, in lower case. Most have the same one."""
     return map(bytes.lower, set(map(itemgetter(0), commands)))

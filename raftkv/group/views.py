@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from raftkv.commands.replies import Reply
+from raftkv.commands.replies import Error, Reply
+from raftkv.group.part import OwnerCheck
 from raftkv.group.reads import ReadExecutor
-from raftkv.group.request import databases_of
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import changes_of, waiting_of
 from raftkv.redis.handlers.functions import preparing_restore
@@ -28,32 +28,35 @@ class KeyView:
         self._machine = state.machine
         self._time = state.time
         self._reader = reader
-        self._has_database: Callable[[int], bool] | None = None
+        self._check: OwnerCheck | None = None
         self.cost_of: Callable[[list[bytes], int], int | None] = state.machine.steps_of
         """(command for the machine, database) -> its cost (`StateMachine.steps_of`). None: not here. This is hot, so
         there is no method in between."""
 
-    def limit_to(self, has_database: Callable[[int], bool]) -> None:
+    def limit_to(self, check: OwnerCheck) -> None:
         """The cluster has several groups from now on."""
-        self._has_database, steps_of = has_database, self._machine.steps_of
-        self.cost_of = lambda argv, database: steps_of(argv, database) if has_database(database) else None
+        self._check, steps_of, has_part_of = check, self._machine.steps_of, check.has_part_of
+        self.cost_of = lambda argv, database: steps_of(argv, database) if has_part_of(database) else None
 
     def are_here(self, argv: list[bytes], database: int) -> bool:
         """Whether this member has the keys of a command now. Later answers may still be None."""
-        return self._has_database is None or self._has_database(database)
+        return self._check is None or self._check.is_here(argv, database)
+
+    def refusal_of(self, argv: list[bytes], database: int) -> Error | None:
+        """Why no group may execute a command, such as its several slots in a spread database."""
+        return None if self._check is None else self._check.refusal_of(argv, database)
 
     def read_dirty(self, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int) -> list[Reply] | None:
         """Answer reads. None: a key is not here, and nothing was read."""
-        if self._has_database is not None and not all(map(self._has_database, databases_of(commands, databases))):
+        check = self._check
+        if check is not None and not all(check.is_here(argv, databases.get(at, 0)) for at, argv in enumerate(commands)):
             return None
         self._time.on_clock(now_ms)
         return self._reader.read(commands, databases)
 
     def can_answer(self, argv: list[bytes], database: int) -> bool | None:
         """Whether a command such as BLPOP need not wait (`Waiting.can_answer`). None: not here."""
-        if self._has_database is not None and not self._has_database(database):
-            return None
-        return waiting_of(self._machine).can_answer(argv, database)
+        return waiting_of(self._machine).can_answer(argv, database) if self.are_here(argv, database) else None
 
     def later_reads(self, argv: list[bytes], database: int) -> dict[bytes, list[bytes]] | None:
         """How a waiting read goes on (`Waiting.later_reads`). None: not here."""

@@ -10,7 +10,8 @@ The events are those of `notifications.py`. While the setting is on, every membe
 in the middle of one: the command may be using the stream itself. No event is left over between two log entries.
 
 The stream is an ordinary key of database 0, with two exceptions: it is not evicted, and it stays where it is when whole
-databases are flushed or swapped. With several groups, each has a stream in one of its databases (`stream_database`).
+databases are flushed or swapped. With several groups, each has a stream in a database that it has whole
+(`stream_database`). A group without one counts its events as lost.
 """
 
 from __future__ import annotations
@@ -92,9 +93,15 @@ def is_allowed(text: bytes, rights: Rights) -> bool:
 
 
 def stream_keys(keyspace: Keyspace) -> set[tuple[int, bytes]]:
-    """Return (number of the database, key) of the stream, or nothing while the setting is off."""
-    text = keyspace.stream_setting.text
-    return {(keyspace.stream_database, choice_of(text).name)} if text else set()
+    """Return (number of the database, key) of the stream, or nothing while there is none."""
+    text, home = keyspace.stream_setting.text, _home(keyspace)
+    return {(home, choice_of(text).name)} if text and home is not None else set()
+
+
+def _home(keyspace: Keyspace) -> int | None:
+    """Return the database of the stream. None: this group has no whole database for it."""
+    number = keyspace.stream_database
+    return None if number in keyspace.elsewhere or number in keyspace.spread else number
 
 
 # CONFIGURE
@@ -163,7 +170,7 @@ def record(keyspace: Keyspace) -> int:
     names_fields = not keyspace.is_before(NEWER_REPLIES_SINCE)
     for _, event, number, key, fields in events:
         key_bytes += len(key)
-        if fits(key) and (number != keyspace.stream_database or key != name):
+        if fits(key) and (key != name or number != _home(keyspace)):
             entry = [b"event", event, b"key", key, b"db", b"%d" % number]
             if fields and event == b"hexpired" and names_fields and len(key) * len(fields) <= _KEY_COPIES_BYTES_MAX:
                 entries += [[*entry, b"field", field] for field in fields]
@@ -176,12 +183,13 @@ def record(keyspace: Keyspace) -> int:
 
 def _add(keyspace: Keyspace, name: bytes, entries: list[list[bytes]]) -> None:
     """Add entries as XADD does. Those for which XADD would fail are counted as lost."""
-    db, setting, entry = keyspace.databases[keyspace.stream_database], keyspace.stream_setting, keyspace.entry
+    home, setting, entry = _home(keyspace), keyspace.stream_setting, keyspace.entry
     assert entry is not None
+    db = keyspace.databases[home or 0]
     stream = db.fetch_stored(name)
     if stream is None:
         stream = Stream()
-    if not isinstance(stream, Stream) or stream.last_id + len(entries) > ID_MAX:
+    if home is None or not isinstance(stream, Stream) or stream.last_id + len(entries) > ID_MAX:
         keyspace.stream_setting = replace(setting, lost=setting.lost + len(entries))
         return
     for entry_id, fields in enumerate(entries, max(entry.date_ms << SEQUENCE_BITS, stream.last_id + 1)):
@@ -204,8 +212,8 @@ def keeping_stream(handler: Handler) -> Handler:
         name, event = choice_of(keyspace.stream_setting.text).name, argv[0].lower()
         numbers = _numbers_of(db, argv)
         # After SWAPDB, a key of the same name in the other database would be in the way. So it stays, too.
-        home = keyspace.stream_database
-        holders = [keyspace.databases[home if number == _ALL_DATABASES else number] for number in numbers]
+        home = _home(keyspace)
+        holders = [keyspace.databases[(home or 0) if number == _ALL_DATABASES else number] for number in numbers]
         kept = [(each, each.fetch(name), each.expires.get(name)) for each in holders]
         reply = handler(db, argv)
         if reply is not OK or not numbers:

@@ -173,6 +173,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     may_skip_round: for a question for the read index. The sender has not lost its data, is still in `term`, and heeds
         `ForwardReply.time_ms`. Members before version 0.4.0 neither send this field nor heed it.
     received: for another group. The sender has the outcomes of all its entries up to this one.
+    share: for a command about the keys of several groups (`group/sharding/gathering.py`).
     """
 
     request_id: int
@@ -188,6 +189,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     wants_replies: bool = True
     may_skip_round: bool = False
     received: Number = 0
+    share: bytes = b""
 
 
 _Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=2**53)]

@@ -24,7 +24,7 @@ class Elsewhere:
     def cost_of(self, *_: object) -> None:
         return None
 
-    read_dirty = can_answer = later_reads = cost_of
+    read_dirty = can_answer = later_reads = refusal_of = cost_of
 
 
 @pytest.fixture

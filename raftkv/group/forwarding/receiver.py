@@ -82,7 +82,7 @@ class ForwardReceiver(Part):
         inner, cost_of = state.system_machine.inner, state.machine.steps_of
         for position, argv in enumerate(message.commands):
             database = message.databases.get(position, 0)
-            if not check.has_database(database):
+            if not check.has_part_of(database):
                 continue
             cost = cost_of((inner(argv) or argv) if message.system else argv, database)
             if cost and position and message.kind == Kind.READ and weight + cost * BYTES_PER_COST > ROUND_WEIGHT_MAX:

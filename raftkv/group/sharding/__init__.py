@@ -9,6 +9,7 @@ At the client's member:
     placement.py       which group a command needs
     routing.py         sends each request there, and again if it comes back
     responders.py      commands that need several requests: pipelines, and what goes to all groups
+    gathering.py       commands about the keys of several groups, such as SCAN in a spread database
     remote_group.py    one other group: its leader, and what is on the way there
 
 At the group that has the database:

@@ -2,22 +2,28 @@
 
 `InParts`       Its commands need several groups. A part is sent when the one before is answered, and not at all if
                 that one was not executed for certain. So nobody sees a later command without the earlier ones.
-`ToAllGroups`   FLUSHALL, and the commands for scripts and sessions.
+`ToAllGroups`   The commands for scripts and sessions.
+
+`gathering.py` has the commands about all keys.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Protocol
+from itertools import chain
+from typing import Final, Protocol
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.group.deferral import give_replies
-from raftkv.group.request import EARLIER_FAILED, LEADERSHIP_LOST, NO_LEADER, Request, Responder, in_group, part_of
+from raftkv.group.request import EARLIER_FAILED, LEADERSHIP_LOST, Request, Responder, innermost, part_of
 from raftkv.group.sharding.placement import Placement, unwrapped
 from raftkv.group.system.groups import OpenSession, groups_command
 from raftkv.wire.resp_encode import encode
+
+OUTDATED: Final = Error("TRYAGAIN The group has other slots by now; the command was not carried out")
+"""What a `Step` with a share gets if its member has learned of a move."""
 
 
 class Routes(Protocol):
@@ -34,27 +40,26 @@ class Routes(Protocol):
 
     def route_later_part(self, request: Request) -> None: ...
 
-
-def innermost(responder: Responder) -> Responder:
-    """Return the first responder of commands that were deferred (`deferral.py`)."""
-    clients: list[Responder] = getattr(responder, "clients", [responder])
-    return clients[0]
+    def route_share(self, request: Request) -> None: ...
 
 
 class Step:
     """The responder of one of several requests for `client`. `then` gets the replies, or the error for each command.
 
     group: the request goes to this group, whatever its commands are.
+    share: the slots that this group must have (`gathering.py`).
     """
 
     remote = False
 
-    def __init__(self, client: Responder, count: int, then: Callable[[list[Reply]], None], group: int = 0) -> None:
+    def __init__(
+        self, client: Responder, count: int, then: Callable[[list[Reply]], None], group: int = 0, share: bytes = b""
+    ) -> None:
         self.resp3, self.readonly = client.resp3, client.readonly
         self.account = getattr(innermost(client), "account", None)
         """See `Accounts` in `frontend/`."""
 
-        self.group = group
+        self.group, self.share = group, share
         self._count = count
         self._then = then
 
@@ -97,14 +102,16 @@ class InParts:
             give_replies(request.responder, self._replies + [EARLIER_FAILED] * (len(request.commands) - start))
         else:
             step = Step(request.responder, stop - start, self.go_on)
-            self._routing.route_later_part(part_of(request, start, stop, step))
+            part = part_of(request, start, stop, step)
+            part.size_bytes = max(part.size_bytes, sum(map(len, chain(*part.commands))))  # it may have the long value
+            self._routing.route_later_part(part)
 
 
 class ToAllGroups:
-    """A command goes to the group of its client's database first. Unless this one refuses it, it goes to all others.
+    """A command goes to a group of its client's database first. Unless this one refuses it, it goes to all others.
 
-    Only FLUSHALL needs them all. A group that is down is left without a script or a session, and answers NOSCRIPT or
-    NOSESSION later. Clients know these errors.
+    A group that is down is left without a script or a session, and answers NOSCRIPT or NOSESSION later. Clients know
+    these errors.
 
     If it is unknown whether a group has opened a session, no client gets this session. The group might open it much
     later, without the numbers that a database has brought meanwhile. So another one is opened, without this group.
@@ -119,15 +126,12 @@ class ToAllGroups:
         self._request = request
         self._argv = unwrapped(request.commands[0])
         self._words = [word.lower() for word in self._argv[:2]]
-        self._is_flush = self._words[0] == b"flushall"
         self._asked: set[int] = set()
         self._replies: list[bytes] = []
 
     def begin(self) -> None:
         routing, request = self._routing, self._request
-        for group in filter(routing.is_down, routing.placement.with_databases if self._is_flush else ()):
-            return request.responder.on_not_done(in_group(NO_LEADER, group))
-        return self._ask(routing.placement.groups.get(request.databases.get(0, 0), routing.number), request)
+        self._ask(min(routing.placement.owners_for(request), key=routing.is_down), request)
 
     def _ask(self, group: int, request: Request) -> None:
         self._asked.add(group)
@@ -137,7 +141,7 @@ class ToAllGroups:
         self._routing.route_soon(part)
 
     def _on_reply(self, group: int, replies: list[Reply]) -> None:
-        """The owners are looked up again and again: a database may move to a group that was not asked."""
+        """The groups are looked up again and again: a database may move to a new one that was not asked."""
         routing, request = self._routing, self._request
         self._replies.append(encode(replies[0], request.responder.resp3))
         if self._replies[0].startswith(b"-"):
@@ -150,10 +154,10 @@ class ToAllGroups:
             return None
         if self._is_in_doubt:
             return ToAllGroups(routing, request, self._left_out).begin()
-        groups = routing.placement.with_databases if self._is_flush else routing.groups_that_are_up()
+        groups = routing.groups_that_are_up()
         others = [other for other in groups if other not in self._asked and other not in self._left_out]
         if not others:
-            return request.responder.on_encoded([self._reply()])
+            return request.responder.on_encoded(self._replies[:1])
         if is_opening:
             ttl_ms = parse_integer(self._argv[3]) if len(self._argv) > 3 else None
             command = groups_command(OpenSession(int(self._replies[0][1:]), ttl_ms))
@@ -161,9 +165,3 @@ class ToAllGroups:
         for other in others:
             self._ask(other, request)
         return None
-
-    def _reply(self) -> bytes:
-        errors = [reply for reply in self._replies if reply.startswith(b"-")]
-        if self._is_flush and errors:
-            return b"-UNKNOWN FLUSHALL was carried out in some groups, repeat it for the others: " + errors[0][1:]
-        return self._replies[0]

@@ -1,9 +1,9 @@
-"""Sends each request of this member to the group that has its database.
+"""Sends each request of this member to the group that has its keys.
 
 The member knows the owners from its own log, and from what the other leaders announce. This is only a hint: **the owner
 checks**, by its own state. It does so for writes before they enter the log, for reads when they are answered, and for
 waiting clients when they are reported. What is not for this group is sent back, as a whole and not executed. Its member
-tries again a moment later, so clients see a pause.
+tries again when it hears of other owners, or a moment later. So clients see a pause.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Container, Mapping
 from functools import partial
-from itertools import groupby
+from heapq import heapify, heappop, heappush
+from itertools import count, groupby
 from typing import Final
 
 from raftkv.commands.command import WRITE, Kind
@@ -32,11 +33,15 @@ from raftkv.group.request import (
     Responder,
     apart,
     by_age,
+    databases_of,
+    innermost,
     part_of,
+    share_in,
 )
-from raftkv.group.sharding.placement import ALL_GROUPS, Placement, fixed_group, unwrapped
+from raftkv.group.sharding.gathering import Gathering
+from raftkv.group.sharding.placement import ALL_GROUPS, ALL_OWNERS, Placement, fixed_group, unwrapped
 from raftkv.group.sharding.remote_group import RemoteGroup
-from raftkv.group.sharding.responders import InParts, Step, ToAllGroups, innermost
+from raftkv.group.sharding.responders import OUTDATED, InParts, Step, ToAllGroups
 from raftkv.group.system.group_changes import keyspace_of
 from raftkv.group.system.groups import Change, GroupTable, groups_command
 from raftkv.group.system.machine import PASSWORD
@@ -44,8 +49,9 @@ from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.settings import FIRST_GROUP
 
-PAUSE_MS: Final = 5
-"""How long a request that has come back waits before its next attempt."""
+PAUSE_MS_MIN: Final = 5
+PAUSE_MS_MAX: Final = 50
+"""How long a request that has come back waits before its next attempt. The pause grows while nothing changes."""
 
 
 class Routing(Part):
@@ -67,8 +73,15 @@ class Routing(Part):
 
         self._busy: dict[RemoteGroup, None] = {}
         self._soon: deque[Request] = deque()
-        self._later: deque[tuple[int, Request]] = deque()
-        """(from when on it may go, a request that has come back)"""
+        self._later: list[tuple[int, int, Request]] = []
+        """Heap of (from when on it may go, its place in the order of arrival, a request that has come back)."""
+
+        self._places = count()
+        self._told: list[Mapping[int, DatabaseOwner]] = []
+        """The owners in this group's state, and in those of the other leaders."""
+
+        self._told_ms = self._timed_out_ms = 0
+        """When they have changed last, and `Tick.timed_out_ms`."""
 
         self._unplaced: dict[int, tuple[int, int, list[bytes]]] = {}
         """Ticket -> (from when on it may go, database, command) of waiting clients that no group has."""
@@ -111,14 +124,31 @@ class Routing(Part):
         if own != self._own_placement.owners:
             self._own_placement = Placement(own, self._databases)
             self.group.events.append(KeysChanged([(None, 0)]))  # reads that wait here may have to wait elsewhere
-        owners: dict[int, DatabaseOwner] = dict(own)
-        for remote in self.remote.values():
-            for number, owner in remote.state.owners.items():
+        told = [own, *(remote.state.owners for remote in self.remote.values())]
+        if told == self._told:
+            return
+        self._told, self._told_ms = told, self._node.now_ms
+        owners: dict[int, DatabaseOwner] = {}
+        for each in told:
+            for number, owner in each.items():
                 if number not in owners or owner.version > owners[number].version:
                     owners[number] = owner
         if owners != self.placement.owners:
             self.placement = Placement(owners, self._databases)
             self.group.events.append(KeysChanged([(None, 0)]))
+        self._hurry()
+
+    def _hurry(self) -> None:
+        """What has come back may find its owner now."""
+        now_ms = self._node.now_ms
+        self._later = sorted((now_ms, place, request) for _, place, request in self._later)
+        self._unplaced = {ticket: (now_ms, *each[1:]) for ticket, each in self._unplaced.items()}
+        if self._later or self._unplaced:
+            self.wake()
+
+    def _next_attempt_ms(self, since_ms: int = 0) -> int:
+        now_ms = self._node.now_ms
+        return now_ms + min(max(PAUSE_MS_MIN, (now_ms - max(since_ms, self._told_ms)) // 2), PAUSE_MS_MAX)
 
     def on_first_copy(self) -> None:
         """This new group has let its clients in without knowing the cluster's users and password."""
@@ -175,13 +205,23 @@ class Routing(Part):
         """This request was certainly not executed."""
         for each in apart(request):
             each.refusals, each.came_back = None, True
-            self._later.append((self._node.now_ms + PAUSE_MS, each))
+            heappush(self._later, (self._next_attempt_ms(each.since_ms), next(self._places), each))
         self.wake()
 
     def route_later_part(self, request: Request) -> None:
         """Like `route_soon`, for commands that have waited for earlier ones. Users may have changed meanwhile."""
         if self._users.is_still_allowed(request):
             self.route_soon(request)
+        else:
+            request.responder.on_not_done(RIGHTS_CHANGED)
+
+    def route_share(self, request: Request) -> None:
+        """Like `route_later_part`, but the time limit goes on: slots may move again and again."""
+        if request.since_ms < self._timed_out_ms:
+            self._users.try_again([request])
+        elif self._users.is_still_allowed(request):
+            self._soon.append(request)
+            self.wake()
         else:
             request.responder.on_not_done(RIGHTS_CHANGED)
 
@@ -193,7 +233,10 @@ class Routing(Part):
         elif self._table is None:
             self.route_again(request)
         elif isinstance(step := innermost(request.responder), Step) and step.group:
-            self._send(step.group, request)
+            if step.share and step.share != self.placement.share_of(step.group, request):
+                request.responder.on_not_done(OUTDATED)
+            else:
+                self._send(step.group, request)
         elif (plain := self.placement.group_of_plain(request.commands, request.databases)) is not None:
             self._send(plain, request)
         else:
@@ -201,26 +244,28 @@ class Routing(Part):
                 self._route_for_client(each)
 
     def _route_for_client(self, request: Request) -> None:
-        groups = self.placement.groups_of(request)
+        groups = self.placement.groups_of(request.commands, request.databases)
         stops: list[int] = []
         for group, run in groupby(groups):
-            start, count = stops[-1] if stops else 0, len(list(run))
-            is_one_by_one = group == ALL_GROUPS or isinstance(group, Error)
-            stops += range(start + 1, start + count + 1) if is_one_by_one else [start + count]
+            start, length = stops[-1] if stops else 0, len(list(run))
+            is_one_by_one = group in (ALL_GROUPS, ALL_OWNERS) or isinstance(group, Error)
+            stops += range(start + 1, start + length + 1) if is_one_by_one else [start + length]
         if len(stops) > 1:
             return InParts(self, request, stops).go_on([])
         group = groups[0]
         if isinstance(group, Error):
             return request.responder.on_replies([group], 0, 1)
+        if group == ALL_OWNERS:
+            return Gathering(self, self.group, request).go_on()
         if request.system:
             self._renew_sessions(request)
         is_change_of_groups = request.commands[0][0].lower() == b"raft.groups"
         if group == ALL_GROUPS and not is_change_of_groups:
             return ToAllGroups(self, request).begin()
         if is_change_of_groups or any(fixed_group(unwrapped(argv)) == FIRST_GROUP for argv in request.commands):
-            count, group = len(request.commands), FIRST_GROUP
-            step = Step(request.responder, count, partial(self._answer_when_shared, request.responder))
-            request = part_of(request, 0, count, step)
+            length, group = len(request.commands), FIRST_GROUP
+            step = Step(request.responder, length, partial(self._answer_when_shared, request.responder))
+            request = part_of(request, 0, length, step)
         return self._send(group, request)
 
     def _route_to_member(self, request: Request) -> None:
@@ -271,32 +316,50 @@ class Routing(Part):
         placement, number = self._own_placement, self.number
         is_ready = self._table is not None
         wrong = [each for each in requests if each.commands and not (is_ready and placement.is_for(number, each))]
+        if wrong:
+            gone = set(wrong)
+            requests[:] = [each for each in requests if each not in gone]
         for request in wrong:
-            requests.remove(request)
             if request.responder.remote:
                 request.responder.on_not_done(LEADERSHIP_LOST)
             else:
                 self._users.try_again([request])
 
-    def has_database(self, database: int) -> bool:
-        """The same check for one database."""
-        return self._table is not None and self._own_placement.groups.get(database) == self.number
+    def is_here(self, argv: list[bytes], database: int) -> bool:
+        """The same check for one command. A follower may hear from another leader that its state is outdated."""
+        own, hinted = self._own_placement, self.placement
+        if not self.has_part_of(database) or not argv:
+            return False
+        if own.groups[database] == self.number == hinted.groups[database]:
+            return True
+        return own.group_of(argv, database) == self.number == hinted.group_of(argv, database)
+
+    def has_part_of(self, database: int) -> bool:
+        return self._table is not None and self.number in self._own_placement.holders.get(database, ())
+
+    def refusal_of(self, argv: list[bytes], database: int) -> Error | None:
+        group = self.placement.group_of(argv, database) if database in self.placement.spread else None
+        return group if isinstance(group, Error) else None
 
     def take_older_than(self, since_ms: int) -> list[Request]:
         """Take the requests that arrived before `since_ms`, and that have not left this member."""
         taken, rest = by_age(self._soon, since_ms)
-        taken += [request for _, request in self._later if request.since_ms < since_ms]
+        taken += [request for _, _, request in sorted(self._later) if request.since_ms < since_ms]
         self._soon = deque(rest)
-        self._later = deque(each for each in self._later if each[1].since_ms >= since_ms)
+        self._later = [each for each in self._later if each[2].since_ms >= since_ms]
+        heapify(self._later)
         return taken + [each for remote in self._busy for each in remote.context.pending.give_up_older_than(since_ms)]
 
     # ---- waiting clients
 
     def begin(self, ticket: int, database: int, command: list[bytes]) -> None:
         """Takes the place of `WaitingClients.begin`."""
-        number = self.placement.groups[database]
+        number = self.placement.group_of(command, database)
         if self._table is None:
             self._wait_again(ticket, database, command)
+        elif isinstance(number, Error):
+            self.group.events.append(WaitEnded(ticket, number))
+            self.wake()
         elif number == self.number:
             self._waiting_here.begin(ticket, database, command)
         else:
@@ -316,7 +379,7 @@ class Routing(Part):
             self.group.events.append(WaitEnded(ticket, refusal))
 
     def _wait_again(self, ticket: int, database: int, command: list[bytes]) -> None:
-        self._unplaced[ticket] = self._node.now_ms + PAUSE_MS, database, command
+        self._unplaced[ticket] = self._next_attempt_ms(), database, command
         self.wake()
 
     # ---- changes of what all groups share
@@ -344,7 +407,11 @@ class Routing(Part):
         while self._unshared and (now_ms >= self._unshared[0][1] or self._is_shared(self._unshared[0][0])):
             self._unshared.popleft()[2]()
         while self._later and self._later[0][0] <= now_ms:
-            self._soon.append(self._later.popleft()[1])
+            request = heappop(self._later)[2]
+            if request.since_ms < self._timed_out_ms and (error := self._held_up(request)) is not None:
+                request.responder.on_not_done(error)
+            else:
+                self._soon.append(request)
         while self._soon:
             self._route(self._soon.popleft())
         if self._unplaced and self._table is not None:
@@ -355,7 +422,21 @@ class Routing(Part):
                 del self._busy[remote]
         return bool(self._busy or self._soon or self._later or self._unplaced or self._unshared)
 
+    def _held_up(self, request: Request) -> Error | None:
+        """The error for a request that has come back for too long, if a move explains that. All others end as after a
+        failover (`UserChanges.try_again`)."""
+        move = None if self._table is None else self._table.move
+        if move is None or not (
+            share_in(request) or move.database in databases_of(request.commands, request.databases)
+        ):
+            return None
+        return Error(
+            f"TRYAGAIN Keys of database {move.database} are held up on their way from group {move.source} to group"
+            f" {move.target}; the command was not carried out, try again later"
+        )
+
     def on_tick(self, tick: Tick) -> None:
+        self._timed_out_ms = tick.timed_out_ms
         if self._node.leader_id is not None:
             self._led_ms = tick.now_ms
         for remote in self.remote.values():

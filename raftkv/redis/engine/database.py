@@ -36,7 +36,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Mu
 from random import Random
 from typing import Any, Final, TypeVar, cast
 
-from raftkv.commands.refusals import WRONG_TYPE, Refused, across_groups
+from raftkv.commands.refusals import WRONG_TYPE, Refused, across_groups, needs_whole
 from raftkv.commands.replies import LazyItems, Reply
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.machine.interface import Context
@@ -208,10 +208,20 @@ class Keyspace:
         return self.entry is not None and self.entry.version < version
 
     def database_here(self, number: int) -> Database:
-        """Return a database that a command names. Raises Refused if another group has it."""
+        """Return a database that a command names. Raises Refused unless this group has it whole."""
+        if number in self.spread:
+            raise Refused(needs_whole(number))
         if number in self.elsewhere:
             raise Refused(across_groups([self.group, self.elsewhere[number]]))
         return self.databases[number]
+
+    def database_beside(self, db: Database, number: int) -> Database:
+        """Like `database_here`, for a command that uses `db`, too."""
+        if number == db.number:
+            return db
+        if db.number in self.spread:
+            raise Refused(needs_whole(db.number))
+        return self.database_here(number)
 
     def advance(self, entry: Context) -> None:
         """Begin an entry: set the log time, and remove some of the keys and fields whose deadline has passed."""

@@ -123,7 +123,7 @@ def _copy_options(db: Database, argv: list[bytes]) -> tuple[Database, bool]:
 
 def _named(db: Database, number: bytes) -> Database:
     """Return the database that an argument names."""
-    return db.keyspace.database_here(database_number(number, len(db.keyspace.databases)))
+    return db.keyspace.database_beside(db, database_number(number, len(db.keyspace.databases)))
 
 
 def place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, replace: bool) -> bool:
@@ -159,8 +159,9 @@ def flushall(db: Database, argv: list[bytes]) -> Reply:
     """With several groups, the client's member sends it to each of them. A script cannot do that."""
     _check_mode(argv)
     keyspace = db.keyspace
-    if keyspace.elsewhere and keyspace.is_scripting:
-        return across_groups([keyspace.group, *keyspace.elsewhere.values()])
+    if (keyspace.elsewhere or keyspace.spread) and keyspace.is_scripting:
+        with_slots = (group for owner in keyspace.spread.values() for group in owner.groups)
+        return across_groups([keyspace.group, *keyspace.elsewhere.values(), *with_slots])
     for database in keyspace.databases:
         database.clear()
     return OK

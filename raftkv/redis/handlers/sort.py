@@ -15,7 +15,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
-from raftkv.commands.refusals import SYNTAX, WRONG_TYPE, Refused
+from raftkv.commands.keys import hash_slot
+from raftkv.commands.refusals import CROSS_SLOT, SYNTAX, WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
@@ -40,6 +41,9 @@ _LONG_BYTES_MAX: Final = 1024 * 1024 * 1024
 
 _TOO_LONG: Final = Error(
     "ERR the strings that BY or GET look up are too long: together more than 1 GB; nothing was sorted"
+)
+_OTHER_SLOTS: Final = Error(
+    "CROSSSLOT In a spread database, a pattern of BY or GET needs the hash tag of the sorted key before its *"
 )
 
 
@@ -103,6 +107,8 @@ def _options(args: list[bytes], *, may_store: bool) -> _Options:
 )
 def sort(db: Database, argv: list[bytes], *, may_store: bool = True) -> Reply:
     options = _options(argv[2:], may_store=may_store)
+    if db.number in db.keyspace.spread:
+        _check_slots(hash_slot(argv[1]), options)
     found = db.peek(argv[1])
     if options.is_unsorted and isinstance(found, List | SortedSet):
         elements = _stored_part(found, options)
@@ -126,6 +132,17 @@ def sort(db: Database, argv: list[bytes], *, may_store: bool = True) -> Reply:
     elif db.fetch_stored(options.target) is not None:
         db.remove(options.target)
     return len(values)
+
+
+def _check_slots(slot: int, options: _Options) -> None:
+    """Raises Refused if the options may name a key of another slot."""
+    if options.target is not None and hash_slot(options.target) != slot:
+        raise Refused(CROSS_SLOT)
+    for pattern in (options.by or b"", *options.get_patterns):
+        before, star, _ = pattern.partition(b"*")
+        tag, end, _ = before.partition(b"{")[2].partition(b"}")
+        if star and not (tag and end and hash_slot(before) == slot):
+            raise Refused(_OTHER_SLOTS)
 
 
 def _stored_part(found: List | SortedSet, options: _Options) -> list[bytes]:

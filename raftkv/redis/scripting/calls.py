@@ -30,6 +30,7 @@ UNKNOWN: Final = Error("ERR Unknown Redis command called from script")
 WRONG_ARITY: Final = Error("ERR Wrong number of args calling Redis command from script")
 NOT_ALLOWED: Final = Error("ERR This Redis command is not allowed from script")
 READ_ONLY: Final = Error("ERR Write commands are not allowed from read-only scripts.")
+OTHER_SLOT: Final = Error("CROSSSLOT In a spread database, a script may only use the slot of the keys that it declares")
 
 _NAMES_NOT_ALLOWED: Final = (
     "acl auth bgrewriteaof bgsave client config debug discard exec failover hello latency module monitor multi"
@@ -50,21 +51,22 @@ _RANDOM_TRIES_MAX: Final = 100
 
 class ScriptCommand(NamedTuple):
     """A command as scripts call it. writes: whether read-only scripts may not call it. version: in entries of a lower
-    version of the machine, it is unknown."""
+    version of the machine, it is unknown. spec: tells where its keys are, if it has any."""
 
     handler: Handler
     arity: int
     writes: bool = False
     version: int = 1
+    spec: Command | None = None
 
 
 def script_commands(commands: Mapping[bytes, Spec]) -> dict[bytes, ScriptCommand]:
     """Return the table for `redis.call`: name in lower and in upper case -> how to call the command."""
-    found = {name: _script_command(spec)._replace(version=spec.version) for name, spec in commands.items()}
+    found = {name: _script_command(spec)._replace(version=spec.version, spec=spec) for name, spec in commands.items()}
     for name, each in _OWN.items():
         found[name] = found[name.upper()] = each
     for name in f"{_NAMES_NOT_ALLOWED} {_DIFFERENT_ON_EACH_MEMBER}".encode().split():
-        found[name] = found[name.upper()] = ScriptCommand(_refuse, -1)
+        found[name] = found[name.upper()] = ScriptCommand(_refuse, -1, spec=commands.get(name))
     return found
 
 

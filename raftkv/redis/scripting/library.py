@@ -19,8 +19,9 @@ from typing import Any, Final
 
 from raftkv.acl.rights import Denial, Rights
 from raftkv.commands.command import fits
+from raftkv.commands.keys import ALL_KEYS_COMMANDS, SlotFinder
 from raftkv.commands.numbers import parse_integer, shortest_text
-from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER
+from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER, needs_whole
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.specs import REDIS_VERSION
 from raftkv.compiled import has_compiled
@@ -33,6 +34,7 @@ from raftkv.redis.engine.limits import COMMAND_TOO_LATE
 from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, NEWER_SCRIPTS_SINCE, NEWEST, SECOND_RELEASE
 from raftkv.redis.scripting.calls import (
     NO_RIGHTS,
+    OTHER_SLOT,
     READ_ONLY,
     UNKNOWN,
     WRONG_ARITY,
@@ -75,6 +77,7 @@ class Caller:
     rights: the rights of the user who runs the script. None: everything is allowed.
     commands: the commands that the present entry knows. `commands_of` has them for each version of the machine.
     allowed: the commands that the script may call, or nothing if somebody has to look at each call (`permitted`).
+    slots: in a spread database, the slot of the script's declared keys, if it has any. None: the database is whole.
     """
 
     __slots__ = (
@@ -87,9 +90,13 @@ class Caller:
         "resp3",
         "rights",
         "runtime",
+        "slot_finder",
+        "slots",
     )
 
     def __init__(self, runtime: Runtime, commands: Mapping[bytes, ScriptCommand]) -> None:
+        self.slots: set[int] | None = None
+        self.slot_finder = SlotFinder({name: each.spec for name, each in commands.items() if each.spec is not None})
         self.runtime = runtime
         self.database: Any = None
         self.is_read_only = False
@@ -127,6 +134,11 @@ class Caller:
             denial = self._denial(argv)
             if denial is not None:
                 raise _refused(NO_RIGHTS.get(denial.reason, denial.error))
+        if self.slots is not None:
+            if argv[0].lower() in ALL_KEYS_COMMANDS:
+                raise _refused(needs_whole(self.database.number))
+            if not self.slot_finder.slots_of(argv) <= self.slots:
+                raise _refused(OTHER_SLOT)
         return found
 
     def reply_to_failed(self, argv: list[bytes], error: Exception) -> Reply:
@@ -161,7 +173,7 @@ class Caller:
             return NOT_AN_INTEGER
         if not 0 <= number < len(databases):
             return DATABASE_OUT_OF_RANGE
-        self.database = db.keyspace.database_here(number)
+        self.database = db.keyspace.database_beside(db, number)
         return OK
 
     def setresp(self, *arguments: Value) -> None:

@@ -18,7 +18,8 @@ from dataclasses import dataclass
 from operator import length_hint
 from typing import Any, Final
 
-from raftkv.commands.refusals import Refused
+from raftkv.commands.keys import slots_of_keys
+from raftkv.commands.refusals import CROSS_SLOT, Refused
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.lua.engine import Engine, Program
 from raftkv.lua.numbers import to_text
@@ -123,6 +124,9 @@ class Runner:
         if is_read and script.must_write:
             return WRITES_IN_READ_ONLY
         keyspace, caller, runtime = db.keyspace, self.caller, self.runtime
+        slots = caller.slots = slots_of_keys(keys) if db.number in keyspace.spread else None
+        if slots is not None and len(slots) > 1:
+            return CROSS_SLOT
         whole = keyspace.budget
         if whole.units > whole.units_max:
             whole.spend(0)
@@ -142,7 +146,7 @@ class Runner:
         caller.database = db
         caller.is_read_only = not may_write
         caller.commands = caller.commands_of[version]
-        caller.allowed = caller.commands if may_write and caller.rights is None else _NOTHING
+        caller.allowed = caller.commands if may_write and caller.rights is None and slots is None else _NOTHING
         caller.resp3 = False
         try:
             if is_read:

@@ -42,6 +42,7 @@ READS_PER_PASS: Final = 500
 class _Read(msgspec.Struct, eq=False):
     """The read that a client waits for.
 
+    command: as the client has sent it.
     commands: key -> the command that reads this key again.
     size_bytes: how much memory this takes, at most.
     is_asking: whether a read is on its way to another group. due: the commands for the next one.
@@ -49,6 +50,7 @@ class _Read(msgspec.Struct, eq=False):
 
     ticket: int
     database: int
+    command: list[bytes]
     commands: dict[bytes, list[bytes]]
     size_bytes: int
     resp3: bool
@@ -111,7 +113,7 @@ class RepeatedReads:
             return self._answer(ticket, refusal)
         if not self._reads:
             self._report_changes(self._awaited)
-        read = self._reads[ticket] = _Read(ticket, database, {}, size_bytes, resp3)
+        read = self._reads[ticket] = _Read(ticket, database, command, {}, size_bytes, resp3)
         self._size_bytes += size_bytes
         commands = self._member.replica.keys.later_reads(command, database)
         if commands is None:
@@ -138,11 +140,19 @@ class RepeatedReads:
     def on_changed(self, event: KeysChanged) -> None:
         for key, _ in event.keys:
             if key is None:
+                self._end_refused()
                 self._changed.update(dict.fromkeys(self._awaited))
             elif key in self._awaited:
                 self._changed[key] = None
         if self._changed and not self._is_scheduled:
             self.go_on()
+
+    def _end_refused(self) -> None:
+        """A database may have become spread. Its clients cannot go on waiting for keys of several slots."""
+        for read in list(self._reads.values()):
+            refusal = self._member.replica.keys.refusal_of(read.command, read.database)
+            if refusal is not None and read.ticket in self._reads:
+                self._end(read, refusal)
 
     def go_on(self) -> None:
         """Read again what has changed, as far as one pass of the event loop may."""

@@ -92,7 +92,7 @@ class WaitingClients(Part):
 
         self._leader_seen_ms = group.node.now_ms
         self.on_sent_back: Callable[[int, int, list[bytes]], None] = self.begin
-        """Is called like `begin` for a client that was not served, because another group has its database."""
+        """Is called like `begin` for a client that was not served, because another group has its keys."""
 
     @property
     def tickets(self) -> Collection[int]:

@@ -196,7 +196,7 @@ class WaitingQueue(Part):
         check, foreign = self.group.owner_check, member if member in self.group.links.foreign else 0
         forgotten = report.stopped.copy()
         for new in report.begun:
-            if check is not None and not check.has_database(new.database):
+            if check is not None and not check.is_here(new.command, new.database):
                 forgotten.append(new.ticket)
                 continue
             size_bytes = waiting_bytes(new.command)
@@ -220,10 +220,10 @@ class WaitingQueue(Part):
         self._sync_sender.when_known(member, partial(self.group.send, member, message))
 
     def send_back(self, check: OwnerCheck) -> None:
-        """Give up the clients whose database has left this group."""
+        """Give up the clients whose keys have left this group, or have several slots of a spread database."""
         tickets: dict[int, list[int]] = {}
         for ticket, client in self.clients.items():
-            if not check.has_database(client.waiter.database):
+            if not check.is_here(client.waiter.command, client.waiter.database):
                 tickets.setdefault(client.member, []).append(ticket)
         for member, each in tickets.items():
             self._give_up(member, each)
