@@ -7,27 +7,14 @@ import pytest
 
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.refusals import CROSS_SLOT
-from raftkv.commands.replies import NULL_ARRAY, OK, Push
+from raftkv.commands.replies import NULL_ARRAY, OK
 from raftkv.group.sharding.placement import Placement
 from raftkv.group.sharding.routing import Routing
-from tests.frontend.test_groups import EVERYWHERE, ask, connect, keys_at, kill, pipeline, says, wait
+from tests.frontend.test_groups import ask, connect, keys_at, kill, pipeline, says, wait
 from tests.support.cluster import Cluster
 
 SPREAD = "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383"
 KEYS = [b"key:%d" % number for number in range(40)]
-
-
-def spread_out(cluster):
-    from msgspec.structs import replace
-    from raftkv.group.system.group_changes import tell_machine
-
-    for replica in cluster.replicas.values():
-        state = replica.system_machine
-        owner = state.groups.owner_of(0).after_move(((8192, 16383),), 2)
-        state.groups = replace(state.groups, owners={0: owner})
-        tell_machine(state)
-        replica.groups.follow_state()
-    cluster.advance(100)
 
 
 @pytest.fixture
@@ -39,7 +26,7 @@ def whole(make_cluster) -> Cluster:
 
 @pytest.fixture
 def spread(whole) -> Cluster:
-    spread_out(whole)
+    assert ask(whole.connect(), SPREAD) == OK
     return whole
 
 

@@ -82,7 +82,7 @@ class Gathering:
         return next((error for error in errors if error.startswith(b"-UNKNOWN ")), errors[0])
 
 
-def _joined(name: bytes, replies: list[bytes], random: Random) -> Reply:
+def _joined(name: bytes, replies: list[bytes], chance: Random) -> Reply:
     """Return the reply for the client. `replies`: those of the groups, encoded."""
     match name:
         case b"dbsize":
@@ -91,7 +91,7 @@ def _joined(name: bytes, replies: list[bytes], random: Random) -> Reply:
             counts, _, keys = zip(*(reply.partition(b"\r\n") for reply in replies), strict=True)
             return Encoded(b"".join([b"*%d\r\n" % sum(int(count[1:]) for count in counts), *keys]))
         case b"randomkey":
-            return Encoded(random.choice([reply for reply in replies if reply not in NULLS] or replies))
+            return Encoded(chance.choice([reply for reply in replies if reply not in NULLS] or replies))
         case b"scan":
             return _joined_pages([(int(cursor), keys) for cursor, keys in map(_decoded, replies)])
         case b"script" if replies[0].startswith(b"*"):  # EVALSHA may go to any of the groups

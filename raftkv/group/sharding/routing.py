@@ -9,7 +9,7 @@ tries again when it hears of other owners, or a moment later. So clients see a p
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 from heapq import heapify, heappop, heappush
 from itertools import count, groupby
@@ -77,7 +77,7 @@ class Routing(Part):
         """Heap of (from when on it may go, its place in the order of arrival, a request that has come back)."""
 
         self._places = count()
-        self._told: list[Mapping[int, DatabaseOwner]] = []
+        self._told: Sequence[Mapping[int, DatabaseOwner]] = []
         """The owners in this group's state, and in those of the other leaders."""
 
         self._told_ms = self._timed_out_ms = 0
