@@ -57,7 +57,8 @@ GROUP_MODULES = {
     "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state sharding.groups",
     "cli": "snapshots.slices system.commands system.groups",
     "migration": "snapshots.slices",
-    "replay": "callbacks log_time state snapshots.slices system.commands system.groups system.machine system.state",
+    "replay": "callbacks log_time moments state snapshots.slices system.commands system.groups system.machine"
+    " system.state",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
     " system.sessions timeouts system.groups system.group_changes",
 }
@@ -69,7 +70,7 @@ DRIVING = (
 LINKING = "on_link_up on_link_down on_message on_synced"
 REPLICA_NAMES = {
     "frontend": "submit waiting keys machine_view status commands applied leads leader_id memory_is_full snapshots"
-    " trigger_election groups",
+    " trigger_election groups moment_snapshots",
     "web": "status snapshots groups",
     "server": f"{LINKING} on_wall_clock apply close applied leads leader_id machine_view meter node snapshots"
     " trigger_election groups",

@@ -162,7 +162,7 @@ def shown_command(sent: Sent) -> str:
 
 
 def reached(replay: Replay, group: int = 0) -> str:
-    return place(group, replay.state.applied, replay.meta.taken_ms)
+    return place(group, replay.state.applied, replay.meta.archived_ms)
 
 
 def next_backup(archive: Archive, index: int) -> str:

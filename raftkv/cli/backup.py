@@ -5,15 +5,18 @@ has applied everything that the leader had committed. The copy first gets anothe
 the first to the last byte, and only then renamed. So a file with the name of the backup is always complete and sound.
 A backup that is encrypted or goes to a bucket is checked in the temporary directory.
 
-With several groups, a member of each is copied, one after the other. These copies are merged (`replay/merging.py`).
+With several groups, a member of each takes its snapshot at the same moment (`group/parts/moment_snapshots.py`). The
+copies are merged (`replay/merging.py`).
 """
 
 from __future__ import annotations
 
 import contextlib
 import sys
+import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import Future
 from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -56,6 +59,9 @@ CATCH_UP_S = 30.0
 """How long to wait for a member that lacks committed entries."""
 
 CATCH_UP_LOOK_S = 0.02
+
+AHEAD_S = (0.5, 1, 2, 4, 8, 8, 8)
+"""How far ahead the moment of all groups lies, in each attempt. All members must hear of it before it has come."""
 
 
 def make_backup(address: str, file: str, force: bool, password: str, encrypt_to: str = "") -> None:
@@ -144,32 +150,84 @@ def member_of_group(group: Status, password: str) -> tuple[str, Status]:
 def _make(address: str, password: str, path: str) -> Backup:
     own = fetch(address, password, TIMEOUT_S)
     if "groups" not in own:
-        return _copy_member(address, own, password, path)
-    listed = {group["group"]: group for group in own["groups"]}
+        _wait_until_current(address, own, password)
+        with spinner(f"member at {address} takes a snapshot"):
+            index = _take_snapshot(address, password, "NOW")
+        return _copy(address, password, index, path)
+    addresses, absent, leaderless = _members_of_groups(address, own, password)
+    with spinner("a member of each group takes a snapshot"):
+        indexes = _at_one_moment({n: each for n, each in addresses.items() if n not in leaderless}, password)
     with TemporaryDirectory(prefix="raftkv-backup-", dir=Path(path).parent) as directory:
 
         def fetch_group(number: int, _cluster_id: str = "") -> GroupSnapshot:
-            try:
-                if number not in listed:
-                    raise NotDone(f"the member at {address} has not heard of group {number} yet")
-                member = (address, own) if number == own["group"] else member_of_group(listed[number], password)
-            except NotDone as error:
-                raise NotDone(f"{error}. No backup was made") from None
-            return snapshot_at(Files(), _copy_member(*member, password, f"{directory}/{number}").path)
+            if number not in addresses:
+                reason = absent.get(number, f"the member at {address} has not heard of group {number} yet")
+                raise NotDone(f"{reason}. No backup was made")
+            if number in leaderless:
+                warn(f"Group {number} has no leader, so its data may be of another moment than the rest")
+            index = indexes.get(number) or _take_snapshot(addresses[number], password, "NOW")
+            return snapshot_at(Files(), _copy(addresses[number], password, index, f"{directory}/{number}").path)
 
         meta, slices = merge(fetch_group(FIRST_GROUP), fetch_group)
         with spinner("merging the groups"):
-            backup = _write(snapshot_bytes(meta, slices), path)
-    warn("The groups were copied one after the other, so their data are not of one moment")
-    return backup
+            return _write(snapshot_bytes(meta, slices), path)
 
 
-def _copy_member(address: str, own: Status, password: str, path: str) -> Backup:
-    """`own`: the member's status."""
+def _members_of_groups(address: str, own: Status, password: str) -> tuple[dict[int, str], dict[int, str], set[int]]:
+    """Return the member to copy for each group, why other groups have none, and the groups without a leader. A group
+    without data may be down."""
+    addresses, absent, leaderless = {}, {}, set()
+    for group in own["groups"]:
+        number = group["group"]
+        try:
+            member, status = (address, own) if number == own["group"] else member_of_group(group, password)
+            if not status.get("groups"):
+                raise NotDone(f"the member at {member} has not heard of the other groups yet")
+        except NotDone as error:
+            absent[number] = str(error)
+            continue
+        addresses[number] = member
+        if not _wait_until_current(member, status, password):
+            leaderless.add(number)
+    return addresses, absent, leaderless
+
+
+def _at_one_moment(addresses: Mapping[int, str], password: str) -> dict[int, int]:
+    """Have these members take snapshots of one moment. Return the last entry of each. Raises NotDone."""
+    failure = ""
+    for ahead_s in AHEAD_S:
+        now_us = max((fetch(each, password, TIMEOUT_S)["moment_us"] for each in addresses.values()), default=0)
+        moment = str(now_us + int(ahead_s * 1_000_000))
+        taken = {number: _in_thread(address, password, moment) for number, address in addresses.items()}
+        try:
+            return {number: each.result() for number, each in taken.items()}
+        except CommandError as error:
+            if not str(error).startswith(("TRYAGAIN", "CLUSTERDOWN")):
+                raise
+            failure = str(error).partition(" ")[2].partition(";")[0]
+    raise NotDone(
+        f"the groups could not take snapshots of one moment ({failure}). No backup was made. Try again when `raftkv"
+        " status` shows a leader for each group, and no `raftkv member verify` runs"
+    )
+
+
+def _in_thread(address: str, password: str, moment: str) -> Future[int]:
+    """Nobody waits for the thread itself, so Ctrl-C ends the command at once."""
+    taken: Future[int] = Future()
+
+    def take() -> None:
+        try:
+            taken.set_result(_take_snapshot(address, password, "AT", moment))
+        except Exception as error:
+            taken.set_exception(error)
+
+    threading.Thread(target=take, daemon=True).start()
+    return taken
+
+
+def _copy(address: str, password: str, index: int, path: str) -> Backup:
+    """Copy the member's snapshot that ends with this entry."""
     with BlockingConnection(address, TIMEOUT_S, password, as_text=False) as connection:
-        _wait_until_current(address, own, password)
-        with spinner(f"member at {address} takes a snapshot"):
-            index = _take_snapshot(connection, address, password)
         listed = connection.call("RAFT.SNAPSHOT", "LIST")
         size = next((each[b"bytes"] for each in listed if each[b"index"] == index), None)
         if size is None:
@@ -177,11 +235,12 @@ def _copy_member(address: str, own: Status, password: str, path: str) -> Backup:
         return _write(_chunks(connection, index, size), path)
 
 
-def _take_snapshot(connection: BlockingConnection, address: str, password: str) -> int:
+def _take_snapshot(address: str, password: str, *when: str) -> int:
     try:
-        index: int = connection.call_patiently(
-            *("RAFT.SNAPSHOT", "NOW"), look=lambda: fetch(address, password, TIMEOUT_S)
-        )
+        with BlockingConnection(address, TIMEOUT_S, password, as_text=False) as connection:
+            index: int = connection.call_patiently(
+                "RAFT.SNAPSHOT", *when, look=lambda: fetch(address, password, TIMEOUT_S)
+            )
     except CommandError as error:
         if "snapshot failed" not in str(error):
             raise
@@ -192,8 +251,9 @@ def _take_snapshot(connection: BlockingConnection, address: str, password: str) 
     return index
 
 
-def _wait_until_current(address: str, own: Status, password: str) -> None:
-    """Wait until the member has every write that was acknowledged before the backup began."""
+def _wait_until_current(address: str, own: Status, password: str) -> bool:
+    """Wait until the member has every write that was acknowledged before the backup began. Return whether a leader has
+    told how far that is."""
     leader = leaders_view(own, password)
     if leader.get("role") != "leader":
         typer.secho(
@@ -202,7 +262,7 @@ def _wait_until_current(address: str, own: Status, password: str) -> None:
             err=True,
             fg="yellow",
         )
-        return
+        return False
     wanted, patient_until = leader["commit"], time.monotonic() + CATCH_UP_S
     with spinner(f"member at {address} catches up"):
         while own["applied"] < wanted:
@@ -213,6 +273,7 @@ def _wait_until_current(address: str, own: Status, password: str) -> None:
                 )
             time.sleep(CATCH_UP_LOOK_S)
             own = fetch(address, password, TIMEOUT_S)
+    return True
 
 
 def _write(pieces: Iterable[bytes], path: str) -> Backup:

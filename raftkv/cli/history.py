@@ -142,7 +142,7 @@ def _dated(archives: ClusterArchives, moment: Moment, listing: _ChangeList) -> M
     archive = archives.with_entry(moment)
     check_has_entry(archive, moment.index)
     machine = machine_of(listing.files, archive, listing.machine_for)
-    return Moment(date_ms=what_is_at(listing.files, archive, moment.index, machine)[0])
+    return what_is_at(listing.files, archive, moment.index, machine)[0]
 
 
 def _check_range(archive: Archive, first: Moment, last: Moment) -> None:

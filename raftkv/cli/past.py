@@ -1,7 +1,8 @@
 """Goes to the moment that ``--until`` and ``--before`` name, in the archives of all groups.
 
-The groups have no common log, so they are cut at one date. An entry or a command gives the exact place in its own
-group, and the date for the others. FLUSHALL has an entry in each group, and each is cut before its own.
+The groups have no common log, so they are cut at one moment (`group/moments.py`). An entry or a command gives the exact
+place in its own group, and the moment for the others. FLUSHALL, and FLUSHDB of a spread database, have an entry in each
+group. The first of them counts.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from raftkv.group.system.groups import GroupTable
 from raftkv.replay.archives import ClusterArchives
 from raftkv.replay.merging import GroupSnapshot, check_whole, merge
 from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, entries_to
-from raftkv.replay.search import Sent, is_flush, last_command, nearest_flush, what_is_at
+from raftkv.replay.search import Sent, flushed_by, last_command, other_part, what_is_at
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import Archive
 from raftkv.storage.files import Files
@@ -48,10 +49,14 @@ _ONE_BY_ONE: Final = "--group N takes the databases of one group alone"
 
 
 class _Cut(NamedTuple):
-    """exact: group -> its archive and the moment there. date_ms: the moment in the other groups."""
+    """exact: group -> its archive and the moment there. rest: the moment in the other groups."""
 
     exact: dict[int, tuple[Archive, Moment]]
-    date_ms: int
+    rest: Moment
+
+    @property
+    def date_ms(self) -> int:
+        return self.rest.date_ms
 
 
 def state_at(
@@ -88,7 +93,7 @@ def state_at(
             )
         if moment is None and archive.group:
             _check_reaches(archive, cut.date_ms)
-        replay = _replayed(source.files, archive, moment or Moment(date_ms=cut.date_ms), machine_for)
+        replay = _replayed(source.files, archive, moment or cut.rest, machine_for)
         trim(replay)
         return replay
 
@@ -126,7 +131,7 @@ def _find_cut(
         named = read_moment("--before", before)
         moment = Moment(named.index - 1) if named.index < NEVER else Moment(date_ms=named.date_ms - 1)
     archives = find_archives(source.path, moment.date_ms, moment.date_ms)
-    cut, writes = _Cut({}, moment.date_ms), list[Sent]()
+    cut, writes = _Cut({}, Moment(date_ms=moment.date_ms)), list[Sent]()
     if named.index < NEVER:
         archive = archives.with_entry(named)
         if moment.index > archive.newest.last:
@@ -134,9 +139,9 @@ def _find_cut(
         cut.exact[named.group or FIRST_GROUP] = archive, moment
         if archives.others:
             index = min(named.index, archive.newest.last)
-            date_ms, writes = what_is_at(files, archive, index, machine_of(files, archive, machine_for))
-            cut, writes = cut._replace(date_ms=date_ms), writes if index == named.index else []
-    used = {number: (each, Moment(date_ms=cut.date_ms)) for number, each in archives.all_at(cut.date_ms).items()}
+            rest, writes = what_is_at(files, archive, index, machine_of(files, archive, machine_for))
+            cut, writes = cut._replace(rest=rest), writes if index == named.index else []
+    used = {number: (each, cut.rest) for number, each in archives.all_at(cut.date_ms).items()}
     used = {number: each for number, each in (used | cut.exact).items() if group in (0, number)}
     may_wait = is_command or (archives.others and cut.date_ms < NEVER)
     if may_wait and wait is not None and (behind := [each for each, end in used.values() if end.includes(each.newest)]):
@@ -145,30 +150,32 @@ def _find_cut(
         print_line(f"{title_of(archive)} reaches {extent_of(archive)}")
     if is_command and used:
         archive, sent = _search(files, list(used.values()), before, machine_for)
-        cut, writes = _Cut({archive.group or FIRST_GROUP: (archive, _found(archive, sent))}, sent.date_ms), [sent]
-    if before and any(map(is_flush, writes)):
-        for number, archive in archives.all_at(cut.date_ms).items():
-            if number in used and number not in cut.exact:
-                flush = nearest_flush(files, archive, cut.date_ms, machine_of(files, archive, machine_for))
-                cut.exact.update({} if flush is None else {number: (archive, _found(archive, flush))})
+        cut, writes = _just_before(archive, sent), [sent]
+    if before and archives.others and (flush := next(filter(flushed_by, writes), None)):
+        others = [each for n, each in archives.all_at(cut.date_ms).items() if n in used and n not in cut.exact]
+        found = ((each, other_part(files, each, flush, machine_of(files, each, machine_for))) for each in others)
+        earlier = [(archive, part) for archive, part in found if part and part.moment_us < flush.moment_us]
+        if earlier:
+            cut = _just_before(*min(earlier, key=lambda each: each[1].moment_us))
     return archives, cut
 
 
-def _found(archive: Archive, sent: Sent) -> Moment:
-    """Show a command, and return the moment just before it."""
+def _just_before(archive: Archive, sent: Sent) -> _Cut:
+    """Show a command, and return the cut just before it."""
     print_line(
         f"found: entry {entry_name(archive.group, sent.index)}, {described(sent.date_ms)}: {shown_command(sent)}"
     )
-    return Moment(sent.index, commands=sent.position) if sent.position else Moment(sent.index - 1)
+    moment = Moment(sent.index, commands=sent.position) if sent.position else Moment(sent.index - 1)
+    return _Cut({archive.group or FIRST_GROUP: (archive, moment)}, Moment.at(sent.moment_us))
 
 
 def _check_reaches(archive: Archive, date_ms: int) -> None:
     """Without this check, one group could lack writes that came before those of another."""
-    if archive.safe_ms < date_ms < NEVER and not archive.has_present:
+    if (end_ms := archive.complete_ms) < date_ms < NEVER and not archive.has_present:
         raise YourFault(
-            f"the archive of group {archive.group} ends before this moment, at {described(archive.safe_ms)}. Nothing"
+            f"the archive of group {archive.group} ends before this moment, at {described(end_ms)}. Nothing"
             " was restored. If the cluster runs, try again: members add to the archive every few seconds. Otherwise"
-            f" write --until {shown_date(archive.safe_ms)!r}, or name no moment to get all that the archives have"
+            f" write --until {shown_date(end_ms)!r}, or name no moment to get all that the archives have"
         )
 
 
@@ -210,7 +217,7 @@ def _search(
     gaps = []
     for archive, until in places:
         sent, gap = last_in(archive, until, last[1].date_ms if last else 0)
-        if sent is not None and (last is None or sent.date_ms > last[1].date_ms):
+        if sent is not None and (last is None or sent.moment_us > last[1].moment_us):
             last = archive, sent
         gaps += [(archive, until, gap)] if gap else []
     if last is None:

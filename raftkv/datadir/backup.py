@@ -54,7 +54,7 @@ class Backup(msgspec.Struct, frozen=True):
 def examine(path: str, on_bytes: OnBytes, files: Files | None = None) -> Backup:
     """Read and check a whole backup. Raises StorageCorrupt, and OSError when it cannot be opened."""
     with closing(SnapshotFile(files or Files(), path, TAKE_ANOTHER)) as file:
-        digest = hashlib.sha256(msgspec.msgpack.encode(file.meta))
+        digest = hashlib.sha256(file.meta.encode())
         for kind, data in file.slices():
             digest.update(b"%d:%d:" % (kind, len(data)))
             digest.update(data)

@@ -102,6 +102,8 @@ class Applier:
         if group.on_entry is None:
             replies, context = group.state.apply(entry, batch, shares)
         else:
+            if group.before_entry is not None:
+                group.before_entry(batch.moment_us)
             keeps_replies = any(origin.foreign for origin in batch.origins)
             replies, context = group.state.apply(entry, batch, shares, keeps_replies=keeps_replies)
             group.on_entry(batch, context, replies)

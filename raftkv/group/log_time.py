@@ -111,6 +111,9 @@ class LogTime:
         self.applied_date_lag_ms = self.date_lag_ms = 0
         """`Batch.date_lag_ms` of the last applied entry, and of the entries that this leader proposes."""
 
+        self.applied_moment_us = 0
+        """`Batch.moment_us` of the last applied entry."""
+
         self._clock_ms = clock_ms
         self.read_clock = read_clock or (lambda: self._clock_ms)
         self._bound = LowerBound()

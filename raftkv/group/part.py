@@ -21,6 +21,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.group.admission import Admission
 from raftkv.group.events import Event
 from raftkv.group.log_time import Report
+from raftkv.group.moments import MomentClock
 from raftkv.group.outbound import Outbound
 from raftkv.group.request import PendingRequests, Request, in_group
 from raftkv.group.settings import GroupSettings
@@ -63,6 +64,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.
     named_group, owner_check, on_entry: only with several groups (`sharding/`). The number that errors name; what finds
         the commands that are not for this group; and what hears of each entry with commands, and of its replies.
+    before_entry: gets the moment of each entry before it is applied, while a snapshot waits for one.
     """
 
     node: Node
@@ -73,7 +75,8 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     report: Report
     stored_index: int
     ask_turn: Callable[[], None]
-    links: Outbound = msgspec.field(default_factory=Outbound)
+    links: Outbound
+    moments: MomentClock
     pending: PendingRequests = msgspec.field(default_factory=PendingRequests)
     events: list[Event] = []
     parts: list[Part] = []
@@ -85,6 +88,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     named_group: int = 0
     owner_check: OwnerCheck | None = None
     on_entry: Callable[[Batch, Context, list[Reply]], None] | None = None
+    before_entry: Callable[[int], None] | None = None
 
     @property
     def may_propose(self) -> bool:

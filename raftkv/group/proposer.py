@@ -228,8 +228,11 @@ class Proposer(Part):
             system = system or any(waiter.session for waiter in waiters)
         origins, shares = _origins_of(requests)
         seed = self.group.random.getrandbits(63)
-        batch = Batch(time_ms, seed, commands, databases, system, date_ms, waiters or [], origins, lag_ms)
-        index = self._node.propose(_encode_batch(batch))
+        fields = (time_ms, seed, commands, databases, system, date_ms, waiters or [], origins, lag_ms)
+        batch = Batch(*fields)
+        if self.group.named_group:
+            batch.moment_us = self.group.moments.stamp(date_ms)
+        index = self._node.propose(_encode_batch(batch if batch.moment_us else fields))
         began_ns = self._state.meter.begin_long()
         self.proposals.waiting.append(
             Proposal(index, self._node.term, batch, requests, shares, began_ns, self._node.now_ms)

@@ -53,6 +53,8 @@ from raftkv.group.forwarding.router import Router
 from raftkv.group.health import HealthExchange
 from raftkv.group.housekeeping import Housekeeping
 from raftkv.group.log_time import LogTime, Report
+from raftkv.group.moments import MomentClock
+from raftkv.group.outbound import Outbound
 from raftkv.group.part import ReplicaContext, Tick
 from raftkv.group.parts.backups import Backups
 from raftkv.group.parts.blocking.clients import WaitingClients
@@ -64,6 +66,7 @@ from raftkv.group.parts.disk_room import DiskRoom
 from raftkv.group.parts.effects import Effects
 from raftkv.group.parts.eviction import Eviction
 from raftkv.group.parts.members import Members
+from raftkv.group.parts.moment_snapshots import MomentSnapshots
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.proposer import Proposer
 from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor
@@ -165,6 +168,7 @@ class Replica:
         self.events: list[Event] = []
         """The events that `take_events` has not returned yet."""
 
+        links = Outbound()
         self.group = group = ReplicaContext(
             node=node,
             state=state,
@@ -174,6 +178,8 @@ class Replica:
             report=report,
             stored_index=node.log.last_index,
             ask_turn=partial(setattr, self, "needs_turn", True),
+            links=links,
+            moments=MomentClock(time, links, lambda: node.now_ms + self.health.clocks.best_ahead_ms),
             events=self.events,
         )
         self._look_due_ms = now_ms
@@ -201,8 +207,9 @@ class Replica:
         self.groups = Groups(
             group, proposer, sync_sender, self._queue, self.users, waiting, self.submit, partial(_route, self)
         )
-        self.health = HealthExchange(group)
+        self.health: HealthExchange = HealthExchange(group)
         self.snapshots = Snapshots(group, snapshots, self.health, cluster_id)
+        self.moment_snapshots = MomentSnapshots(group, proposer, self.snapshots)
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
         self.backups = Backups(group, self.snapshots)
         self.effects = Effects(group, on_done=lambda: self._housekeeping.wake())
@@ -216,6 +223,7 @@ class Replica:
             self.disk_room,
             self.backups,  # before `snapshots`, which cuts the log
             self.snapshots,
+            self.moment_snapshots,
             CatchingUp(group, self.snapshots),
             self.eviction,
             self.effects,
@@ -556,6 +564,8 @@ class Replica:
             if told[3] is not self._told[3]:
                 group.events.append(MembersChanged())
             self._told = told
+        if group.named_group and group.links.sends:
+            group.links.sends[:0] = group.moments.tell(group.links.sends, node.leader_id)
         sends = group.links.take(output, chunks) if group.links.sends or chunks else output.now
         return Turn(output.sequence, write, sends, jobs, output.after_sync)
 

@@ -21,6 +21,7 @@ import msgspec
 from raftkv.commands.replies import Reply
 from raftkv.errors import StorageCorrupt
 from raftkv.group.log_time import LogTime
+from raftkv.group.moments import US_PER_MS
 from raftkv.group.snapshots.slices import Slices, restore
 from raftkv.group.system import group_changes
 from raftkv.group.system.machine import SystemMachine
@@ -53,14 +54,19 @@ def commands_of(entry: Entry, *, is_skipped: bool = False) -> Batch | None:
     except (msgspec.DecodeError, UnicodeDecodeError):
         return None
     if is_skipped:
-        return Batch(batch.time_ms, batch.seed, [], date_ms=batch.date_ms, date_lag_ms=batch.date_lag_ms)
+        return msgspec.structs.replace(batch, commands=[], databases={}, system=False, waiters=[], origins=[])
     return batch
 
 
 def date_of(entry: Entry) -> int:
-    """The wall-clock time of an entry. 0 if it has no commands."""
+    """The date under which the archive has an entry. 0 if it has no commands."""
     batch = commands_of(entry)
-    return 0 if batch is None else batch.date_ms or batch.time_ms
+    return 0 if batch is None else moment_of_batch(batch) // US_PER_MS
+
+
+def moment_of_batch(batch: Batch) -> int:
+    """An entry of a cluster with one group has no moment. It counts as the last one of its date."""
+    return batch.moment_us or ((batch.date_ms or batch.time_ms) + 1) * US_PER_MS - 1
 
 
 class ReplicatedState:
@@ -112,6 +118,7 @@ class ReplicatedState:
             waiters=batch.waiters,
         )
         self.time.on_applied(entry.term, context.time_ms, context.date_ms, batch.date_lag_ms)
+        self.time.applied_moment_us = batch.moment_us
         execute = self.system_machine.handle_write if batch.system else self.machine.handle_write
         table = self.system_machine.groups
         shared = (
@@ -172,6 +179,7 @@ class ReplicatedState:
         self.applied = meta.index
         self.membership = decode_membership(meta.membership)
         self.time.on_applied(meta.term, meta.time_ms, meta.taken_ms, meta.date_lag_ms, is_sample=False)
+        self.time.applied_moment_us = meta.moment_us
 
     def meta(self, term: int, cluster_id: str) -> SnapshotMeta:
         """Describe a snapshot of the present state. `term`: the term of the last applied entry."""
@@ -185,6 +193,7 @@ class ReplicatedState:
             cluster_id=cluster_id,
             date_ms=self.time.applied_date_ms,
             date_lag_ms=self.time.applied_date_lag_ms,
+            moment_us=self.time.applied_moment_us,
         )
 
 

@@ -168,6 +168,7 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     origins: which commands other members have forwarded.
     date_lag_ms: how far `date_ms` may be behind the leader's own date. Small errors are not corrected, and must not
         count as time that has passed while all members were down (`group/log_time.py`).
+    moment_us: orders the entries of several groups (`group/moments.py`). 0 with one group, and then not stored.
     """
 
     time_ms: int
@@ -179,6 +180,7 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     waiters: list[Waiter] = []
     origins: list[Origin] = []
     date_lag_ms: int = 0
+    moment_us: int = 0
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):

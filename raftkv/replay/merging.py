@@ -105,6 +105,7 @@ def merge(first: GroupSnapshot, fetch: Fetch | None = None) -> tuple[SnapshotMet
         index=max(first.meta.index, system.users.index),  # which is an entry of group 1, and must never fall
         time_ms=date_ms - first.date_ahead_ms,
         date_ms=date_ms,
+        moment_us=0,
         cluster_id=table.groups[FIRST_GROUP].cluster_id,
     )
 

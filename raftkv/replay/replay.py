@@ -15,8 +15,9 @@ from raftkv.datadir.backup import TAKE_ANOTHER, OnBytes
 from raftkv.errors import StorageCorrupt
 from raftkv.group.callbacks import initialise
 from raftkv.group.log_time import LogTime
+from raftkv.group.moments import US_PER_MS
 from raftkv.group.snapshots.slices import Slices, all_slices
-from raftkv.group.state import ReplicatedState, commands_of
+from raftkv.group.state import ReplicatedState, commands_of, moment_of_batch
 from raftkv.group.system.groups import GroupTable
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import Batch, Context, StateMachine
@@ -42,16 +43,26 @@ class Moment(msgspec.Struct, frozen=True):
     date_ms: the replay ends before the first entry with a later date.
     commands: how many commands of the entry `index` are executed.
     group: whose entry `index` is, if a user has said so.
+    within_us: the last microsecond of `date_ms` that counts. Entries of several groups have such (`group/moments.py`).
     """
 
     index: int = NEVER
     date_ms: int = NEVER
     commands: int = NEVER
     group: int = 0
+    within_us: int = US_PER_MS - 1
+
+    @classmethod
+    def at(cls, moment_us: int) -> Self:
+        return cls(date_ms=moment_us // US_PER_MS, within_us=moment_us % US_PER_MS)
+
+    @property
+    def last_us(self) -> int:
+        return self.date_ms * US_PER_MS + self.within_us
 
     def includes(self, file: ArchivedFile) -> bool:
         """Whether the last entry of a file is wholly a part of this moment."""
-        return file.date_ms <= self.date_ms and (file.last, NEVER) <= (self.index, self.commands)
+        return (file.date_ms + 1) * US_PER_MS <= self.last_us + 1 and (file.last, NEVER) <= (self.index, self.commands)
 
 
 class ArchivedEntry(NamedTuple):
@@ -62,9 +73,13 @@ class ArchivedEntry(NamedTuple):
     is_skipped: bool
 
     @property
-    def date_ms(self) -> int:
+    def moment_us(self) -> int:
         """0 for an entry without commands."""
-        return 0 if self.batch is None else self.batch.date_ms or self.batch.time_ms
+        return 0 if self.batch is None else moment_of_batch(self.batch)
+
+    @property
+    def date_ms(self) -> int:
+        return self.moment_us // US_PER_MS
 
 
 class Gap(StorageCorrupt):
@@ -90,7 +105,7 @@ def entries_to(
             continue
         try:
             for archived in entries_in(read(), after):
-                if archived.entry.index > moment.index or archived.date_ms > moment.date_ms:
+                if archived.entry.index > moment.index or archived.moment_us > moment.last_us:
                     return
                 if archived.entry.index == moment.index and archived.batch is not None:
                     del archived.batch.commands[moment.commands :]

@@ -12,6 +12,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.glob import glob_matcher
 from raftkv.commands.replies import printable
 from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.group.moments import US_PER_MS
 from raftkv.group.system.commands import inner_of
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
@@ -20,17 +21,21 @@ from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
 
 FLUSH_APART_MS_MAX: Final = 30_000
-"""The entries of one FLUSHALL in two groups are at most so far apart. An election may lie between them."""
+"""The entries of one FLUSHALL or FLUSHDB in two groups are at most so far apart. An election may lie between them."""
 
 
 class Sent(msgspec.Struct, frozen=True):
     """A command of a client. position: where it stands in its entry, or the transaction that has it."""
 
     index: int
-    date_ms: int
+    moment_us: int
     position: int
     database: int
     argv: list[bytes]
+
+    @property
+    def date_ms(self) -> int:
+        return self.moment_us // US_PER_MS
 
 
 def writes_in(archived: ArchivedEntry, machine: StateMachine) -> Iterator[Sent]:
@@ -45,7 +50,7 @@ def writes_in(archived: ArchivedEntry, machine: StateMachine) -> Iterator[Sent]:
             spec = machine.commands.get(argv[0].lower()) if argv else None
             if spec is not None and spec.kind is Kind.WRITE:
                 yield Sent(
-                    archived.entry.index, archived.date_ms, position, archived.batch.databases.get(position, 0), argv
+                    archived.entry.index, archived.moment_us, position, archived.batch.databases.get(position, 0), argv
                 )
 
 
@@ -79,7 +84,7 @@ def last_command(
         found = [
             sent
             for archived in entries_in(part)
-            if archived.entry.index <= unsearched and archived.date_ms <= until.date_ms
+            if archived.entry.index <= unsearched and archived.moment_us <= until.last_us
             for sent in writes_in(archived, machine)
             if [arg.lower() for arg in sent.argv[: len(names)]] == names
             and all(any(map(fits, sent.argv[len(names) :])) for fits in patterns)
@@ -90,38 +95,42 @@ def last_command(
         yield Gap(damage)
 
 
-def what_is_at(files: Files, archive: Archive, index: int, machine: StateMachine) -> tuple[int, list[Sent]]:
-    """Return the date of an entry, and its writes. An entry without commands has the date of the one before. Raises
-    StorageCorrupt, and YourFault if the archive does not tell."""
+def what_is_at(files: Files, archive: Archive, index: int, machine: StateMachine) -> tuple[Moment, list[Sent]]:
+    """Return the moment of an entry as all groups understand it, and its writes. An entry without commands has the
+    moment of the one before. Raises StorageCorrupt, and YourFault if the archive does not tell."""
     earlier = [file for file in (*archive.backups, *archive.logs) if file.last < index]
-    date_ms, writes = 0, []
     if start := max(earlier, key=lambda file: file.last, default=None):
-        date_ms = start.date_ms
+        moment, writes = Moment(date_ms=start.date_ms), []
         try:
             for archived in entries_to(files, archive, start.last, Moment(index), lambda: None):
-                date_ms, writes = archived.date_ms or date_ms, list(writes_in(archived, machine))
+                moment = Moment.at(archived.moment_us) if archived.batch else moment
+                writes = list(writes_in(archived, machine))
         except Gap:
             if all(backup.last != index for backup in archive.backups):
                 raise
         else:
-            return date_ms, writes
+            return moment, writes
     for backup in (each for each in archive.backups if each.last == index):
-        return backup.date_ms, []
+        return Moment(date_ms=backup.date_ms), []
     raise YourFault(f"entry {index} is older than {archive.directory}")
 
 
-def is_flush(sent: Sent) -> bool:
-    return sent.argv[0].lower() == b"flushall"
+def flushed_by(sent: Sent) -> tuple[bytes, int] | None:
+    """Return what a command has in common with its parts in other groups. None: it is no FLUSHALL or FLUSHDB."""
+    name = sent.argv[0].lower()
+    return {b"flushall": (name, 0), b"flushdb": (name, sent.database)}.get(name)
 
 
-def nearest_flush(files: Files, archive: Archive, date_ms: int, machine: StateMachine) -> Sent | None:
-    """Return this group's part of a FLUSHALL that another group has executed at `date_ms`. What cannot be read is left
-    to the replay, which names the damage if it matters."""
-    first_ms, last_ms = date_ms - FLUSH_APART_MS_MAX, date_ms + FLUSH_APART_MS_MAX
+def other_part(files: Files, archive: Archive, flush: Sent, machine: StateMachine) -> Sent | None:
+    """Return this group's part of a FLUSHALL or FLUSHDB that another group has executed. What cannot be read is left to
+    the replay, which names the damage if it matters."""
+    first_ms, last_ms = flush.date_ms - FLUSH_APART_MS_MAX, flush.date_ms + FLUSH_APART_MS_MAX
     end = min((file.last for file in archive.logs if file.date_ms > last_ms), default=archive.newest.last)
     found: list[Sent] = []
     for _, read in read_logs(files, [file for file in archive.logs if file.date_ms >= first_ms and file.first <= end]):
         with suppress(StorageCorrupt):
             near = (archived for archived in entries_in(read()) if first_ms <= archived.date_ms <= last_ms)
-            found += [sent for archived in near for sent in writes_in(archived, machine) if is_flush(sent)]
-    return min(found, key=lambda sent: abs(sent.date_ms - date_ms), default=None)
+            found += [
+                sent for each in near for sent in writes_in(each, machine) if flushed_by(sent) == flushed_by(flush)
+            ]
+    return min(found, key=lambda sent: abs(sent.moment_us - flush.moment_us), default=None)

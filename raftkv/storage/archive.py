@@ -11,6 +11,7 @@
 <date> is the date of entry <last>. <made> is when the member (here 2) wrote the file. Both are Unix times in
 milliseconds. So no two files get the same name, and no file is ever overwritten. A file gets its name when it is
 complete and durable. The name of an encrypted file ends with .age. Members read only names, so they need no secret key.
+With several groups, the moment of an entry counts as its date (`group/moments.py`).
 
 Members need no lock. If two of them write at once, their files overlap, and readers skip what they have already read.
 
@@ -158,6 +159,12 @@ class Archive:
         newest = self.newest
         return max(file.date_ms for file in (newest, *self.safe_marks) if file.last <= newest.last)
 
+    @property
+    def complete_ms(self) -> int:
+        """The same, but exact: further entries may have the date of the newest one."""
+        newest = self.newest
+        return max([newest.date_ms - 1, *(mark.date_ms for mark in self.safe_marks if mark.last <= newest.last)])
+
     def mark_safe(self, last: int, date_ms: int, member: int) -> None:
         """Note that all entries after `last` are later than a date. This replaces older marks."""
         mark = ArchivedFile(0, last, date_ms, 0, f"{self.directory}/{last:016d}-{date_ms}-m{member}.safe")
@@ -187,7 +194,7 @@ class Archive:
                 tell()
                 yield piece
 
-        return self._write(f"{meta.index:016d}-{meta.taken_ms}-{made_ms}-m{member}.backup", pieces(), size_bytes)
+        return self._write(f"{meta.index:016d}-{meta.archived_ms}-{made_ms}-m{member}.backup", pieces(), size_bytes)
 
     def _write(self, name: str, pieces: Iterable[bytes], size_bytes: int) -> ArchivedFile:
         """Changes no list, so that two threads can write at once."""

@@ -129,7 +129,7 @@ def check_snapshot_position(new: LogPosition, old: LogPosition) -> None:
 class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     """Describes a snapshot: the state after the entry (`index`, `term`). All members store the same values.
 
-    time_ms, date_ms, date_lag_ms: the times of that entry (`machine.interface.Batch`).
+    time_ms, date_ms, date_lag_ms, moment_us: the times of that entry (`machine.interface.Batch`).
     membership: the members as of that entry, encoded by `raft/membership.py`.
     machine, machine_version, cluster_id: only members of this cluster, whose state machine has this name and knows this
         version, can use the snapshot.
@@ -144,11 +144,21 @@ class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     cluster_id: str
     date_ms: int = 0
     date_lag_ms: int = 0
+    moment_us: int = 0
+
+    def encode(self) -> bytes:
+        """A cluster with one group stores no moment."""
+        return msgspec.msgpack.encode(self if self.moment_us else msgspec.structs.astuple(self)[:-1])
 
     @property
     def taken_ms(self) -> int:
         """The date of the state, as Unix time. Old snapshots have only one time, which was a date."""
         return self.date_ms or self.time_ms
+
+    @property
+    def archived_ms(self) -> int:
+        """The date under which the archive has this state."""
+        return self.moment_us // 1000 or self.taken_ms
 
 
 class SnapshotInfo(msgspec.Struct, frozen=True):

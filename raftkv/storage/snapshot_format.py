@@ -53,7 +53,6 @@ WILL_ASK_AGAIN = (
 )
 """What to do about a damaged file that another member has sent."""
 
-_encode = msgspec.msgpack.Encoder().encode
 _decode_meta = msgspec.msgpack.Decoder(SnapshotMeta).decode
 
 
@@ -61,7 +60,7 @@ class FrameEncoder:
     """Makes the bytes of a file: `header`, then `encode_frame` and the data of each slice, then `encode_end`."""
 
     def __init__(self, meta: SnapshotMeta) -> None:
-        body = _encode(meta)
+        body = meta.encode()
         self._seed = crc32(body, crc32(len(body).to_bytes(4, "little")))
         self.header = _HEADER.pack(_MAGIC, VERSION, self._seed, len(body)) + body
         self._digest, self._frames, self._size = hashlib.sha256(), 0, len(self.header)

@@ -449,6 +449,13 @@ class SharedState(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=47
     shared: bytes
 
 
+class KnownMoment(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=48):
+    """The highest moment that the sender knows (`group/moments.py`). `wants_entry`: the leader is to add an entry."""
+
+    moment_us: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+    wants_entry: bool = False
+
+
 PeerMessage = (
     RaftMessage
     | LivenessHeartbeat
@@ -480,6 +487,7 @@ PeerMessage = (
     | ChangedKeys
     | SharedWanted
     | SharedState
+    | KnownMoment
 )
 
 FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publications, PublicationsDelivered})
@@ -487,7 +495,7 @@ FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publicati
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final[msgspec.msgpack.Decoder[PeerMessage]] = msgspec.msgpack.Decoder(PeerMessage)
-_TAGS: Final = frozenset({*range(1, 11), *range(16, 30), *range(31, 34), *range(37, 48)})
+_TAGS: Final = frozenset({*range(1, 11), *range(16, 30), *range(31, 34), *range(37, 49)})
 
 
 def payload_bytes_of(header: bytes) -> int:

@@ -54,6 +54,7 @@ def test_all_groups_are_cut_at_one_date(tmp_path, groups):
     for number in range(3):
         groups[0].send(f"SET a{number} 1", after_s=2)
         groups[1].send(f"SET b{number} 1", after_s=3, database=1)
+    idle_until(groups[0], 7)
     assert keys(tmp_path, f"@{BEGIN_S + 5}") == keys(tmp_path, "g1:3") == ["0:a0", "0:a1", "1:b0"]
     assert keys(tmp_path, before="SET b1") == keys(tmp_path, before="g2:3") == ["0:a0", "0:a1", "0:a2", "1:b0"]
     assert len(keys(tmp_path)) == len(keys(groups[0].archive.directory)) == 6
@@ -158,6 +159,7 @@ def test_a_group_that_did_not_exist_yet_is_not_needed(tmp_path):
 
 def test_a_recovered_group_has_two_archives(tmp_path, groups):
     groups[1].send("SET lost 1", database=1)
+    idle_until(groups[1], 2)
     recovered = Path(groups[1].archive.directory).with_name("b-2")
     recovered.mkdir()
     second_group(tmp_path, at_s=50).send("SET new 1", database=1)

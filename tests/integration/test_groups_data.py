@@ -100,7 +100,7 @@ def test_a_backup_and_an_export_have_all_groups(cluster, tmp_path):
     cluster.client(
         "FUNCTION", "LOAD", "REPLACE", "#!lua name=lib\nredis.register_function('f', function() return 7 end)"
     )
-    assert "not of one moment" in raftkv("backup", cluster.at, tmp_path / "backup")
+    assert "moment" not in raftkv("backup", cluster.at, tmp_path / "backup")
     assert "4 keys" in raftkv("export", tmp_path / "dump.rdb", "--backup", tmp_path / "backup")
     cluster.client("FLUSHALL")
     cluster.client("FUNCTION", "FLUSH")

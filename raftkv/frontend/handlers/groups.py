@@ -54,6 +54,7 @@ def fields_of_groups(frontend: Frontend) -> dict[bytes, Reply]:
     if not groups.are_several:
         return {b"stream_db": table.stream_database} if table is not None and table.stream_database else {}
     return {
+        b"moment_us": frontend.replica.moment_snapshots.now_us,
         b"group": groups.number,
         b"groups": _described(frontend),
         b"moving": _moving(frontend),

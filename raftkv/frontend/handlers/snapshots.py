@@ -25,6 +25,19 @@ def snapshot_now(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # 
     return _when_taken(client)
 
 
+@command("raft.snapshot|at", 3, "admin noscript", in_transaction="refused")
+def snapshot_at(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    """The same for the entries up to a moment that is still to come (`group/parts/moment_snapshots.py`)."""
+    replica, moment_us = client.frontend.replica, parse_integer(argv[2])
+    if moment_us is None or moment_us < 0:
+        return NOT_AN_INTEGER
+    if replica.groups.table is None:
+        return Error("ERR only a cluster with several groups has moments; use RAFT.SNAPSHOT NOW")
+    snapshots = replica.moment_snapshots
+    planned = snapshots.plan(moment_us)
+    return client.answer_when(lambda: snapshots.outcome_of(planned) or NO_REPLY)
+
+
 @command("save", 1, "admin noscript no_async_loading no_multi")
 def save(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     return _when_taken(client, OK)

@@ -119,7 +119,10 @@ class Backups(Part):
             return msgspec.structs.replace(plan, member=0, problem=NOBODY)
         member = min(offers, key=lambda each: self._drawbacks(each, offers[each]))
         offer = offers[member]
-        has_all = offer.index >= node.log.commit and not offer.problem
+        needed = node.log.commit
+        if self.group.named_group:  # another group may build on an entry that is still on its way
+            needed, now_ms = node.log.last_index, self.group.moments.end_millisecond(now_ms)
+        has_all = offer.index >= needed and not offer.problem
         safe_ms = now_ms if has_all else min(now_ms, max(plan.safe_ms, offer.date_ms))
         return BackupPlan(member, max(plan.index, offer.index), safe_ms, offer.problem, node.log.commit)
 

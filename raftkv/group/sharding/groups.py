@@ -34,6 +34,7 @@ from raftkv.wire.peer import (
     ChangesWanted,
     Forward,
     GroupState,
+    KnownMoment,
     LeaderSync,
     PeerMessage,
     SharedState,
@@ -42,7 +43,9 @@ from raftkv.wire.peer import (
     WaitReport,
 )
 
-_FOR_OWN_GROUP: Final = frozenset({Forward, WaitReport, UsersKnown, ChangesWanted, SharedWanted, SharedState})
+_FOR_OWN_GROUP: Final = frozenset(
+    {Forward, WaitReport, UsersKnown, ChangesWanted, SharedWanted, SharedState, KnownMoment}
+)
 """What a foreign member may send to this group. All else that it may send is about its own."""
 
 

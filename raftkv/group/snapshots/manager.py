@@ -160,6 +160,25 @@ class Snapshots(Part):
             self.wake()
         return self._requested
 
+    def begin_at_once(self) -> int:
+        """Begin a snapshot of exactly the present state. It takes the place of one that is being taken. Returns a
+        number for `outcome_of`, or 0 if another part walks over the state."""
+        state = self.group.state
+        if self.end_other_walk is not None:
+            return 0
+        self._requested += 1
+        if self.newest is not None and self.newest.meta.index == state.applied and not self.taker.in_flight:
+            self._served, self._outcome = self._requested, state.applied
+        elif self.taker.in_flight and self._covered[0] == state.applied:
+            self._serving = self._requested
+        else:
+            if self.taker.in_flight:
+                self._covered = self._covered_before
+                self.taker.abandon()
+            self._begin(state.meta(self.group.node.log.term(state.applied), self._cluster_id))
+            self.wake()
+        return self._requested
+
     def replace_all(self) -> None:
         """A snapshot on disk is damaged. Have a new one taken that replaces all others."""
         self.taker.wanted = self.taker.replaces_all = True
