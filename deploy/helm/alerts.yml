@@ -41,15 +41,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not reach the leader of group {{ $labels.other_group }}"
-          description: "Its clients cannot use the databases of that group. Look at the network between the peer ports."
+          description: "Its clients cannot use the keys of that group. Look at the network between the peer ports."
 
       - alert: RaftkvMoveStuck
-        expr: max by (job, db, from, to) (raftkv_database_moving) == 1
+        expr: max by (job, db, from, to) (raftkv_database_moving) == 1 unless on (job, db, from, to) (changes(raftkv_move_slots_moved[5m]) > 0 or changes(raftkv_move_keys_copied[5m]) > 0)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The move of {{ $labels.db }} from group {{ $labels.from }} to group {{ $labels.to }} does not end"
-          description: "It goes on by itself when these groups and group 1 have leaders."
+          summary: "The move of {{ $labels.db }} from group {{ $labels.from }} to group {{ $labels.to }} makes no progress"
+          description: "It goes on by itself when these groups and group 1 have leaders. See raftkv status. Other moves wait for it."
 
       - alert: RaftkvFollowerBehind
         expr: raftkv_follower_lag_entries > 10000

@@ -204,8 +204,23 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, db: db3, from: "1", to: "2"}
             exp_annotations:
-              summary: "The move of db3 from group 1 to group 2 does not end"
-              description: "It goes on by itself when these groups and group 1 have leaders."
+              summary: "The move of db3 from group 1 to group 2 makes no progress"
+              description: &stuck "It goes on by itself when these groups and group 1 have leaders. See raftkv status. Other moves wait for it."
+
+  - name: a long move copies keys, then gives slots, and then stands still
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_database_moving{job="raftkv", instance="a", group="1", db="db0", from="1", to="2"}', values: "1x60"}
+      - {series: 'raftkv_move_keys_copied{job="raftkv", instance="a", group="1", db="db0", from="1", to="2"}', values: "0+1000x20 20000x39"}
+      - {series: 'raftkv_move_slots_moved{job="raftkv", instance="a", group="1", db="db0", from="1", to="2"}', values: "0x20 1+1x19 20x19"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: RaftkvMoveStuck}
+      - {eval_time: 40m, alertname: RaftkvMoveStuck}
+      - eval_time: 52m
+        alertname: RaftkvMoveStuck
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, db: db0, from: "1", to: "2"}
+            exp_annotations: {summary: "The move of db0 from group 1 to group 2 makes no progress", description: *stuck}
 
   - name: one member does not reach group 2, whose leaders change often, and whose archive is gone
     interval: 1m
@@ -225,7 +240,7 @@ tests:
           - exp_labels: {severity: critical, job: raftkv, instance: a, group: "1", other_group: "2"}
             exp_annotations:
               summary: "a does not reach the leader of group 2"
-              description: "Its clients cannot use the databases of that group. Look at the network between the peer ports."
+              description: "Its clients cannot use the keys of that group. Look at the network between the peer ports."
       - eval_time: 5m
         alertname: RaftkvLeaderChangesOften
         exp_alerts:

@@ -9,8 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from raftkv.commands.slots import count_slots
 from raftkv.frontend.cluster_view import peers
 from raftkv.frontend.frontend import Frontend
+from raftkv.frontend.handlers.groups import present_move
 from raftkv.frontend.handlers.info import databases_of, fields_of, raftkv_version
 from raftkv.machine.meter import EVENTS, Durations
 
@@ -98,6 +100,12 @@ _COUNTERS: Final = """
     acl_access_denied_auth logins_failed_total  Wrong passwords
     internal_errors internal_errors_total  Unexpected exceptions. Each one is a defect, and the log has the details
 """
+_OF_A_MOVE: Final = {
+    b"slots": "The slots of the move that is under way",
+    b"slots_moved": "Those that the target has",
+    b"keys": "The keys that the source's leader has to copy. Only this member tells",
+    b"keys_copied": "Those that it has copied",
+}
 
 
 def _table(kind: str, text: str) -> Iterator[FromInfo]:
@@ -162,13 +170,18 @@ def _group(frontend: Frontend) -> Iterator[Lines]:
 
 def _several_groups(frontend: Frontend) -> Iterator[Lines]:
     groups = frontend.replica.groups
-    known, move = groups.summaries(), None if groups.table is None else groups.table.move
+    known, move = groups.summaries(), present_move(frontend) or {}
     led = [({"other_group": each.number}, each.leader_id is not None) for each in known if each.number != groups.number]
     yield _metric("other_group_has_leader", "gauge", "1 if this member knows a leader of the other group", led)
-    own = [({"db": f"db{db}"}, 1) for each in known if each.number == groups.number for db in each.databases]
-    yield _metric("database_owned", "gauge", "The databases of this member's group", own)
-    moving = [] if move is None else [({"db": f"db{move.database}", "from": move.source, "to": move.target}, 1)]
-    yield _metric("database_moving", "gauge", "The database that is on its way to another group", moving)
+    own = [each for each in known if each.number == groups.number]
+    whole = [({"db": f"db{db}"}, 1) for each in own for db in each.databases]
+    yield _metric("database_owned", "gauge", "The databases that are whole in this member's group", whole)
+    shares = [({"db": f"db{db}"}, count_slots(slots)) for each in own for db, slots in each.slots.items()]
+    yield _metric("database_slots", "gauge", "How many slots of a spread database this member's group has", shares)
+    labels = {"db": f"db{move[b'db']}", "from": move[b"from"], "to": move[b"to"]} if move else {}
+    yield _metric("database_moving", "gauge", "The database that moves to another group", [(labels, 1)] * bool(move))
+    for field, about in _OF_A_MOVE.items():
+        yield _metric(f"move_{field.decode()}", "gauge", about, [(labels, move[field])] if field in move else [])
 
 
 def _commands(frontend: Frontend) -> Iterator[Lines]:

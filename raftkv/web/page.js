@@ -8,6 +8,7 @@ const HISTORY_S = SHOWN_S.at(-1);
 const GAP_S = 10; // a member without figures for so long was not there
 const WRONG_CLOCK_MS = 1000;
 const FAR_BEHIND = 1000;
+const SLOTS = 16384;
 const OLD_ARCHIVE_S = 300; // as in cli/status.py
 const EVENTS_SHOWN = 10;
 const SAME_EVENT_MS = 5000;
@@ -170,12 +171,13 @@ function groupsOf(state) {
   const { status } = state.members.find((member) => member.id === state.asked);
   const listed = status.groups?.length ? status.groups : [{ group: status.group, members: [] }];
   const numberOf = (id) => listed.find((each) => each.members.some((member) => member.id === id))?.group ?? status.group;
-  return listed.map(({ group: number, databases = [] }) => {
+  const move = state.members.map((member) => member.status?.moving).find((each) => each?.keys) ?? status.moving; // the source's leader counts keys
+  return listed.map(({ group: number, databases = [], slots = [] }) => {
     const members = state.members.filter((member) => numberOf(member.id) === number);
     const alive = members.filter((member) => member.status);
     const leader = alive.filter((member) => member.status.role === "leader").sort((a, b) => b.status.term - a.status.term)[0];
-    const moving = status.moving?.to === number ? status.moving : null;
-    return { number, databases, moving, members, leader, source: leader ?? alive[0], where: number ? ` in group ${number}` : "" };
+    const moving = move?.to === number ? move : null;
+    return { number, databases, slots, moving, members, leader, source: leader ?? alive[0], where: number ? ` in group ${number}` : "" };
   });
 }
 
@@ -341,12 +343,19 @@ function showMembers(state, groups) {
   byId("members").replaceChildren(...groups.flatMap((group) => [...(group.number ? [heading(group)] : []), membersTable(state, group)]));
 }
 
-function heading({ number, databases, moving, leader }) {
-  const owned = databases.length ? `${databases.length === 1 ? "database" : "databases"} ${ranges(databases)}` : "no database";
+function heading({ number, databases, slots, moving, leader }) {
+  const owned = [
+    databases.length && `${databases.length === 1 ? "database" : "databases"} ${ranges(databases)}`,
+    ...slots.map((each) => `${sum(each.ranges.map(([first, last]) => last + 1 - first))} of ${SLOTS} slots of database ${each.db}`),
+  ].filter(Boolean).join("; ") || "no database";
   return element("h3", {}, `Group ${number}`, element("span", { className: "soft" }, owned),
     leader ? element("span", { className: "soft" }, `member ${leader.id} leads`) : element("span", { className: "badge bad" }, "no leader"),
-    moving && element("span", { className: "badge warn" }, `database ${moving.db} comes from group ${moving.from}`));
+    moving && element("span", { className: "badge warn" }, `database ${moving.db} comes from group ${moving.from}: ${percentOf(moving)} %`));
 }
+
+// A whole database changes its group at once, so its keys count, and not its slots.
+const percentOf = (move) =>
+  Math.floor(100 * Math.min(1, move.slots === SLOTS && move.keys ? move.keys_copied / move.keys : move.slots_moved / move.slots));
 
 // [0, 2, 3, 4] is "0, 2–4".
 function ranges(numbers) {

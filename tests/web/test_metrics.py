@@ -83,6 +83,19 @@ def test_metrics_and_info_name_groups_only_if_there_are_several(cluster: Cluster
     assert (samples[leader], samples['raftkv_database_moving{group="1",db="db3",from="1",to="2"}']) == ("0", "1")
 
 
+def test_metrics_have_the_slots_of_the_own_group_and_the_progress_of_a_move(cluster: Cluster) -> None:
+    cluster.add_group(2, [4])
+    cluster.connect().send(b"RAFT.GROUP MOVE 0 2 SLOTS 0 99".split())
+    cluster.advance(500)
+    cluster.connect().pipeline("SELECT 3", "MSET a 1 b 2")
+    begin_move_to_a_dead_group(cluster)
+    samples, move = samples_of(cluster), '{group="1",db="db3",from="1",to="2"}'
+    assert samples['raftkv_database_slots{group="1",db="db0"}'] == "16284"
+    assert 'raftkv_database_owned{group="1",db="db0"}' not in samples
+    figures = [samples[f"raftkv_move_{name}{move}"] for name in ("slots", "slots_moved", "keys", "keys_copied")]
+    assert figures == ["16384", "0", "2", "0"]
+
+
 def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:
     names = {name for name, _ in map(labels_in, all_series(cluster))}
     queries = re.findall(r"expr: (.+)", ALERTS.read_text())

@@ -2,7 +2,7 @@
 {{- /* Group 1's leader notes the cluster's groups in its ConfigMap. `helm template` cannot read it. */}}
 {{- range lookup "v1" "ConfigMap" .Release.Namespace .Release.Name | dig "data" "groups" "1" | splitList " " }}
 {{- if not (has . $groups) }}
-{{- fail (printf "groups: the cluster has group %s, and its databases would be out of reach. First move them away, and run: kubectl exec %s-1 -- raftkv group remove %s --at localhost:6379" . $.Release.Name .) }}
+{{- fail (printf "groups: the cluster has group %s, and its keys would be out of reach. First move them away, and run: kubectl exec %s-1 -- raftkv group remove %s --at localhost:6379" . $.Release.Name .) }}
 {{- end }}
 {{- end }}
 {{- range $groups }}

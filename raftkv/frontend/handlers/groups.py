@@ -57,18 +57,18 @@ def fields_of_groups(frontend: Frontend) -> dict[bytes, Reply]:
         b"moment_us": frontend.replica.moment_snapshots.now_us,
         b"group": groups.number,
         b"groups": _described(frontend),
-        b"moving": _moving(frontend),
+        b"moving": None if (move := present_move(frontend)) is None else {**move},
         b"stream_db": None if table is None else table.stream_database,
     }
 
 
-def _moving(frontend: Frontend) -> Reply:
+def present_move(frontend: Frontend) -> dict[bytes, int] | None:
     groups = frontend.replica.groups
     if groups.table is None or groups.routing is None or (move := groups.table.move) is None:
         return None
     by_slot = groups.routing.placement.owners.get(move.database, move.before).by_slot
     moved = sum(by_slot[slot] == move.target for slot in slots_in(move.slots))
-    fields: dict[bytes, Reply] = {b"db": move.database, b"from": move.source, b"to": move.target}
+    fields = {b"db": move.database, b"from": move.source, b"to": move.target}
     fields |= {b"slots": count_slots(move.slots), b"slots_moved": moved}
     return fields | dict(zip((b"keys", b"keys_copied"), groups.keys_moving or (), strict=False))
 
