@@ -28,6 +28,7 @@ from raftkv.cli.options import (
     SettingsFile,
     Until,
     Yes,
+    full_address,
 )
 
 HERE = ":7001"
@@ -146,7 +147,7 @@ def dev(
     ] = None,
     nodes: Annotated[int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of members in each group.")] = 3,
     groups: Annotated[
-        int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of groups. Each can have databases of its own.")
+        int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of groups. Each can have a part of the data.")
     ] = 1,
     data: Annotated[
         Path,
@@ -243,27 +244,84 @@ def transfer(
     member.transfer(member_id, at, password)
 
 
+YesToMove = Annotated[
+    bool,
+    typer.Option(
+        "--yes",
+        help="Also if a receiving group has fewer voters, notify-stream is set, commands in use would be refused, or"
+        " clients have to wait for a large key that changes all the time.",
+    ),
+]
+WatchSeconds = Annotated[
+    int,
+    typer.Option(
+        min=0, max=86400, metavar="NUMBER", help="How long to watch the clients before a whole database gets spread."
+    ),
+]
+WATCH_S = 10
+
+
 @app.command(cls=WithoutGuess)
 def move(
-    db: Annotated[int, typer.Option(min=0, metavar="NUMBER", help="The database. It must be empty.")],
-    to: Annotated[int, typer.Option(min=1, metavar="GROUP", help="The group that is to have it.")],
-    yes: Annotated[
-        bool, typer.Option("--yes", help="Also if that group has fewer voters, or notify-stream is set.")
-    ] = False,
+    db: Annotated[int | None, typer.Option(min=0, metavar="NUMBER", help="The database.")] = None,
+    to: Annotated[int | None, typer.Option(min=1, metavar="GROUP", help="The group that is to have it.")] = None,
+    slots: Annotated[
+        str | None, typer.Option(metavar="RANGES", help="Only these hash slots, such as 0-99,200.")
+    ] = None,
+    stop: Annotated[bool, typer.Option("--stop", help="Stop the move that is under way.")] = False,
+    yes: YesToMove = False,
+    watch_seconds: WatchSeconds = WATCH_S,
     at: At = HERE,
     password: Password = "",
 ) -> None:
-    """Give an empty database to another group.
+    """Move a database, or slots of it, to another group.
 
-    Clients go on using it at any member. If the command is interrupted, give it again.
+    Clients go on using it at any member. A spread database becomes whole again. Ctrl-C stops the move, and the same
+    command goes on with it.
 
     \b
-    Example, beside raftkv dev --groups 2:
+    Examples, beside raftkv dev --groups 2:
       raftkv move --db 1 --to 2
+      raftkv move --db 0 --slots 0-99,200 --to 2
+      raftkv move --stop
     """
-    from raftkv.cli import group
+    from raftkv.cli import move as moving
 
-    group.move(db, to, at, password, yes=yes)
+    if stop and (db, to, slots) == (None, None, None):
+        moving.stop(full_address(at), password)
+    elif stop:
+        raise typer.BadParameter("--stop takes no --db, --to or --slots: only one move is under way at a time")
+    elif db is None or to is None:
+        raise typer.BadParameter("name the database and its new group, as in --db 1 --to 2")
+    else:
+        moving.move(moving.MoveOptions(db, full_address(at), password, yes, watch_seconds), to, slots)
+
+
+@app.command(cls=WithoutGuess)
+def spread(
+    db: Annotated[int, typer.Option(min=0, metavar="NUMBER", help="The database.")],
+    groups: Annotated[
+        str | None, typer.Option(metavar="NUMBERS", help="The groups that are to have it, such as 2,3. [default: all]")
+    ] = None,
+    yes: YesToMove = False,
+    watch_seconds: WatchSeconds = WATCH_S,
+    at: At = HERE,
+    password: Password = "",
+) -> None:
+    """Divide a database among groups, by hash slots.
+
+    Each group gets equally many slots, and as few as possible move. Repeat the command after you have added a group,
+    or after Ctrl-C. Clients go on using the database at any member, but each command, transaction or script must keep
+    to one slot. So the command first watches the clients, and names what would be refused.
+
+    \b
+    Examples, beside raftkv dev --groups 3:
+      raftkv spread --db 0
+      raftkv spread --db 0 --groups 2,3
+    """
+    from raftkv.cli import move as moving
+
+    moving.spread(moving.MoveOptions(db, full_address(at), password, yes, watch_seconds), groups)
 
 
 members = typer.Typer(help="List, add, remove or compare the members of a cluster.", no_args_is_help=True)
@@ -377,7 +435,7 @@ app.add_typer(groups_, name="group")
 
 @groups_.command("list")
 def group_list(at: At = HERE, password: Password = "", json: Json = False) -> None:
-    """Show all groups with their members and databases.
+    """Show all groups with their members, databases and slots.
 
     \b
     Example:
@@ -394,7 +452,7 @@ def group_remove(
     at: At = HERE,
     password: Password = "",
 ) -> None:
-    """Remove a group that has no database, for ever.
+    """Remove a group that has no database and no slot, for ever.
 
     Its members stop. No other group can have its number later.
 

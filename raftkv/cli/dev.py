@@ -178,10 +178,11 @@ def _greeting(members: list[LocalMember]) -> str:
     first, last = members[0], members[-1]
     others = f"   [dim](or any port up to {last.port})[/]" if last is not first else ""
     move = f"{escape(raftkv_command())} move --db 1 --to 2 --at :{first.port}   [dim](then redis-cli -n 1)[/]"
+    spread = f"{escape(raftkv_command())} spread --db 0 --at :{first.port}"
     return (
         f"  connect    [bold]redis-cli -p {first.port}[/]{others}\n"
         f"  dashboard  http://{HOST}:{first.http_port}/\n"
         f"  status     {escape(raftkv_command())} status :{first.port}\n"
-        + (f"  group 2    {move}\n" if last.group > 1 else "")
+        + (f"  group 2    {move}\n  all groups {spread}\n" if last.group > 1 else "")
         + "  stop       Ctrl-C   [dim](the data stays)[/]\n"
     )

@@ -20,7 +20,8 @@ from typing import Any
 from raftkv.cli.status import Groups, Status, fetch, groups_of
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Moved, Unreachable
-from raftkv.errors import NotDone, OutcomeUnknown, RaftkvError
+from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError
+from raftkv.settings import FIRST_GROUP
 
 PATIENCE_S = 30.0
 """How long to go on without a leader that works on the command. Enough for elections, and for members that restart."""
@@ -41,7 +42,7 @@ def execute(command: Sequence[str], at: str, password: str, tell: Tell) -> Any:
     Raises CommandError if the cluster refuses the command, and NotDone at once if nobody answers at `at`. If no leader
     has worked on it for PATIENCE_S, raises NotDone if this is certain, and otherwise OutcomeUnknown.
     """
-    return _Request(command, at, password, tell).until_done()
+    return GroupAsker(at, password).execute(command, tell)
 
 
 def groups_at(at: str, password: str) -> Groups:
@@ -70,6 +71,11 @@ def address_in(group: Status) -> str:
     return address
 
 
+def asker_of_first_group(groups: Groups, at: str, password: str) -> GroupAsker:
+    """Group 1 decides about groups and moves, and so knows of them first. `groups`: of `groups_at`."""
+    return GroupAsker(address_in(groups[FIRST_GROUP]) if groups else at, password)
+
+
 def leaders_view(status: Status, password: str) -> Status:
     """The status of the leader that `status` names. `status` itself if that leader does not answer."""
     address = status.get("leader_address")
@@ -81,53 +87,79 @@ def leaders_view(status: Status, password: str) -> Status:
         return status
 
 
-class _Request:
-    def __init__(self, command: Sequence[str], at: str, password: str, tell: Tell) -> None:
-        self._command, self._password, self._tell = command, password, tell
+def _tell_nobody(_status: Status) -> None:
+    pass
+
+
+class GroupAsker:
+    """Sends commands, one after the other, to whichever member of a group answers. `at`: the one to ask first."""
+
+    def __init__(self, at: str, password: str) -> None:
+        self._password = password
         self._addresses = deque([at])
         """All known members. The first one is asked next."""
 
-        self._was_sent = False
+        self._has_answered = False
         self._may_be_done = False
-        """Whether an attempt ended in another way than with an error that promises that nothing was done."""
+        """Whether a command has ended in another way than with an error that promises that nothing was done."""
 
+        self._patient_until = 0.0
+
+    def execute(self, command: Sequence[str], tell: Tell = _tell_nobody) -> Any:
+        """See the function `execute`. After a command that was done, NotDone is never raised."""
+        reply = self._until_done(command, tell)
+        self._may_be_done = True
+        return reply
+
+    def status(self) -> Status:
+        """The leader's status, if it answers. Raises as `execute`."""
+        return leaders_view(self._until_done(("RAFT.STATUS",), _tell_nobody), self._password)
+
+    def _until_done(self, command: Sequence[str], tell: Tell) -> Any:
         self._patient_until = time.monotonic() + PATIENCE_S
-
-    def until_done(self) -> Any:
         while True:
             address = self._addresses[0]
             try:
-                return self._ask(address)
+                return self._ask(address, command, tell)
             except Unreachable as error:
                 reason = str(error)
-                if not self._was_sent:  # the address is wrong, or nobody runs there: waiting does not help
-                    raise self._failure(reason) from error
-                self._may_be_done = True
+                if not self._has_answered:  # the address is wrong, or nobody runs there: waiting does not help
+                    raise self._failure(reason, command) from error
                 self._addresses.rotate(-1)
             except (NotDone, OutcomeUnknown) as error:
                 reason = f"{address}: {error}"
-                is_certain = str(error).startswith(("CLUSTERDOWN ", "MOVED ")) or "nothing was changed" in str(error)
-                self._may_be_done |= not is_certain
+                self._may_be_done |= isinstance(error, OutcomeUnknown)
                 if isinstance(error, Moved) and error.leader:
                     self._learn(error.leader)
                     self._addresses.rotate(-self._addresses.index(error.leader))
+            except CommandError as error:
+                if (command[0], error.code) != ("RAFT.GROUP", "TIMEOUT"):  # a move goes on: only the wait has ended
+                    raise
+                reason, self._may_be_done = f"{address}: {error}", True
             if time.monotonic() >= self._patient_until:
-                raise self._failure(reason)
+                raise self._failure(reason, command)
             time.sleep(RETRY_S)
 
-    def _ask(self, address: str) -> Any:
+    def _ask(self, address: str, command: Sequence[str], tell: Tell) -> Any:
         with BlockingConnection(address, REACH_S, self._password) as connection:
-            self._learn_from(connection.call("RAFT.STATUS"))
-            self._was_sent = True
-            return connection.call_patiently(*self._command, look=lambda: self._look(address))
+            status = connection.call("RAFT.STATUS")
+            self._learn_from(status)
+            self._has_answered = True
+            if command[0] == "RAFT.STATUS":
+                return status
+            try:
+                return connection.call_patiently(*command, look=lambda: tell(self._look(address)))
+            except Unreachable:
+                self._may_be_done = True
+                raise
 
-    def _look(self, address: str) -> None:
+    def _look(self, address: str) -> Status:
         status = fetch(address, self._password, REACH_S)
         self._learn_from(status)
         view = leaders_view(status, self._password)
         if view.get("role") == "leader":
             self._patient_until = time.monotonic() + PATIENCE_S
-        self._tell(view)
+        return view
 
     def _learn_from(self, status: Status) -> None:
         for peer in status.get("peers", ()):
@@ -137,10 +169,10 @@ class _Request:
         if address and address not in self._addresses:
             self._addresses.append(address)
 
-    def _failure(self, reason: str) -> RaftkvError:
+    def _failure(self, reason: str, command: Sequence[str]) -> RaftkvError:
         if not self._may_be_done:
             return NotDone(f"nothing was done: {reason}")
-        listing = "raftkv group list" if self._command[0] == "RAFT.GROUP" else "raftkv member list"
+        listing = "raftkv status" if command[0] in ("RAFT.GROUP", "RAFT.STATUS") else "raftkv member list"
         return OutcomeUnknown(
             f"it is not certain whether this was done, or will still be done ({reason}). See `{listing}`. It"
             " is harmless to give the same command again"

@@ -4,7 +4,7 @@ The first table shows each member as it sees itself. The second shows the follow
 that the user has not named are found through the others. Each member is asked in a thread of its own, so several
 members that do not answer cost no more time than one.
 
-With several groups, each group gets these tables, below a line with its databases.
+With several groups, each group gets these tables, below a line with its databases and slots.
 """
 
 from __future__ import annotations
@@ -24,7 +24,11 @@ from raftkv.cli.options import explained, full_address
 from raftkv.cli.tables import Cell, print_line, print_table
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
+from raftkv.commands.keys import SLOTS
+from raftkv.commands.slots import count_slots
 from raftkv.errors import ProtocolError, RaftkvError
+from raftkv.settings import FIRST_GROUP
+from raftkv.wording import counted
 
 ROLE_STYLES = {"leader": "bold green", "follower": "cyan", "candidate": "yellow", "pre-candidate": "yellow"}
 OLD_ARCHIVE_S = 300
@@ -62,6 +66,23 @@ def as_ranges(numbers: Iterable[int]) -> str:
     return ", ".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs)
 
 
+def describe_move(moving: Status, groups: Groups) -> str:
+    """`moving`: as in RAFT.STATUS."""
+    facts = [f"database {moving['db']} moves from group {moving['from']} to group {moving['to']}"]
+    if moving["slots"] < SLOTS:
+        facts.append(f"{moving['slots_moved']:,} of {counted(moving['slots'], 'slot', grouped=True)}")
+    elif moving.get("keys"):
+        facts.append(f"{moving['keys_copied']:,} of {counted(moving['keys'], 'key', grouped=True)}")
+    needed = sorted({FIRST_GROUP, moving["from"], moving["to"]} & groups.keys())
+    return "; ".join([*facts, *(f"group {each} has no leader" for each in needed if not groups[each]["leader"])])
+
+
+def move_in(answers: Iterable[Status | RaftkvError], moving: Status) -> Status:
+    """Return `moving` with the keys, if one of the answers is that of the source's leader."""
+    moves = (each.get("moving") or {} for each in answers if isinstance(each, Mapping))
+    return next((each for each in moves if "keys" in each and each["db"] == moving["db"]), moving)
+
+
 def print_json(value: object) -> None:
     typer.echo(json.dumps(value, indent=2, default=str))
 
@@ -89,18 +110,24 @@ def _show_groups(answers: Mapping[str, Status | RaftkvError], knowing: Sequence[
     numbers |= {at: each["group"] for at, each in answers.items() if isinstance(each, Mapping) and "group" in each}
     rest = dict(answers)
     for number, group in groups_of(newest).items():
-        databases = group["databases"]
-        has = f"database{'s' * (len(databases) > 1)} {as_ranges(databases)}" if databases else "no database"
         is_led = any(each["leader"] for each in listed if each["group"] == number)
-        title = f"group {number}: {has}{'' if is_led else '; no leader'}"
+        title = f"group {number}: {_what_it_has(group)}{'' if is_led else '; no leader'}"
         print_line(title if group is newest["groups"][0] else f"\n{title}", "bold" if is_led else "bold red")
         if own := {at: rest.pop(at) for at in answers if numbers.get(at) == number}:
             _show_group(own)
     if rest:
         print_line("\nin no group", "bold")
         _show_members(rest)
-    if move := newest["moving"]:
-        print_line(f"\ndatabase {move['db']} is on its way from group {move['from']} to group {move['to']}", "yellow")
+    if moving := newest["moving"]:
+        print_line(f"\n{describe_move(move_in(knowing, moving), groups_of(newest))}", "yellow")
+
+
+def _what_it_has(group: Status) -> str:
+    whole = group["databases"]
+    parts = [f"database{'s' * (len(whole) > 1)} {as_ranges(whole)}"] if whole else []
+    shares = {each["db"]: count_slots(each["ranges"]) for each in group["slots"]}
+    parts += [f"{counted(count, 'slot', grouped=True)} of database {db}" for db, count in shares.items()]
+    return "; ".join(parts) or "no database"
 
 
 def _show_group(answers: Mapping[str, Status | RaftkvError]) -> None:

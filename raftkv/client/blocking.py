@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any, Self
 
-from raftkv.client.protocol import ClientProtocol, NotSent, hello, user_of_variables
+import hiredis
+
+from raftkv.client.protocol import ClientProtocol, Lost, NotSent, hello, reply_error, user_of_variables
 from raftkv.client.tls import context_from_variables, why_refused
 from raftkv.errors import RaftkvError, YourFault
 from raftkv.settings import split_address
@@ -60,6 +63,25 @@ class BlockingConnection:
         the call by raising an exception: otherwise nobody would notice a member that is gone without having closed the
         connection."""
         return self._call(args, LOOK_S, look)
+
+    def monitor(self, is_over: Callable[[], bool]) -> Iterator[bytes]:
+        """Send MONITOR, and yield its lines until `is_over`. No call may follow. Raises as `call`."""
+        reader, address = hiredis.Reader(replyError=reply_error), self._protocol.address
+        try:
+            self._socket.sendall(hiredis.pack_command(("MONITOR",)))
+            self._socket.settimeout(LOOK_S)
+            while not is_over():
+                with suppress(TimeoutError):
+                    if not (data := self._socket.recv(RECEIVE_BYTES)):
+                        raise Lost(address, "closed the connection", [])
+                    reader.feed(data)
+                while line := reader.gets():
+                    if isinstance(line, RaftkvError):
+                        raise line
+                    if line != b"OK":
+                        yield line
+        except (OSError, hiredis.ProtocolError) as error:
+            raise Lost(address, str(error), []) from error
 
     def _call(self, args: tuple[str, ...], silence_s: float, on_silence: Callable[[], object]) -> Any:
         pipeline = self._protocol.send([args])

@@ -57,7 +57,8 @@ GROUPS = {
     "member": ["add", "remove", "promote", "demote", "list"],
     "group": ["list", "remove"],
 }
-COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "move", "backup", "restore", "history", "recover"]
+COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "move", "spread", "backup", "restore"]
+COMMANDS += ["history", "recover"]
 
 
 @pytest.mark.slow
@@ -92,7 +93,7 @@ def test_the_list_of_commands_is_complete_and_in_order() -> None:
     output = CliRunner(env={"COLUMNS": "80"}).invoke(app, ["--help"]).output
     names = [line.split()[0] for line in output.partition("Commands:")[2].splitlines() if line.strip()]
     assert names == [
-        *("serve", "dev", "status", "transfer", "move", "member", "group", "password"),
+        *("serve", "dev", "status", "transfer", "move", "spread", "member", "group", "password"),
         *("backup", "restore", "history", "import", "export", "recover", "secret", "wal", "kubernetes"),
         *("help", "settings"),
     ]

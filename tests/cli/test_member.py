@@ -105,11 +105,21 @@ def test_one_that_redirects_is_followed() -> None:
             assert ask(address) == "OK"
 
 
-def test_patience_ends_and_says_that_it_may_have_been_done(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("reply", "family", "said"),
+    [
+        (TRY_AGAIN, NotDone, "nothing was done: .*TRYAGAIN"),
+        (Exception("UNKNOWN The leader was lost"), OutcomeUnknown, "UNKNOWN.*harmless"),
+        (GONE, OutcomeUnknown, "closed the connection.*harmless"),
+    ],
+)
+def test_patience_ends_and_says_what_is_certain(
+    monkeypatch: pytest.MonkeyPatch, reply: object, family: type[Exception], said: str
+) -> None:
     monkeypatch.setattr(member_asking, "PATIENCE_S", 0)
     with (
-        member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.NODE": TRY_AGAIN}) as address,
-        pytest.raises(OutcomeUnknown, match=r"TRYAGAIN.*harmless"),
+        member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.NODE": reply}) as address,
+        pytest.raises(family, match=said),
     ):
         ask(address)
 

@@ -29,7 +29,7 @@ PATIENT = ("--raft-no-leader-wait-ms", "60000", "--raft-request-timeout-ms", "60
 
 @pytest.fixture(autouse=True)
 def patient_commands(monkeypatch):
-    for module in ("group", "member", "member_asking"):
+    for module in ("commands_in_use", "group", "member", "member_asking", "move"):
         monkeypatch.setattr(f"raftkv.cli.{module}.REACH_S", PATIENCE_S)
 
 
@@ -104,12 +104,9 @@ def test_the_life_of_a_second_group(tmp_path):
         assert "group 1: databases 0, 2-15\n" in shown
         assert "\ngroup 2: database 1\n" in shown
         assert f"127.0.0.1:{victim.port}  unreachable" in shown.partition("group 2")[2]
-        assert "has 1 database (1): move them first" in run(first, "group", "remove", 2)
-        assert "database 1 has keys" in run(first, "move", "--db", 1, "--to", 1, "--yes")
-        with first.client(PATIENCE_S) as client:
-            client("FLUSHALL")
+        assert "has keys of 1 database (1): move them first" in run(first, "group", "remove", 2)
         assert "Group 1 has 1 voter, and group 2 has 3" in run(first, "move", "--db", 1, "--to", 1)
-        assert run(first, "move", "--db", 1, "--to", 1, "--yes") == "database 1 is in group 1\n"
+        assert "database 1 is in group 1\n" in run(first, "move", "--db", 1, "--to", 1, "--yes")
         assert "group 2 was removed" in run(first, "group", "remove", 2)
         victim.start()  # it was away, and has to be told
         assert [member.wait_exit(PATIENCE_S) for member in second] == [3, 3, 3]

@@ -138,11 +138,15 @@ def _check_slots(slot: int, options: _Options) -> None:
     """Raises Refused if the options may name a key of another slot."""
     if options.target is not None and hash_slot(options.target) != slot:
         raise Refused(CROSS_SLOT)
-    for pattern in (options.by or b"", *options.get_patterns):
-        before, star, _ = pattern.partition(b"*")
-        tag, end, _ = before.partition(b"{")[2].partition(b"}")
-        if star and not (tag and end and hash_slot(before) == slot):
-            raise Refused(_OTHER_SLOTS)
+    if any(leaves_slot(pattern, slot) for pattern in (options.by or b"", *options.get_patterns)):
+        raise Refused(_OTHER_SLOTS)
+
+
+def leaves_slot(pattern: bytes, slot: int) -> bool:
+    """Whether a pattern of BY or GET may name a key of another slot."""
+    before, star, _ = pattern.partition(b"*")
+    tag, end, _ = before.partition(b"{")[2].partition(b"}")
+    return bool(star) and not (tag and end and hash_slot(before) == slot)
 
 
 def _stored_part(found: List | SortedSet, options: _Options) -> list[bytes]:

@@ -1,0 +1,200 @@
+"""Before a database is spread: watch its clients, and find the commands that it would refuse.
+
+MONITOR shows only the clients of one member, and any member serves every database. So all members are watched, each by
+a thread. MONITOR does not show which keys a script touches, so every script is named.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from hashlib import sha1
+from itertools import pairwise
+from threading import Event
+from time import monotonic
+from typing import Final
+
+from raftkv.cli.archive import shown_args
+from raftkv.cli.member_asking import REACH_S
+from raftkv.cli.options import explained
+from raftkv.client.blocking import BlockingConnection
+from raftkv.commands.keys import ALL_KEYS_COMMANDS, SlotFinder, hash_slot, slots_of_keys
+from raftkv.commands.numbers import parse_integer
+from raftkv.errors import RaftkvError
+from raftkv.migration.layout import databases_named
+from raftkv.redis.handlers.sort import leaves_slot
+from raftkv.redis.registry import COMMANDS
+
+SCRIPTS_MAX: Final = 20
+"""Further scripts are counted together. Some programs make a new one for each call."""
+
+TRANSACTIONS_MAX: Final = 10_000
+"""How many open transactions of one member are remembered. MONITOR does not tell that a client has gone."""
+
+SEVERAL_SLOTS: Final = "keys in several slots"
+TWO_DATABASES: Final = "uses two databases"
+PATTERNS: Final = "a pattern reaches other slots"
+NOT_IN_TRANSACTION: Final = "asks all groups, inside MULTI"
+SCRIPT: Final = "may use only the slot of its declared keys"
+
+_SCRIPTS: Final = frozenset({b"eval", b"eval_ro", b"evalsha", b"evalsha_ro", b"fcall", b"fcall_ro"})
+_FINDER: Final = SlotFinder(COMMANDS)
+_ELSEWHERE: Final = -1
+"""Stands for the slot of a key in another database."""
+
+_ARG: Final = re.compile(rb'"([^"\\]*(?:\\.[^"\\]*)*)"')
+_LEFT_OUT: Final = re.compile(rb"\.\.\. \(\d+ more arguments\)")
+
+
+@dataclass
+class Finding:
+    example: str
+    count: int = 0
+
+
+@dataclass
+class Findings:
+    """commands: how many were seen in the database. found: by (what, why). gaps: why members were not watched."""
+
+    commands: int = 0
+    found: dict[tuple[str, str], Finding] = field(default_factory=dict)
+    gaps: list[str] = field(default_factory=list)
+
+    def add(self, what: str, why: str, example: Sequence[bytes] | str, count: int = 1) -> None:
+        is_new_script = why == SCRIPT and (what, why) not in self.found
+        if is_new_script and sum(each == SCRIPT for _, each in self.found) >= SCRIPTS_MAX:
+            what = "other scripts"
+        if (what, why) not in self.found:
+            self.found[what, why] = Finding(example if isinstance(example, str) else shown_args(example))
+        self.found[what, why].count += count
+
+    def merge(self, other: Findings) -> None:
+        self.commands += other.commands
+        self.gaps += other.gaps
+        for (what, why), finding in other.found.items():
+            self.add(what, why, finding.example, finding.count)
+
+
+@dataclass
+class _Transaction:
+    """From WATCH or MULTI to EXEC.
+
+    slots: the first slots that it uses -> the command that does so.
+    selected: the database after a SELECT inside it. MONITOR shows all its commands with the database of MULTI.
+    """
+
+    slots: dict[int, str] = field(default_factory=dict)
+    is_queuing: bool = False
+    selected: int | None = None
+
+
+class MonitorReader:
+    """Reads the lines of one member's MONITOR into `findings`."""
+
+    def __init__(self, database: int) -> None:
+        self.findings = Findings()
+        self._database = database
+        self._transactions: dict[bytes, _Transaction] = {}
+
+    def read(self, line: bytes) -> None:
+        """A line is like ``1339518083.107412 [0 127.0.0.1:60866] "get" "a"``."""
+        head, _, quoted = line.partition(b'] "')
+        _, number, client = head.split(b" ", 2)
+        argv, database = _unquoted(quoted), int(number[1:])
+        if argv[0].lower() == b"raft.once" and len(argv) > 3:
+            del argv[:3]
+        name, transaction = argv[0].lower(), self._transactions.get(client)
+        if transaction is None and name in (b"watch", b"multi"):
+            transaction = self._begin(client)
+        is_queued = transaction is not None and transaction.is_queuing
+        if transaction is not None and transaction.selected is not None:
+            database = transaction.selected
+        self.findings.commands += database == self._database
+        slots = slots_of_keys(argv[1:]) if name == b"watch" else _FINDER.slots_of(argv)
+        if slots and database != self._database:
+            slots = {_ELSEWHERE}
+        if why := self._refusal(database, name, argv, len(slots), is_queued=is_queued):
+            self.findings.add(name.decode(errors="replace").upper(), why, argv)
+        elif name in _SCRIPTS and database == self._database:
+            self.findings.add(_name_of_script(name, argv), SCRIPT, argv)
+        if transaction is None:
+            return
+        if name in (b"exec", b"discard", b"reset") or (name == b"unwatch" and not is_queued):
+            self._end(self._transactions.pop(client), is_executed=name == b"exec")
+        elif name == b"multi":
+            transaction.is_queuing = True
+        elif name == b"select" and is_queued:
+            transaction.selected = parse_integer(argv[-1])
+        elif (is_queued or name == b"watch") and len(slots) == 1 and len(transaction.slots) < 2:
+            transaction.slots.setdefault(slots.pop(), shown_args(argv))
+
+    def _refusal(self, database: int, name: bytes, argv: list[bytes], slots: int, *, is_queued: bool) -> str:
+        """Why the command would be refused by itself, or empty."""
+        named = databases_named(database, argv)
+        if self._database in named and named[0] != named[1]:
+            return TWO_DATABASES
+        if database != self._database:
+            return ""
+        if name in (b"sort", b"sort_ro") and _sorts_by_other_slots(argv):
+            return PATTERNS
+        if is_queued and (name in ALL_KEYS_COMMANDS or name == b"flushall"):
+            return NOT_IN_TRANSACTION
+        return SEVERAL_SLOTS if slots > 1 else ""
+
+    def _begin(self, client: bytes) -> _Transaction:
+        if len(self._transactions) >= TRANSACTIONS_MAX:
+            del self._transactions[next(iter(self._transactions))]
+        return self._transactions.setdefault(client, _Transaction())
+
+    def _end(self, transaction: _Transaction, *, is_executed: bool) -> None:
+        if is_executed and len(transaction.slots) > 1:
+            why = TWO_DATABASES if _ELSEWHERE in transaction.slots else SEVERAL_SLOTS
+            self.findings.add("MULTI", why, "; ".join(transaction.slots.values()))
+
+
+def _unquoted(text: bytes) -> list[bytes]:
+    """`text`: the quoted arguments, without the first quote."""
+    if b"\\" in text:
+        argv = [arg.decode("unicode_escape").encode("latin-1") for arg in _ARG.findall(b'"' + text)]
+    else:
+        argv = text[:-1].split(b'" "')
+    return argv[:-1] if len(argv) > 1 and _LEFT_OUT.fullmatch(argv[-1]) else argv
+
+
+def _sorts_by_other_slots(argv: list[bytes]) -> bool:
+    patterns = (arg for option, arg in pairwise(argv[2:]) if option.lower() in (b"by", b"get"))
+    return any(leaves_slot(pattern, hash_slot(argv[1])) for pattern in patterns)
+
+
+def _name_of_script(name: bytes, argv: list[bytes]) -> str:
+    if name.startswith(b"fcall"):
+        return f"function {shown_args(argv[1:2])}"
+    digest = argv[1].lower() if b"sha" in name else sha1(argv[1], usedforsecurity=False).hexdigest().encode()
+    return f"script {shown_args([digest[:8]])}"
+
+
+def watch(addresses: Sequence[str], password: str, database: int, seconds: float) -> Findings:
+    """Watch the clients of all these members."""
+    is_over = Event()
+
+    def one(address: str) -> Findings:
+        reader = MonitorReader(database)
+        try:
+            with BlockingConnection(address, REACH_S, password) as connection:
+                due_s = monotonic() + seconds
+                for line in connection.monitor(lambda: is_over.is_set() or monotonic() >= due_s):
+                    reader.read(line)
+        except RaftkvError as error:
+            reader.findings.gaps.append(f"{address}: {explained(error).removeprefix(f'{address}: ')}")
+        return reader.findings
+
+    findings = Findings()
+    with ThreadPoolExecutor(len(addresses)) as pool:
+        try:
+            for each in pool.map(one, addresses):
+                findings.merge(each)
+        finally:
+            is_over.set()  # after Ctrl-C
+    return findings

@@ -1,0 +1,280 @@
+"""``raftkv move`` and ``raftkv spread``: give a database, or slots of it, to other groups.
+
+The cluster does the work, and goes on with it if this program ends. The program only compares who has the slots with
+who is to have them (`slot_plans.py`), and sends RAFT.GROUP MOVE for the difference. So it can be repeated at any time.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from itertools import chain
+from typing import Final, NamedTuple
+
+from rich.console import Console
+from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
+
+from raftkv.cli.commands_in_use import watch
+from raftkv.cli.member_asking import REACH_S, RETRY_S, GroupAsker, Tell, asker_of_first_group, groups_at
+from raftkv.cli.slot_plans import Owners, Plan, owners_after, plan_move, plan_spread, read_groups, read_slots
+from raftkv.cli.status import Groups, Status, as_ranges, describe_move, fetch_all, groups_of, move_in
+from raftkv.cli.tables import escape, print_line, print_table, spinner, warn
+from raftkv.client.blocking import BlockingConnection
+from raftkv.commands.keys import SLOTS
+from raftkv.commands.slots import ALL_SLOTS, SlotRanges, count_slots, slots_in
+from raftkv.errors import CommandError, NotDone, YourFault
+from raftkv.settings import FIRST_GROUP
+from raftkv.wording import counted
+
+LINE_S: Final = 5.0
+"""Without a terminal, a line tells the progress this often."""
+
+RANGES_MAX: Final = 500
+"""In one RAFT.GROUP MOVE. A command has at most 1,024 arguments."""
+
+NOTHING_LOST: Final = "No key is lost, and clients reach them all"
+
+
+class MoveOptions(NamedTuple):
+    """What both commands are told. watch_s: how long to watch the clients of a database before it gets spread."""
+
+    database: int
+    at: str
+    password: str
+    yes: bool
+    watch_s: int
+
+
+def move(options: MoveOptions, target: int, slots: str | None) -> None:
+    ranges = ALL_SLOTS if slots is None else read_slots(slots)
+    groups = groups_at(options.at, options.password)
+    _check_groups([target], groups)
+    _run(options, groups, lambda owners: plan_move(owners, ranges, target))
+
+
+def spread(options: MoveOptions, over: str | None) -> None:
+    named = [] if over is None else read_groups(over)
+    groups = groups_at(options.at, options.password)
+    _check_groups(named or sorted(groups) or [FIRST_GROUP + 1], groups)
+    _run(options, groups, lambda owners: plan_spread(owners, named or sorted(groups)))
+
+
+def stop(at: str, password: str) -> None:
+    asker = asker_of_first_group(groups_at(at, password), at, password)
+    if (moving := asker.status().get("moving")) is None:
+        return print_line("no move is under way")
+    return print_line(f"the move has ended: {_stop(asker, moving['db'], password)}")
+
+
+def _check_groups(named: Sequence[int], groups: Groups) -> None:
+    for number in named:
+        if number != FIRST_GROUP and number not in groups:
+            raise YourFault(
+                f"there is no group {number}. Its first member begins it: raftkv serve --group {number} --join"
+            )
+
+
+def _run(options: MoveOptions, groups: Groups, make_plan: Callable[[Owners], Plan]) -> None:
+    database, password = options.database, options.password
+    asker = asker_of_first_group(groups, options.at, password)
+    if not groups:  # the member only has to say whether there is such a database
+        asker.execute(["RAFT.GROUP", "MOVE", str(database), str(FIRST_GROUP)])
+        return print_line(f"database {database} is in group {FIRST_GROUP}")
+    _owners(groups, database)  # a wrong number is told without any wait
+    with _stopping_at_ctrl_c(asker, options, has_sent=False):
+        status = _when_no_move_is_left(asker, password, "waiting for an earlier move")
+        owners = _owners(groups_of(status), database)
+        if plan := make_plan(owners):
+            _ask_for_yes(options, owners, plan)
+    if plan:
+        with _stopping_at_ctrl_c(asker, options, has_sent=True), _progress(options, plan) as tell:
+            for target, slots in plan.items():
+                _send(asker, options, target, slots, tell)
+    return print_line(_where(database, owners_after(owners, plan)))
+
+
+def _send(asker: GroupAsker, options: MoveOptions, target: int, slots: SlotRanges, tell: Tell) -> None:
+    command = ["RAFT.GROUP", "MOVE", str(options.database), str(target)]
+    try:
+        for start in range(0, len(slots), RANGES_MAX):
+            some = [] if slots == ALL_SLOTS else ["SLOTS", *map(str, chain(*slots[start : start + RANGES_MAX]))]
+            asker.execute([*command, *some, *["FORCE"] * options.yes], tell)
+    except CommandError as error:
+        if error.code != "MOVESTOPPED":
+            raise
+        told = str(error).removeprefix("MOVESTOPPED ")
+        where = _where(options.database, _owners(groups_of(asker.status()), options.database))
+        force = ". For FORCE, add --yes" if "FORCE" in told and not options.yes else ""
+        raise NotDone(f"{told}{force}\n{where}") from error
+
+
+# ---- who has what
+
+
+def _owners(groups: Groups, database: int) -> Owners:
+    """Raises YourFault if there is no such database."""
+    owners, known = [FIRST_GROUP] * SLOTS, set[int]()
+    for number, group in groups.items():
+        parts = {each["db"]: each["ranges"] for each in group["slots"]} | dict.fromkeys(group["databases"], ALL_SLOTS)
+        known.update(parts)
+        for slot in slots_in(parts.get(database, ())):
+            owners[slot] = number
+    if database not in known:
+        raise YourFault(f"there is no database {database}. This cluster has {as_ranges(sorted(known))}")
+    return owners
+
+
+def _where(database: int, owners: Owners) -> str:
+    first, *others = sorted({*owners})
+    if not others:
+        return f"database {database} is in group {first}"
+    shares = [f"{counted(owners.count(each), 'slot', grouped=True)} in group {each}" for each in (first, *others)]
+    return f"database {database} is spread, with {', '.join(shares[:-1])} and {shares[-1]}"
+
+
+# ---- before the move
+
+
+def _ask_for_yes(options: MoveOptions, owners: Owners, plan: Plan) -> None:
+    """Say what an operator may not expect. Raises YourFault if there is something, and --yes is missing."""
+    groups, after = groups_at(options.at, options.password), owners_after(owners, plan)
+    pairs = sorted({pair for pair in zip(owners, after, strict=True) if pair[0] != pair[1]})
+    doubts = [*_about_voters(groups, pairs, options.password), *_about_streams(options, groups, after)]
+    if len({*owners}) == 1 and len({*after}) > 1 and options.watch_s:
+        doubts += _about_commands(options, groups)
+    if doubts and not options.yes:
+        raise YourFault("\n".join([*doubts, "Nothing was moved. To move all the same, add --yes"]))
+    for doubt in doubts:
+        warn(doubt)
+
+
+def _addresses(group: Status) -> list[str]:
+    return [each["client_address"] for each in group["members"] if each["connected"] and each["client_address"]]
+
+
+def _about_voters(groups: Groups, pairs: Sequence[tuple[int, int]], password: str) -> Iterator[str]:
+    """`pairs`: (source, target)."""
+    voters = {}
+    for number in sorted({*chain(*pairs)}):
+        answers = fetch_all(_addresses(groups[number]), password, REACH_S).values()
+        if statuses := [each for each in answers if isinstance(each, Mapping)]:
+            voters[number] = len(max(statuses, key=lambda each: each["applied"])["voters"])
+        else:
+            yield f"No member of group {number} answers, so its voters could not be counted."
+    for source, target in pairs:
+        if source in voters and target in voters and voters[target] < voters[source]:
+            few = counted(voters[target], "voter")
+            yield f"Group {target} has {few}, and group {source} has {voters[source]}: the data gets less safe."
+
+
+def _about_streams(options: MoveOptions, groups: Groups, after: Owners) -> Iterator[str]:
+    with BlockingConnection(options.at, REACH_S, options.password) as connection:
+        if not any(connection.call("CONFIG", "GET", "notify-stream").values()):
+            return
+    yield (
+        "notify-stream is set, and each group has a stream of its own, in a database that it has whole. Readers miss"
+        " the changes of the keys that move, unless they read the stream of their new group."
+    )
+    sharing = {*after}
+    for number, group in groups.items():
+        has_whole = sharing == {number} or {*group["databases"]} - {options.database}
+        if not has_whole and (number in sharing or any(each["db"] != options.database for each in group["slots"])):
+            yield f"Group {number} would have no whole database, and so lose its events. Move one there first."
+
+
+def _about_commands(options: MoveOptions, groups: Groups) -> Iterator[str]:
+    """Also prints the commands."""
+    addresses = [address for group in groups.values() for address in _addresses(group)]
+    members, seconds = counted(len(addresses), "member"), counted(options.watch_s, "second")
+    print_line(f"watching the clients of database {options.database} at {members} for {seconds}")
+    with spinner("watching"):
+        findings = watch(addresses, options.password, options.database, options.watch_s)
+    seen = counted(findings.commands, "command", grouped=True)
+    print_line(f"saw {seen}{':' if findings.found else ', and none that a spread database refuses'}")
+    if findings.found:
+        found = sorted(findings.found.items(), key=lambda each: (-each[1].count, each[0]))
+        rows = [(f"{finding.count:,}", what, why, finding.example) for (what, why), finding in found]
+        print_table(("count", "command", "problem", "example"), rows, right=("count",))
+        yield "A spread database refuses the commands above. It refuses a script if that uses another slot."
+    for gap in findings.gaps:
+        yield f"Not all clients were watched: {gap}."
+
+
+# ---- during the move
+
+
+@contextmanager
+def _progress(options: MoveOptions, plan: Plan) -> Iterator[Tell]:
+    """Show how far a plan is, on the error output: a bar on a terminal, and otherwise a line now and then."""
+    console, due_s = Console(stderr=True, soft_wrap=True, highlight=False), time.monotonic() + LINE_S
+    columns = (BarColumn(20), TaskProgressColumn(), TextColumn("{task.description}"))
+
+    def tell(status: Status) -> None:
+        nonlocal due_s
+        groups, moving = groups_of(status), newest_move(status, options.password)
+        share = share_moved(groups, moving, options.database, plan)
+        text = escape(describe_move(moving, groups) if moving else "waiting for the next move to begin")
+        bar.update(task, completed=share, description=text)
+        if not console.is_terminal and time.monotonic() >= due_s:
+            console.print(f"{int(100 * share)} %: {text}")
+            due_s = time.monotonic() + LINE_S
+
+    with Progress(*columns, console=console, disable=not console.is_terminal, transient=True) as bar:
+        task = bar.add_task("", total=1)
+        yield tell
+
+
+def newest_move(status: Status, password: str) -> Status | None:
+    """The move that is under way, as the leader of its source sees it. Only this member counts the keys."""
+    moving: Status | None = status.get("moving")
+    if moving is None or "keys" in moving:
+        return moving
+    source = groups_of(status)[moving["from"]]
+    addresses = [each["client_address"] for each in source["members"] if each["id"] == source["leader"]]
+    return move_in([status, *fetch_all([*filter(None, addresses)], password, REACH_S).values()], moving)
+
+
+def share_moved(groups: Groups, moving: Status | None, database: int, plan: Plan) -> float:
+    """From 0 to 1. A whole database changes its group at once, so its keys count, and not its slots."""
+    if moving and moving["slots"] == SLOTS and moving.get("keys"):
+        return float(min(1, moving["keys_copied"] / moving["keys"]))
+    owners = _owners(groups, database)
+    moved = sum(owners[slot] == target for target, slots in plan.items() for slot in slots_in(slots))
+    return moved / sum(map(count_slots, plan.values()))
+
+
+def _when_no_move_is_left(asker: GroupAsker, password: str, doing: str) -> Status:
+    due_s = time.monotonic() + 2 * RETRY_S
+    while (status := asker.status()).get("moving"):
+        if time.monotonic() >= due_s and (moving := newest_move(status, password)):
+            warn(f"{doing}: {describe_move(moving, groups_of(status))}")
+            due_s = time.monotonic() + LINE_S
+        time.sleep(RETRY_S)
+    return status
+
+
+def _stop(asker: GroupAsker, database: int, password: str) -> str:
+    """Return who has the database afterwards."""
+    asker.execute(["RAFT.GROUP", "STOP"])
+    status = _when_no_move_is_left(asker, password, "stopping")
+    return _where(database, _owners(groups_of(status), database))
+
+
+@contextmanager
+def _stopping_at_ctrl_c(asker: GroupAsker, options: MoveOptions, *, has_sent: bool) -> Iterator[None]:
+    """The move of another database is not ours to stop. has_sent: a move of ours may begin at any moment."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        try:
+            moving = asker.status().get("moving")
+            if moving["db"] == options.database if moving else has_sent:
+                warn("stopping the move. Press Ctrl-C again if you do not want to wait")
+                where = _stop(asker, options.database, options.password)
+                warn(f"the move was interrupted. {NOTHING_LOST}: {where}. To go on, repeat the command")
+            else:
+                warn("interrupted. No move of this database is under way. To go on, repeat the command")
+        except KeyboardInterrupt:
+            warn(f"the move may go on. {NOTHING_LOST}. `raftkv status` shows it, and `raftkv move --stop` stops it")
+        raise

@@ -1,0 +1,80 @@
+"""Which slots ``raftkv move`` and ``raftkv spread`` give to which group. Nothing here talks to a member."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+from itertools import islice
+
+from raftkv.commands.keys import SLOTS
+from raftkv.commands.slots import SlotRanges, ranges_of, slots_in
+from raftkv.errors import YourFault
+
+Owners = Sequence[int]
+"""Slot -> the group that has it, in one database."""
+
+Plan = dict[int, SlotRanges]
+"""Group -> the slots that it gets, and does not have yet."""
+
+
+def read_slots(text: str) -> SlotRanges:
+    """Read "0-99,200". Raises YourFault."""
+    slots: set[int] = set()
+    for part in map(str.strip, text.split(",")):
+        if (found := re.fullmatch(r"([0-9]{1,20})(?: *- *([0-9]{1,20}))?", part)) is None:
+            raise YourFault(f"--slots takes numbers and ranges, such as 0-99,200. {part!r} is neither")
+        first, last = int(found[1]), int(found[2] or found[1])
+        if max(first, last) >= SLOTS:
+            raise YourFault(f"--slots: there is no slot {max(first, last)}. They go from 0 to {SLOTS - 1}")
+        if first > last:
+            raise YourFault(f"--slots: the range {first}-{last} is reversed. Write {last}-{first}")
+        if twice := slots.intersection(range(first, last + 1)):
+            raise YourFault(f"--slots names slot {min(twice)} twice")
+        slots.update(range(first, last + 1))
+    return ranges_of(slots)
+
+
+def read_groups(text: str) -> list[int]:
+    """Read "2,3". Raises YourFault."""
+    if not re.fullmatch(r" *[0-9]{1,20} *(, *[0-9]{1,20} *)*", text):
+        raise YourFault(f"--groups takes the numbers of groups, such as 2,3, and not {text!r}")
+    named = Counter(map(int, text.split(",")))
+    [(group, count)] = named.most_common(1)
+    if count > 1:
+        raise YourFault(f"--groups names group {group} twice")
+    return sorted(named)
+
+
+def plan_move(owners: Owners, slots: SlotRanges, target: int) -> Plan:
+    missing = ranges_of(slot for slot in slots_in(slots) if owners[slot] != target)
+    return {target: missing} if missing else {}
+
+
+def plan_spread(owners: Owners, groups: Sequence[int]) -> Plan:
+    """Give `groups` equally many slots, and all others none. As few slots as possible move."""
+    own: dict[int, list[int]] = {}
+    for slot, group in enumerate(owners):
+        own.setdefault(group, []).append(slot)
+    share, rest = divmod(SLOTS, len(groups))
+    # A slot more goes to those that have it already.
+    ranked = sorted(groups, key=lambda group: (len(own.get(group, ())) <= share, group))
+    lacking = Counter({group: share + (place < rest) for place, group in enumerate(ranked)})
+    lacking.subtract(owners)
+    # Targets take the free slots in the order of their own ones, so that neighbours get them.
+    targets = sorted(+lacking, key=lambda group: (own.get(group, [SLOTS])[0], group))
+    kept = {slot for group in targets for slot in own.get(group, ())}
+    free: set[int] = set()
+    for source, count in sorted((-lacking).items()):
+        ends = own[source][-count:], own[source][:count]
+        free.update(min(ends, key=lambda end: len(ranges_of({*kept, *free, *end}))))
+    in_order = iter(sorted(free))
+    return {target: ranges_of(islice(in_order, lacking[target])) for target in targets}
+
+
+def owners_after(owners: Owners, plan: Plan) -> Owners:
+    after = list(owners)
+    for target, slots in plan.items():
+        for slot in slots_in(slots):
+            after[slot] = target
+    return after

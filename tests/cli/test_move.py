@@ -1,0 +1,218 @@
+"""``raftkv move`` and ``raftkv spread`` against members that do it, stop, are late, or go away.
+
+tests/integration/test_move_commands.py has real members.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from contextlib import ExitStack
+
+import pytest
+from typer.testing import CliRunner
+
+from raftkv.cli import member_asking, move
+from raftkv.cli.commands import app
+from raftkv.client import blocking
+from raftkv.commands.keys import SLOTS
+from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
+from raftkv.errors import RaftkvError
+from tests.cli.fake_member import GONE, HELLO, member, peer, status
+
+GROUP_OF = {1: 1, 2: 1, 3: 2, 4: 3}
+MOVING = {"db": 0, "from": 1, "to": 2, "slots": SLOTS, "slots_moved": 0}
+
+
+class Cluster:
+    """Members 1 and 2 are group 1, member 3 is group 2, and member 4 group 3. There are three databases.
+
+    replies: to the next MOVE commands, in the place of moving. A function is called first.
+    """
+
+    def __init__(self, stack):
+        self.owners = dict.fromkeys(range(3), DatabaseOwner(1, 0))
+        self.voters, self.stream, self.moving = {1: 3, 2: 3, 3: 3}, "", None
+        self.replies, self.asked, self.dead = deque(), [], set()
+        self.addresses = {number: stack.enter_context(member(self._commands_of(number))) for number in GROUP_OF}
+
+    def _commands_of(self, number):
+        return {
+            "HELLO": lambda _: GONE if number in self.dead else HELLO,
+            "RAFT.STATUS": lambda _: self._status(number),
+            "RAFT.GROUP": self._change,
+            "CONFIG": lambda _: {"notify-stream": self.stream},
+            "MONITOR": Exception("NOPERM no monitor"),
+        }
+
+    def _status(self, number):
+        group = GROUP_OF[number]
+        others = [each for each in GROUP_OF if GROUP_OF[each] == group and each != number]
+        peers = [peer(each, connected=True, heard_ms=1, client_address=self.addresses[each]) for each in others]
+        more = {"group": group, "groups": self._groups(), "moving": self.moving, "voters": [0] * self.voters[group]}
+        return status(number, leader=number, peers=peers, **more)
+
+    def _groups(self):
+        return [
+            {
+                "group": group,
+                "leader": leader,
+                "databases": [db for db, owner in self.owners.items() if owner.group == group],
+                "slots": [
+                    {"db": db, "ranges": [*map(list, owner.slots_of(group))]}
+                    for db, owner in self.owners.items()
+                    if owner.is_spread and group in owner.groups
+                ],
+                "members": [
+                    {"id": each, "client_address": self.addresses[each], "connected": 1}
+                    for each in GROUP_OF
+                    if GROUP_OF[each] == group
+                ],
+            }
+            for group, leader in ((1, 1), (2, 3), (3, 4))
+        ]
+
+    def _change(self, command):
+        if command[1] == "LIST":
+            return self._groups()
+        self.asked.append(" ".join(command[1:]))
+        if command[1] == "STOP":
+            self.moving = None
+            return "OK"
+        if self.replies:
+            reply = self.replies.popleft()
+            return reply() if callable(reply) else reply
+        database, target, *ends = (int(word) for word in command if word.isdigit())
+        slots = tuple(zip(ends[::2], ends[1::2], strict=True)) or ALL_SLOTS
+        self.owners[database] = self.owners[database].after_move(slots, target)
+        return "OK"
+
+    def run(self, line, *, watch_s=0):
+        """Return the output, and then the error."""
+        more = ["--watch-seconds", str(watch_s)] if "--db" in line else []
+        result = CliRunner().invoke(app, [*line.split(), *more, "--at", self.addresses[1]])
+        if isinstance(result.exception, RaftkvError):
+            return f"{result.output}error: {result.exception}"
+        assert not isinstance(result.exception, Exception), result.exception
+        return result.output + (f"exit {result.exit_code}" if result.exit_code else "")
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    monkeypatch.setattr(member_asking, "RETRY_S", 0.001)
+    monkeypatch.setattr(move, "RETRY_S", 0)
+    monkeypatch.setattr(blocking, "LOOK_S", 0.02)
+    for module in ("group", "move", "member_asking", "commands_in_use"):
+        monkeypatch.setattr(f"raftkv.cli.{module}.REACH_S", 60)
+    with ExitStack() as stack:
+        yield Cluster(stack)
+
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_database_is_spread_shown_and_made_whole(cluster):
+    said = "database 0 is spread, with 8,192 slots in group 1 and 8,192 slots in group 2\n"
+    assert [cluster.run("spread --db 0 --groups 1,2") for _ in range(2)] == [said, said]
+    assert "5,461 slots in group 3" in cluster.run("spread --db 0")
+    assert "5,472 slots in group 2" in cluster.run("move --db 0 --slots 0-9,16383,20 --to 2")
+    assert "\n       0      2   5472  0-9, 20, 10923-16383\n" in cluster.run("group list")
+    assert "group 1: databases 1-2; 5,451 slots of database 0\n" in cluster.run("status")
+    assert cluster.run("move --db 0 --to 1") == "database 0 is in group 1\n"
+    assert cluster.run("move --db 1 --to 3 --yes") == "database 1 is in group 3\n"
+    assert cluster.asked == [
+        "MOVE 0 2 SLOTS 8192 16383",
+        "MOVE 0 3 SLOTS 5462 10922",
+        "MOVE 0 2 SLOTS 0 9 20 20",
+        "MOVE 0 1 SLOTS 0 9 20 20 5462 16383",
+        "MOVE 1 3 FORCE",
+    ]
+
+
+def test_many_ranges_go_in_several_commands(cluster):
+    assert "600 slots in group 2" in cluster.run(f"move --db 0 --to 2 --slots {','.join(map(str, range(0, 1200, 2)))}")
+    assert [len(command.split()) for command in cluster.asked] == [1004, 204]
+
+
+def test_bad_input_moves_nothing(cluster):
+    for line, said in {
+        "move --db 3 --to 2": "no database 3. This cluster has 0-2",
+        "move --db 0 --to 4": "no group 4",
+        "spread --db 0 --groups 2,4": "no group 4",
+        "move --db 0 --to 2 --slots 9-1": "reversed",
+        "move --db 0 --to 2 --slots 1 --slots 2": "exit 2",
+        "move --db 0": "--db 1 --to 2",
+        "move --stop --db 0": "--stop takes no",
+    }.items():
+        assert said in cluster.run(line)
+    assert not cluster.asked
+
+
+def test_all_doubts_are_told_at_once_and_need_yes(cluster):
+    cluster.voters[3], cluster.stream = 1, "changes *"
+    cluster.run("move --db 1 --to 2 --yes")
+    doubts = ["Group 3 has 1 voter, and group 1 has 3", "notify-stream is set", "Group 3 would have no whole database"]
+    doubts += [f"Not all clients were watched: {address}: NOPERM" for address in cluster.addresses.values()]
+    refused = cluster.run("spread --db 0", watch_s=60)
+    assert refused.endswith("Nothing was moved. To move all the same, add --yes")
+    assert "Group 2" not in refused
+    assert cluster.asked == ["MOVE 1 2 FORCE"]
+    done = cluster.run("spread --db 0 --yes", watch_s=60)
+    assert [doubt for doubt in doubts if doubt not in refused or doubt not in done] == []
+    assert "is spread" in done
+    assert "watch" not in cluster.run("move --db 0 --slots 0 --to 2 --yes", watch_s=60)
+
+
+def test_the_command_outlasts_timeouts_failovers_and_its_member(cluster):
+    def die():
+        cluster.dead.add(1)
+        return GONE
+
+    errors = ("TIMEOUT it goes on", "UNKNOWN who knows", "CLUSTERDOWN no leader")
+    cluster.replies += [die, *map(Exception, errors)]
+    assert "5,461 slots in group 3" in cluster.run("spread --db 0")
+
+
+def test_a_failure_after_a_first_part_does_not_claim_that_nothing_was_done(cluster, monkeypatch):
+    monkeypatch.setattr(member_asking, "PATIENCE_S", 0)
+    cluster.replies += [Exception("CLUSTERDOWN no leader"), "OK", Exception("CLUSTERDOWN no leader")]
+    assert cluster.run("spread --db 0").startswith("error: nothing was done")
+    assert cluster.run("spread --db 0").startswith("error: it is not certain")
+
+
+def test_a_move_that_stops_says_why_and_where_the_keys_are(cluster):
+    cluster.replies.append(Exception("MOVESTOPPED The key 'k' changes all the time. With FORCE, it goes on"))
+    assert cluster.run("move --db 0 --to 2").endswith("it goes on. For FORCE, add --yes\ndatabase 0 is in group 1")
+
+
+def test_progress_is_told_without_a_terminal(cluster, monkeypatch):
+    was_told, describe = threading.Event(), move.describe_move
+
+    def copy():
+        cluster.moving = MOVING | {"keys": 4000, "keys_copied": 1000}
+        was_told.wait(60)
+        return "OK"
+
+    monkeypatch.setattr(move, "LINE_S", 0)
+    monkeypatch.setattr(move, "describe_move", lambda *args: was_told.set() or describe(*args))
+    cluster.replies.append(copy)
+    assert "25 %: database 0 moves from group 1 to group 2; 1,000 of 4,000 keys\n" in cluster.run("move --db 0 --to 2")
+
+
+def test_a_move_whose_command_is_gone_is_stopped(cluster):
+    assert cluster.run("move --stop") == "no move is under way\n"
+    cluster.moving = MOVING
+    assert cluster.run("move --stop") == "the move has ended: database 0 is in group 1\n"
+    assert cluster.asked == ["STOP"]
+
+
+@pytest.mark.parametrize(("database", "asked"), [(0, ["STOP"]), (1, [])])
+def test_ctrl_c_stops_an_earlier_move_only_of_the_same_database(cluster, monkeypatch, database, asked):
+    def press_once(*_):
+        monkeypatch.setattr(move, "describe_move", lambda *_: "")
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(move, "describe_move", press_once)
+    cluster.moving = MOVING
+    assert cluster.run(f"spread --db {database}").endswith("To go on, repeat the command\nexit 130")
+    assert cluster.asked == asked
