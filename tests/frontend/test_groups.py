@@ -27,8 +27,9 @@ def groups(make_cluster) -> Cluster:
 def wait(client: Client, ms: int = 10_000):
     """Return the next reply. Time passes until it is there."""
     for _ in range(0, ms, 10):
-        if client.is_silent:
-            client._cluster.advance(10)
+        if not client.is_silent:
+            break
+        client._cluster.advance(10)
     assert not client.is_silent
     return client.receive()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import count, islice, repeat
 from random import Random
 
 import pytest
@@ -37,25 +38,27 @@ def limit(cluster: Cluster, limits: MoveLimits) -> None:
 def fill(client: Client, members: int = 40) -> None:
     """All types, each small and large, in both halves of the slots."""
     lines = []
-    for tag, count in (("{a}", members), ("{b}", members), ("{c}", 2), ("{d}", 2)):
-        pairs = " ".join(f"{number} m{number}" for number in range(count))
+    for tag, size in (("{a}", members), ("{b}", members), ("{c}", 2), ("{d}", 2)):
+        pairs = " ".join(f"{number} m{number}" for number in range(size))
         lines += [
-            f"SET {tag}string {'x' * 50 * count} EX 1000",
-            f"SETRANGE {tag}sparse {count * 1000} end",
+            f"SET {tag}string {'x' * 50 * size} EX 1000",
+            f"SETRANGE {tag}sparse {size * 1000} end",
             f"SET {tag}number 12",
             f"RPUSH {tag}list {pairs}",
             f"SADD {tag}set {pairs}",
-            f"SADD {tag}integers {' '.join(map(str, range(count)))}",
+            f"SADD {tag}integers {' '.join(map(str, range(size)))}",
             f"ZADD {tag}zset {pairs}",
             f"HSET {tag}hash {pairs}",
             f"HSET {tag}fields {pairs}",
-            f"HEXPIRE {tag}fields 1000 FIELDS 2 0 {count - 1}",
+            f"HEXPIRE {tag}fields 1000 FIELDS 2 0 {size - 1}",
             f"EXPIRE {tag}list 2000",
-            *(f"XADD {tag}stream {number + 1}-0 f {'v' * 100}" for number in range(count)),
+            *(f"XADD {tag}stream {number + 1}-0 f {'v' * 100}" for number in range(size)),
             f"XGROUP CREATE {tag}stream g 0",
             f"XREADGROUP GROUP g c COUNT 2 STREAMS {tag}stream >",
         ]
-    pipeline(client, *lines, *(f"SET k{number} {number}" for number in range(20)))
+    lines += [f"SET k{number} {number}" for number in range(20)]
+    for at in range(0, len(lines), 2):
+        pipeline(client, *lines[at : at + 2])
 
 
 def keyspace_at(cluster: Cluster, member: int):
@@ -97,20 +100,34 @@ def begin(cluster: Cluster, line: str, at: int = 3) -> Client:
 
 
 def step_until(cluster: Cluster, condition) -> None:
-    for count in range(20_000):
+    """Unlike `Cluster.advance`, this does not let the move run to its end."""
+    for _ in range(5000):
         if condition():
             return
         cluster.step()
-        if count % 5 == 0:
-            cluster.now_ms += 1
-            for replica in cluster.replicas.values():
-                replica.on_quiet()
-                replica.needs_turn = True
+        cluster.now_ms += 1
+        for replica in cluster.replicas.values():
+            replica.on_tick(cluster.now_ms)
+        for port in cluster.ports.values():
+            port._frontend.on_tick()
     raise AssertionError("it has not come to that")
 
 
+def meanwhile(cluster: Cluster, operator: Client, client: Client, commands):
+    """Send one command after the other until the operator has its reply. Yields (command, reply)."""
+    for command in islice(commands, 2000):
+        if not operator.is_silent:
+            return
+        client.post(command)
+        step_until(cluster, lambda: not client.is_silent)
+        yield command, client.receive()
+    raise AssertionError("the move does not end")
+
+
 @BOTH
-@pytest.mark.parametrize(("members", "limits"), [(40, TINY), (3000, MoveLimits())])
+@pytest.mark.parametrize(
+    ("members", "limits"), [(40, TINY), (1100, MoveLimits(parcel_pieces=500, parcel_bytes=20_000))]
+)
 def test_all_types_move_and_come_back(groups, move, members, limits) -> None:
     limit(groups, limits)
     client = groups.connect()
@@ -147,15 +164,18 @@ def test_writes_during_the_copy_arrive(groups, make_cluster, move, seed) -> None
     fill(client)
     fill(other)
     operator = begin(groups, move)
-    while operator.is_silent:
-        tag, number = random.choice("abcd"), random.randrange(30)
-        line = random.choice(
-            [f"INCR k{number}", f"DEL k{number}", f"LPOP {{{tag}}}list", f"HDEL {{{tag}}}hash {number}"]
-            + [f"XADD {{{tag}}}stream 99-* f v", f"EXPIRE k{number} 500", f"SETBIT {{{tag}}}number {number} 1"]
-        )
-        client.post(line.encode().split())
-        step_until(groups, lambda: groups.event_loop.send_all() or not client.is_silent)
-        assert client.receive() == other.ask(line)
+    lines = ["INCR k#", "DEL k#", "EXPIRE k# 500", "LPOP {?}list", "HDEL {?}hash #", "XADD {?}stream 99-* f v"]
+    lines += ["SETBIT {?}number # 1", "XACK {?}stream g 1-0"]
+    words = (
+        random.choice(lines)
+        .replace("?", random.choice("abcd"))
+        .replace("#", str(random.randrange(30)))
+        .encode()
+        .split()
+        for _ in count()
+    )
+    for command, reply in meanwhile(groups, operator, client, words):
+        assert reply == other.call(*command)
     assert operator.receive() == OK
     check_ended(groups)
     assert contents(groups) == contents(alone, [1])
@@ -239,10 +259,8 @@ def test_a_large_key_that_changes_all_the_time_needs_force(groups) -> None:
     assert client.call(b"RPUSH", b"hot\xff\r\n", *[b"x" * 100] * 100) == 100
     for line in (WHOLE, f"{WHOLE} FORCE"):
         operator = begin(groups, line)
-        while operator.is_silent:
-            client.post([b"LSET", b"hot\xff\r\n", b"0", b"y" * 100])
-            step_until(groups, lambda: groups.event_loop.send_all() or not client.is_silent)
-            assert client.receive() == OK
+        writes = repeat([b"LSET", b"hot\xff\r\n", b"0", b"y" * 100])
+        assert {reply for _, reply in meanwhile(groups, operator, client, writes)} == {OK}
         reply = operator.receive()
         assert reply == OK if "FORCE" in line else says(reply, r"'hot\xff\r\n'", "FORCE")
     assert client.call(b"LLEN", b"hot\xff\r\n") == 100
