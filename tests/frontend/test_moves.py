@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import OK
 from raftkv.group.settings import MoveLimits
+from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.wire.resp_encode import encode
 from tests.frontend.test_groups import ask, kill, pipeline, revive, says, wait
 from tests.support.cluster import Client, Cluster
@@ -19,6 +20,7 @@ pytestmark = pytest.mark.slow
 
 TINY = MoveLimits(parcel_pieces=8, parcel_bytes=600, portion_keys=6, slot_keys_max=20, last_round_bytes_max=4000)
 WHOLE, HALF = "RAFT.GROUP MOVE 0 2", "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383"
+ADDING = b"for i = 1, tonumber(ARGV[1]) do redis.call('XADD', KEYS[1], i, 'f', string.rep('v', 100)) end"
 BOTH = pytest.mark.parametrize("move", [WHOLE, HALF])
 
 
@@ -39,6 +41,7 @@ def fill(client: Client, members: int = 40) -> None:
     """All types, each small and large, in both halves of the slots."""
     lines = []
     for tag, size in (("{a}", members), ("{b}", members), ("{c}", 2), ("{d}", 2)):
+        assert client.call(b"EVAL", ADDING, b"1", tag.encode() + b"stream", b"%d" % size) is None
         pairs = " ".join(f"{number} m{number}" for number in range(size))
         lines += [
             f"SET {tag}string {'x' * 50 * size} EX 1000",
@@ -52,7 +55,6 @@ def fill(client: Client, members: int = 40) -> None:
             f"HSET {tag}fields {pairs}",
             f"HEXPIRE {tag}fields 1000 FIELDS 2 0 {size - 1}",
             f"EXPIRE {tag}list 2000",
-            *(f"XADD {tag}stream {number + 1}-0 f {'v' * 100}" for number in range(size)),
             f"XGROUP CREATE {tag}stream g 0",
             f"XREADGROUP GROUP g c COUNT 2 STREAMS {tag}stream >",
         ]
@@ -126,7 +128,7 @@ def meanwhile(cluster: Cluster, operator: Client, client: Client, commands):
 
 @BOTH
 @pytest.mark.parametrize(
-    ("members", "limits"), [(40, TINY), (1100, MoveLimits(parcel_pieces=500, parcel_bytes=20_000))]
+    ("members", "limits"), [(40, TINY), (LISTED_MAX + 1, MoveLimits(parcel_pieces=500, parcel_bytes=20_000))]
 )
 def test_all_types_move_and_come_back(groups, move, members, limits) -> None:
     limit(groups, limits)
@@ -163,7 +165,7 @@ def test_writes_during_the_copy_arrive(groups, make_cluster, move, seed) -> None
     client, other = groups.connect(at=2), alone.connect()
     fill(client)
     fill(other)
-    operator = begin(groups, move)
+    operator = begin(groups, f"{move} FORCE")
     lines = ["INCR k#", "DEL k#", "EXPIRE k# 500", "LPOP {?}list", "HDEL {?}hash #", "XADD {?}stream 99-* f v"]
     lines += ["SETBIT {?}number # 1", "XACK {?}stream g 1-0"]
     words = (
@@ -244,7 +246,8 @@ def test_the_source_keeps_its_data_if_the_move_stops(groups, move, trouble) -> N
         setattr(groups.replicas[4].admission, trouble, True)
     why = {"gone": "group 2 does not take", "stopped": "an operator"}.get(trouble, "group 2 is full")
     assert says(wait(operator), "MOVESTOPPED", why)
-    assert contents(groups, [2]) == before
+    assert contents(groups) == before
+    assert "{a}hash" in contents(groups, [2])
     if trouble == "gone":
         revive(groups, 4, 5, 6)
         groups.advance(3000)
