@@ -204,9 +204,9 @@ class Proposer(Part):
         return self._append(commands, {}, [], system=True)
 
     def propose_alone(self, command: list[bytes]) -> None:
-        """Like `propose_system`, for a command that may take a database away. Nothing follows until it is applied. So
+        """Like `propose_system`, for a command that may take keys away. Nothing follows until it is applied. So
         the leader can judge each write by its state, and followers need not check. The entry serves no waiting
-        client, because those of this database are sent back as not served."""
+        client, because those for these keys are sent back as not served."""
         self.group.barrier_index = self._append([command], {}, [], system=True, waiters=[])
         self.group.ask_turn()
 

@@ -1,4 +1,4 @@
-"""Several groups in one cluster: each has a log and databases of its own, and any member serves every database.
+"""Several groups in one cluster: each has a log and keys of its own, and any member serves every database.
 
 A member of another group is *foreign*. All members have links to each other, but Raft's messages stay in their group.
 `group/system/groups.py` has the replicated state.
@@ -12,10 +12,11 @@ At the client's member:
     gathering.py       commands about the keys of several groups, such as SCAN in a spread database
     remote_group.py    one other group: its leader, and what is on the way there
 
-At the group that has the database:
+At the group that has the keys:
 
     outcomes.py        replies for foreign members, which apply no entry, so that a failover loses none
     announcements.py   the leader tells foreign members who leads, who has which database, and which keys change
     sharing.py         the leader copies from group 1 what all groups share, and reports to it
-    moves.py           the leader hands a database over
+    moves.py           the leader hands a database or slots over
+    portions.py        which keys it has to send for that
 """
