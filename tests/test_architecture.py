@@ -77,7 +77,7 @@ REPLICA_NAMES = {
     "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings submit applied leads leader_id"
     " meter node machine system_machine state admission backups eviction health users groups",
     "testing": f"{DRIVING} {LINKING} submit waiting keys applied leader_id trigger_election node machine system_machine"
-    " state groups users",
+    " state groups users admission",
 }
 """Folder -> what it may use of a `Replica`. Other folders use nothing."""
 

@@ -61,6 +61,7 @@ def _add(totals: Counter[str], report: SimulationReport) -> None:
     totals["entries committed"] += report.committed
     totals["leaders"] += report.terms
     totals["simulated seconds"] += report.simulated_ms // 1000
+    totals.update({name: count for name, count in report.moved.items() if count})
     totals["events"] += report.events
 
 

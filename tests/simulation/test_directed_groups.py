@@ -7,9 +7,10 @@ Members 1 to 3 are group 1, which has databases 0 and 2. Members 4 to 6 are grou
 from __future__ import annotations
 
 from raftkv.commands.command import Kind
+from raftkv.commands.slots import ALL_SLOTS
 from raftkv.group.events import ClientServed, WaitEnded
 from raftkv.group.request import EARLIER_FAILED, NO_LEADER, in_group
-from raftkv.group.settings import GroupSettings
+from raftkv.group.settings import GroupSettings, MoveLimits
 from raftkv.group.system.groups import BeginMove, RemoveGroup, groups_command
 from raftkv.group.system.sessions import SessionLimits
 from raftkv.machine.internal_commands import exec_command, settings_command, users_command, watch_command
@@ -19,7 +20,8 @@ from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import IMPATIENT, PATIENT, elect, separate
 
 
-def grouped(raft=PATIENT, *, added: int = 2) -> Simulation:
+def grouped(raft=PATIENT, *, added: int = 2, moves: MoveLimits | None = None, ahead_ms: int = 0) -> Simulation:
+    """`ahead_ms`: how far the clocks of group 2 are ahead."""
     settings = GroupSettings(
         raft=raft,
         request_timeout_ms=600,
@@ -27,11 +29,14 @@ def grouped(raft=PATIENT, *, added: int = 2) -> Simulation:
         stall_ms_max=100,
         proposals_inflight_max=5,
         sessions=SessionLimits(sessions_max=2),
+        moves=moves or MoveLimits(),
     )
     scenario = Scenario(
         groups=2, replica=settings, delay_us=(1000, 1000), sync_us=(500, 500), client_timeout_ms=60_000, frames=False
     )
     simulation = Simulation(scenario)
+    for member in (4, 5, 6):
+        simulation.members[member].clock.wall_offset_ms = ahead_ms
     simulation.start()
     simulation.run_for(20)
     for leader in (1, 4):
@@ -55,14 +60,28 @@ def ask(simulation: Simulation, at: int, database, command, kind: Kind = Kind.WR
     return replies(simulation, send(simulation, at, database, command, kind=kind))[0]
 
 
-def begin_move(simulation: Simulation, database: int, target: int) -> None:
-    send(simulation, 1, 0, groups_command(BeginMove(database, target)))
+def step_until(simulation: Simulation, condition) -> None:
+    """Like `Simulation.run_until`, but nothing more happens once the condition holds."""
+    end_us = simulation.schedule.now_us + 5_000_000
+    while not condition():
+        assert simulation.schedule.now_us < end_us
+        simulation.schedule.run_next()
 
 
-def move(simulation: Simulation, database: int, target: int) -> None:
-    begin_move(simulation, database, target)
-    first = simulation.members[1].replica.groups
-    simulation.run_until(lambda: first.table.owner_of(database).group == target and not first.table.move, 5000, "move")
+def begin_move(simulation: Simulation, database: int, target: int, slots=ALL_SLOTS, *, is_forced: bool = False) -> None:
+    send(simulation, 1, 0, groups_command(BeginMove(database, target, slots, is_forced)))
+    step_until(simulation, lambda: simulation.between.tables[1].move)
+
+
+def end_of_move(simulation: Simulation) -> str:
+    """Return why the move has stopped, or nothing."""
+    simulation.run_until(lambda: not simulation.between.tables[1].move, 5000, "the move")
+    return simulation.between.tables[1].ended.reason
+
+
+def move(simulation: Simulation, database: int, target: int, slots=ALL_SLOTS) -> None:
+    begin_move(simulation, database, target, slots)
+    assert not end_of_move(simulation)
 
 
 def events_at(simulation: Simulation, member: int) -> list:
@@ -178,8 +197,9 @@ def test_a_write_that_arrives_behind_give() -> None:
 
 def test_a_database_on_its_way_holds_up_no_other() -> None:
     simulation = grouped()
-    simulation.network.delay(1, 4, 3_000_000)
     begin_move(simulation, 2, 2)
+    step_until(simulation, lambda: simulation.between.tables[1].given)
+    simulation.network.delay(1, 4, 3_000_000)
     simulation.run_for(100)
     send(simulation, 2, 2, "INCR n")
     assert replies(simulation, send(simulation, 2, 1, "INCR n"), within_ms=100) == [1]
@@ -229,10 +249,7 @@ def is_applied_again(simulation: Simulation, database: int, line: str) -> bool:
 
 
 def test_numbers_move_with_their_database() -> None:
-    """The scripts go first. So the target has copied the new owner from group 1 before the sessions arrive."""
     simulation = grouped()
-    for number in range(5):
-        ask(simulation, 1, 0, f"SCRIPT LOAD return({number})")
     _, line = numbered(simulation, 2)
     move(simulation, 2, 2)
     assert ask(simulation, 1, 2, line) == 1

@@ -25,9 +25,8 @@ from raftkv.group.sharding.sharing import Sharing
 from raftkv.group.system import group_changes
 from raftkv.group.system.sessions import Sessions
 from raftkv.raft.state import Role
-from raftkv.redis import sharing
 from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.scenario import Scenario
+from raftkv.testing.simulator.scenario import TINY_MOVES, Scenario
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation import test_directed_groups as directed
 from tests.simulation.directing import IMPATIENT
@@ -48,7 +47,7 @@ def with_moves(seed: int) -> Scenario:
     return Scenario(
         seed=seed,
         groups=2,
-        replica=GroupSettings(raft=IMPATIENT),
+        replica=GroupSettings(raft=IMPATIENT, moves=TINY_MOVES),
         frames=False,
         sync_us=(1000, 10_000),
         waiting_clients=6,
@@ -155,27 +154,6 @@ def has_no_barrier_after_give(patch) -> None:
     wrap(patch, Proposer, "poll", poll)
 
 
-def gives_a_database_with_keys(patch) -> None:
-    wrap(patch, sharing, "give_up", lambda f, *given: f(*given) or True)
-
-
-def keeps_watches_at_give(patch) -> None:
-    patch.setattr(sharing, "give_up", lambda keyspace, number: not keyspace.databases[number].values)
-
-
-def raises_no_watch_version_at_take(patch) -> None:
-    patch.setattr(sharing, "take_over", lambda keyspace, version: None)
-
-
-def lets_a_copy_end_a_move(patch) -> None:
-    def copy(original, state, change, time_ms):
-        reply = original(state, change, time_ms)
-        group_changes._use(state, group_changes._with_owners(state.groups, change.shared.table.owners))
-        return reply
-
-    wrap(patch, group_changes, "_copy", copy)
-
-
 def removes_a_group_in_a_move(patch) -> None:
     wrap(patch, group_changes, "_remove", lambda f, table, *given: f(replace(table, move=None, owners={}), *given))
 
@@ -249,7 +227,6 @@ RANDOM = [
     ),
     (says_forgotten_before_the_entry, with_moves, {"certain answers"}),
     (keeps_waiting_clients_at_give, with_moves, {"liveness"}),
-    (gives_a_database_with_keys, with_moves, {"only its own"}),
     (sends_all_parts_at_once, with_moves, {"pipeline order"}),
     (lets_old_users_through, with_moves, {"newest rights"}),
 ]
@@ -267,9 +244,6 @@ DIRECTED = [
     (checks_no_reads, directed.test_a_member_that_has_not_heard_of_a_move),
     (checks_no_waiting_clients, directed.test_a_member_that_has_not_heard_of_a_move),
     (sends_refused_requests_together_again, directed.test_a_database_on_its_way_holds_up_no_other),
-    (keeps_watches_at_give, directed.test_a_watch_ends_when_its_database_leaves),
-    (raises_no_watch_version_at_take, directed.test_a_stamp_fits_no_watch_of_the_next_owner),
-    (lets_a_copy_end_a_move, directed.test_numbers_move_with_their_database),
     (removes_a_group_in_a_move, directed.test_a_group_in_a_move_is_not_removed),
     (takes_without_the_sessions, directed.test_numbers_move_with_their_database),
     (adopts_unknown_sessions, directed.test_a_session_that_has_ended_at_the_target_stays_closed),

@@ -22,7 +22,7 @@ from raftkv.group.admission import DISKS_FULL
 from raftkv.group.request import OUTCOME_UNKNOWN, in_group
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.event_recorder import EventRecorder
-from raftkv.testing.simulator.history import Operation, Outcome, parse_reply
+from raftkv.testing.simulator.history import Operation, Outcome, outcome_of, parse_reply, parts_of
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.schedule import Schedule
@@ -53,8 +53,6 @@ class Clients:
         """Number of requests that have no answer yet and whose member is still running."""
         self.working = True
         """Set to False to make the clients stop."""
-        self.resting: int | None = None
-        """Clients begin no write in this database, so that it can move."""
         self._tokens = 0
         self._draw = self._draw_register if self.scenario.machine == "register" else self._draw_redis
 
@@ -70,16 +68,17 @@ class Clients:
         if self.working:
             kind, commands = self._draw()
             member = self.members[member_id or self._random.choice(sorted(self.members))]
-            self.ask(member, kind, commands, self._think, self._database(kind))
+            self.ask(member, kind, commands, self._think, self._database())
 
-    def _database(self, kind: Kind) -> int:
+    def _database(self) -> int:
         if self.scenario.groups == 1:
             return 0 if self.scenario.machine == "register" else self._random.choice((0, 0, 0, 1))
-        return self._random.choice(self.writable if kind is Kind.WRITE else self.scenario.databases)
+        return self._random.choice(self.scenario.databases)
 
-    @property
-    def writable(self) -> list[int]:
-        return [database for database in self.scenario.databases if database != self.resting]
+    def operations_to_check(self) -> list[Operation]:
+        if self.scenario.groups == 1:
+            return self.operations
+        return [part for operation in self.operations for part in parts_of(operation)]
 
     # ---- one request
 
@@ -197,7 +196,10 @@ class _ClientRequest:
         replies = [parse_reply(reply) for reply in encoded]
         if any(("error", error.text) in replies for error in self._without_excuse()):
             raise RuleBroken("a living member knows", f"member {self._member.id} lost operation {number}")
-        if DISK_FULL_REPLY in replies:
+        if outcome is Outcome.OK and self._clients.scenario.groups > 1:
+            outcomes = set(map(outcome_of, replies))
+            outcome = outcomes.pop() if len(outcomes) == 1 else outcome
+        elif DISK_FULL_REPLY in replies:
             outcome, replies = self._without_refused(replies)
         self.end(outcome, replies)
 
@@ -256,7 +258,11 @@ class SpecialClients:
 
     def any_database(self) -> int:
         """Return one for a new write. With one group, these clients stay in database 0."""
-        return self.random.choice(self.clients.writable) if self.scenario.groups > 1 else 0
+        return self.random.choice(self.scenario.databases) if self.scenario.groups > 1 else 0
+
+    def in_one_slot(self, keys: Sequence[bytes]) -> list[bytes]:
+        """Return the names for keys that are used together. With several groups, their first letter is a hash tag."""
+        return [b"{%b}%b" % (key[:1], key[1:]) if self.scenario.groups > 1 else key for key in keys]
 
     def ask(
         self,

@@ -6,7 +6,7 @@ Several faults can be active at once. `end_all` ends all of them and repairs eve
 from __future__ import annotations
 
 import errno
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from random import Random
 
@@ -102,11 +102,15 @@ class Faults:
 
     def _start_fault(self) -> None:
         if not self._over:
-            faults = self._scenario.faults
+            self.start_one_of(self._scenario.faults)
+            self._wait()
+
+    def start_one_of(self, faults: Mapping[str, int]) -> None:
+        """`faults`: as in `Scenario`."""
+        if not self._over:
             [name] = self._random.choices(list(faults), list(faults.values()))
             self._events.record("fault", name)
             getattr(self, name)()
-            self._wait()
 
     def end_all(self) -> None:
         self._events.record("faults end")
@@ -315,6 +319,13 @@ class Faults:
         member = self._any()
         member.set_room(is_enough=False)
         self._schedule.after(5 * self._duration_us(), lambda: member.set_room(is_enough=True))
+
+    def fill_memory(self) -> None:
+        """Leave no memory for more data on any member, for a while."""
+        duration_us = self._duration_us()
+        for member in self._members.values():
+            member.set_memory(True)
+            self._schedule.after(duration_us, member.set_memory, False)
 
     def fail_job(self) -> None:
         """Let the next job with a snapshot file fail: the disk is full, or the file is damaged."""

@@ -1,7 +1,6 @@
 """The operator of a simulated cluster with several groups. It asks any member, and does not wait for the answer.
 
-Only an empty database moves. So the operator mostly deletes its keys first, and keeps writers away for a while. They
-come back when the source writes its `Give`, at the worst moment.
+It moves whole databases and ranges of slots, while clients use them. Some faults are aimed at the steps of these moves.
 
 The members of all groups run from the start. Those of a group that is not added yet, or was removed, have no links to
 other groups.
@@ -10,33 +9,51 @@ other groups.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from raftkv.commands.command import Kind
-from raftkv.group.system.groups import AddGroup, BeginMove, Give, GroupMembers, RemoveGroup, groups_command
+from raftkv.commands.keys import SLOTS, hash_slot
+from raftkv.commands.slots import ALL_SLOTS, SlotRanges
+from raftkv.group.system.groups import AddGroup, BeginMove, GroupMembers, RemoveGroup, StopMove, groups_command
 from raftkv.machine.internal_commands import settings_command, users_command
 from raftkv.raft.membership import Membership
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.interface import Write
 from raftkv.testing.simulator.clients import KEYS, Clients, Commands, SpecialClients
+from raftkv.testing.simulator.faults import Faults
 from raftkv.testing.simulator.history import Operation
 from raftkv.testing.simulator.invariants.between_groups import BetweenGroups
 from raftkv.testing.simulator.member import Observer, SimulatedMember
-from raftkv.testing.simulator.transaction_clients import PAIR
 
-PAUSE_US = (20_000, 300_000)
+PAUSE_US: Final = (10_000, 100_000)
+
+STEPS: Final = (b"arrive", b"give", b"take", b"done")
+AIMED_FAULTS: Final = {
+    "crash_leader": 4,
+    "isolate_leader": 3,
+    "trigger_election": 3,
+    "pause_leader": 2,
+    "fill_memory": 2,
+    "take_snapshot": 2,
+    "crash_all": 1,
+}
 
 
 class GroupOperator(SpecialClients, Observer):
-    """`founders`: group -> its first members."""
+    """`founders`: group -> its first members. `faults`: group -> its faults."""
 
     kind = "groups"
 
-    def __init__(self, clients: Clients, founders: Mapping[int, Membership], between: BetweenGroups) -> None:
+    def __init__(
+        self, clients: Clients, founders: Mapping[int, Membership], faults: Mapping[int, Faults], between: BetweenGroups
+    ) -> None:
         super().__init__(clients)
         self.is_set_up = False
         self._founders = founders
         self._between = between
-        self._removes_from_us = 0
+        self._faults = faults
+        self._wish: BeginMove | None = None
+        self._started_us: int | None = None
 
     def _adding(self, group: int) -> AddGroup:
         new, first = (GroupMembers(f"log{each}", self._founders[each].addresses) for each in (group, FIRST_GROUP))
@@ -61,22 +78,15 @@ class GroupOperator(SpecialClients, Observer):
     # ---- under load
 
     def start(self) -> None:
-        self._removes_from_us = self.schedule.now_us + self.scenario.duration_ms * 1000 // 2
+        self._started_us = self.schedule.now_us
         self.think(self._act, between_us=PAUSE_US)
 
     def _act(self) -> None:
         if self.clients.working:
             if self.scenario.groups not in self._between.tables[FIRST_GROUP].groups:
                 self._send([groups_command(self._adding(self.scenario.groups))])
-            actions = (
-                self._move,
-                self._move,
-                self._move,
-                self._change_users,
-                self._change_setting,
-                self._remove,
-            )
-            self.random.choice(actions)()
+            actions = (self._move, self._stop_move, self._change_users, self._change_setting, self._remove)
+            self.random.choices(actions, (20, 1, 2, 2, 2))[0]()
             self.think(self._act, between_us=PAUSE_US)
 
     def _send(self, commands: Commands, redirected_to: int | None = None) -> None:
@@ -87,25 +97,39 @@ class GroupOperator(SpecialClients, Observer):
         self.ask(Kind.WRITE, commands, on_answer, redirected_to)
 
     def _move(self) -> None:
-        database = self.random.choice(self.scenario.databases)
-        targets = [group for group in self._founders if group not in self._between.owners_of(database)]
-        move = [groups_command(BeginMove(database, self.random.choice(targets)))]
-        if self.clients.resting is not None or self.random.random() < 0.2:
-            return self._send(move) if self.random.random() < 0.3 else None
-        self.clients.resting = database
-        self.schedule.after(1_000_000, self._end_rest, database)
-        emptying = [[b"DEL", *PAIR], *([b"DEL", key] for key in KEYS)]
-        return self.think(self.ask, Kind.WRITE, emptying, lambda _: self._send(move), None, database)
+        """One move takes the slots of one source. So a wish is often repeated."""
+        if self._between.tables[FIRST_GROUP].move is not None and self.random.random() < 0.9:
+            return
+        if self._wish is None or self.random.random() < 0.7 or self._is_met(self._wish):
+            database = self.random.choice([*self.scenario.databases, *[self.scenario.data_database] * 2])
+            owners = self._between.owners_of(database)
+            target = self.random.choice([group for group in self._founders if [group] != owners])
+            self._wish = BeginMove(database, target, self._any_slots(), is_forced=self.random.random() < 0.5)
+        self._send([groups_command(self._wish)])
 
-    def _end_rest(self, database: int) -> None:
-        if self.clients.resting == database:
-            self.clients.resting = None
+    def _is_met(self, wish: BeginMove) -> bool:
+        owner = self._between.tables[FIRST_GROUP].owner_of(wish.database)
+        return owner.after_move(wish.slots, wish.target).by_slot == owner.by_slot
+
+    def _any_slots(self) -> SlotRanges:
+        first, last = sorted(self.random.sample(range(1, SLOTS - 1), 2))
+        of_key = hash_slot(self.random.choice((*KEYS, b"n", b"q", b"one")))
+        choices = (ALL_SLOTS, ((first, last),), ((0, first), (last + 1, SLOTS - 1)), ((of_key, of_key),))
+        return self.random.choices(choices, (4, 2, 2, 1))[0]
+
+    def _stop_move(self) -> None:
+        self._send([groups_command(StopMove())])
 
     def on_write(self, member: SimulatedMember, write: Write) -> None:
-        if (move := self._between.tables[member.group].move) is not None:
-            _, give = groups_command(Give(move))
-            if any(give in entry.data for entry in write.entries):
-                self._end_rest(move.database)
+        """A leader writes a step of a move. The fault comes before or soon after its commit, in either group."""
+        move = self._between.tables[member.group].move
+        if move is None or self._started_us is None or not member.leads:
+            return
+        is_step = any(step in entry.data for entry in write.entries for step in STEPS)
+        if is_step and self.random.random() < self.scenario.aimed_faults:
+            faults = self._faults[self.random.choice((move.source, move.target))]
+            commit_us = self.scenario.sync_us[1] + 2 * self.scenario.delay_us[1]
+            self.think(faults.start_one_of, AIMED_FAULTS, between_us=(0, 2 * commit_us))
 
     def _change_users(self) -> None:
         index = max((each.replica.users.index for each in self.clients.members.values() if each.replica), default=0)
@@ -116,5 +140,5 @@ class GroupOperator(SpecialClients, Observer):
 
     def _remove(self) -> None:
         """A group that was removed stays away, so removals come late."""
-        if self.schedule.now_us >= self._removes_from_us:
+        if self.schedule.now_us >= (self._started_us or 0) + self.scenario.duration_ms * 1000 // 2:
             self._send([groups_command(RemoveGroup(self.random.randint(2, self.scenario.groups)))])

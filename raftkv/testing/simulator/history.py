@@ -12,7 +12,9 @@ ends in one of three ways, which are those of `raftkv.group.request.Responder` a
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass, field
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from itertools import groupby
 
 import hiredis
 
@@ -30,9 +32,8 @@ class Outcome(enum.Enum):
 @dataclass(eq=False, slots=True)
 class Operation:
     """One request. `database`: the Redis database of all its commands, or one for each. `is_part`: the request is one
-    step of a numbered write or of a transaction, or adds a job. The check of linearizability then gets the whole as one
-    operation instead, or nothing: waiting_clients.py checks the jobs. pipeline_clients.py checks requests with several
-    databases."""
+    step of a numbered write or of a transaction, or its clients check it themselves. The check of linearizability then
+    gets the whole as one operation instead, or nothing. pipeline_clients.py checks requests with several databases."""
 
     number: int
     kind: Kind
@@ -44,6 +45,30 @@ class Operation:
     returned_us: int = 0
     replies: list[object] = field(default_factory=list)
     redirected_to: int | None = None
+
+
+def outcome_of(reply: object) -> Outcome:
+    """With several groups, a request is executed in parts. Then each reply tells the outcome of its command."""
+    code = reply[1].split()[0] if isinstance(reply, tuple) else ""
+    if code in ("CLUSTERDOWN", "TRYAGAIN", "MISCONF", "OOM"):
+        return Outcome.NOT_DONE
+    return Outcome.UNKNOWN if code == "UNKNOWN" else Outcome.OK
+
+
+def outcomes_of(operation: Operation) -> list[Outcome]:
+    """Return one for each command."""
+    if operation.outcome is Outcome.OK:
+        return list(map(outcome_of, operation.replies))
+    return [operation.outcome or Outcome.UNKNOWN] * len(operation.commands)
+
+
+def parts_of(operation: Operation) -> Iterator[Operation]:
+    """In a spread database, other clients may come between two commands of a request, unless they have the same key."""
+    outcomes = outcomes_of(operation)
+    for (_, outcome), run in groupby(range(len(outcomes)), lambda at: (operation.commands[at][1:2], outcomes[at])):
+        positions = list(run)
+        part = slice(positions[0], positions[-1] + 1)
+        yield replace(operation, commands=operation.commands[part], replies=operation.replies[part], outcome=outcome)
 
 
 def parse_reply(encoded: bytes) -> object:

@@ -34,6 +34,7 @@ from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
 from raftkv.raft.state import Role
 from raftkv.settings import FIRST_GROUP
+from raftkv.storage.applying import Applying
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemorySnapshotStore
 from raftkv.testing.failure import RuleBroken
@@ -67,8 +68,23 @@ class Observer:
     def on_send(self, member: SimulatedMember, peer: int, message: PeerMessage) -> None:
         """The member sends `message` to `peer`."""
 
+    def between_entries(self, member: SimulatedMember) -> None:
+        """Only with several groups: the member is about to apply an entry, or has just applied one."""
+
     def after_step(self, member: SimulatedMember) -> None:
         """The member has handled all inputs of one step."""
+
+
+class _ObservedApplying(Applying):
+    def __init__(self, member: SimulatedMember, observers: Sequence[Observer]) -> None:
+        super().__init__()
+        self._member, self._observers = member, observers
+
+    def begin(self, index: int, term: int) -> None:
+        """`end` calls this, too."""
+        super().begin(index, term)
+        for observer in self._observers:
+            observer.between_entries(self._member)
 
 
 _Given = ParamSpec("_Given")
@@ -213,6 +229,7 @@ class SimulatedMember:
             random=Random(self._random.getrandbits(64)),
             now_ms=self._ticked_ms,
             read_clock=self.clock.now_ms,
+            applying=_ObservedApplying(self, self._observers) if self._scenario.groups > 1 else None,
         )
         self.replica.on_wall_clock(self._ticked_ms, self.clock.wall_ms())
         self.replica.on_disk_measured(has_room=self.has_room)
@@ -531,6 +548,11 @@ class SimulatedMember:
     @_input
     def _measure_room(self, replica: Replica) -> None:
         replica.on_disk_measured(has_room=self.has_room)
+
+    @_input
+    def set_memory(self, replica: Replica, is_full: bool) -> None:
+        """Say whether the memory is full. A restart frees it."""
+        replica.admission.memory_is_full = is_full
 
     @_input
     def request_snapshot(self, replica: Replica) -> None:

@@ -1,4 +1,4 @@
-"""Simulated clients whose pipelines use several databases, and so several groups.
+"""Simulated clients whose pipelines use several databases and slots, and so several groups.
 
 Each command is the DEL of a key that nobody else names. It changes nothing, and the logs show where and when it was
 executed:
@@ -41,7 +41,8 @@ class PipelineClients(SpecialClients, Observer):
 
     def _send_any(self) -> None:
         if self.clients.working:
-            self.send(self.any_member(), self.random.choices(self.scenario.databases, k=self.random.randint(1, 4)))
+            databases = self.random.choice((self.scenario.databases, [self.any_database()]))
+            self.send(self.any_member(), self.random.choices(databases, k=self.random.randint(1, 4)))
 
     def send(self, member: SimulatedMember, databases: list[int]) -> Operation:
         """Send one command for each of these databases."""

@@ -11,7 +11,7 @@ from random import Random
 
 import msgspec
 
-from raftkv.group.settings import GroupSettings, SnapshotSettings
+from raftkv.group.settings import GroupSettings, MoveLimits, SnapshotSettings
 from raftkv.group.system.sessions import SessionLimits
 from raftkv.raft.settings import RaftSettings
 from raftkv.settings import FRAME_SLACK_BYTES
@@ -95,10 +95,18 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     faults: dict[str, int] = {}
     """Name of a fault -> how likely it is compared with the others (faults.py). Empty: no faults."""
 
+    aimed_faults: float = 0.0
+    """The share of the steps of moves that get a fault of their own (group_operator.py)."""
+
     @property
     def databases(self) -> range:
         """Those that clients use."""
         return range(min(self.groups + 1, 8))
+
+    @property
+    def data_database(self) -> int:
+        """With several groups: that of data_client.py."""
+        return len(self.databases)
 
 
 ALL_FAULTS = {
@@ -134,6 +142,9 @@ AUTO_FAULTS = {"empty_disk": 16, "remove_member": 2}
 """For members with `node.id = "auto"` (`auto_members.py`). They change the members themselves, so not with spares or
 "change_members"."""
 
+TINY_MOVES = MoveLimits(parcel_pieces=8, parcel_bytes=200, portion_keys=4)
+"""A move has several portions and rounds, and a value has several parts."""
+
 AUTO_SEEDS_FROM = 1_000_000
 
 GROUPS_BY_SEED = {1: 2, 9: 2, 3: 4}
@@ -154,15 +165,19 @@ def _with_groups(scenario: Scenario, groups: int) -> Scenario:
     """Each group has faults of its own, so they come less often. Many groups are small and verify nothing: the run ends
     at a moment in which no group has an entry on its way."""
     random, (low_ms, high_ms), factor = Random(f"groups/{scenario.seed}"), scenario.fault_interval_ms, min(groups, 6)
+    limits = (MoveLimits(), TINY_MOVES, MoveLimits(40, 1000, 8, slot_keys_max=8, last_round_bytes_max=1000))
+    replica = msgspec.structs.replace(scenario.replica, moves=random.choice(limits))
     if groups > 4:
-        replica = msgspec.structs.replace(scenario.replica, verify_interval_ms=0)
-        scenario = msgspec.structs.replace(scenario, members=3, spares=0, replica=replica)
+        replica = msgspec.structs.replace(replica, verify_interval_ms=0)
+        scenario = msgspec.structs.replace(scenario, members=3, spares=0)
     return msgspec.structs.replace(
         scenario,
+        replica=replica,
         groups=groups,
         machine="redis",
         waiting_clients=random.choice((0, 3, 6)),
         pipeline_clients=2,
+        aimed_faults=random.choice((0.0, 0.03, 0.15)),
         think_us=(2000, 40_000),
         tick_ms=max(scenario.tick_ms, 20 if groups == 2 else 40),
         duration_ms=min(max(scenario.duration_ms, 3000), 7500),

@@ -14,12 +14,12 @@ from __future__ import annotations
 from raftkv.commands.command import Kind
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.clients import SpecialClients
-from raftkv.testing.simulator.history import Operation, Outcome
+from raftkv.testing.simulator.history import Operation, Outcome, outcome_of
 from raftkv.testing.simulator.key_model import TOO_LARGE
 
 RETRY_US = (1000, 30_000)
 LATE_US = (100_000, 1_500_000)
-"""With several groups, some writes are repeated so late that their database may have moved."""
+"""With several groups, some writes are repeated so late that their keys may have moved."""
 
 
 class SessionClients(SpecialClients):
@@ -82,6 +82,8 @@ class _SessionClient:
                 self._record_reply(seq, operation, answered[seq])
         if any(_says(reply, "NOSESSION") for reply in attempt.replies):
             self._shared.think(self.open, between_us=RETRY_US)
+        elif any(outcome_of(reply) is not Outcome.OK for reply in attempt.replies):
+            self._shared.think(self._send, None, between_us=RETRY_US)
         elif self._shared.random.random() < 0.3:
             is_late = self._shared.scenario.groups > 1 and self._shared.random.random() < 0.3
             self._shared.think(self._send, None, between_us=LATE_US if is_late else None)
@@ -89,7 +91,7 @@ class _SessionClient:
             self._shared.think(self._begin_writes)
 
     def _record_reply(self, seq: int, operation: Operation, reply: object) -> None:
-        if reply == TOO_LARGE or _says(reply, "REPLYGONE") or _says(reply, "NOSESSION"):
+        if reply == TOO_LARGE or _says(reply, "REPLYGONE", "NOSESSION") or outcome_of(reply) is not Outcome.OK:
             return
         if operation.outcome is None:
             operation.outcome, operation.replies = Outcome.OK, [reply]
@@ -99,5 +101,5 @@ class _SessionClient:
             raise RuleBroken("exactly once", what)
 
 
-def _says(reply: object, code: str) -> bool:
-    return isinstance(reply, tuple) and str(reply[1]).startswith(code)
+def _says(reply: object, *codes: str) -> bool:
+    return isinstance(reply, tuple) and str(reply[1]).startswith(codes)

@@ -17,6 +17,7 @@ from random import Random
 import msgspec
 
 from raftkv.commands.command import Kind
+from raftkv.commands.keys import hash_slot
 from raftkv.errors import RaftkvError
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.register import RegisterMachine
@@ -27,13 +28,16 @@ from raftkv.testing.failure import RuleBroken, SimulationFailed
 from raftkv.testing.simulator.auto_members import AutoMembers
 from raftkv.testing.simulator.clients import KEYS, Clients
 from raftkv.testing.simulator.clock import EPOCH_MS, Clock
+from raftkv.testing.simulator.data_client import DataClient
 from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.faults import Faults
 from raftkv.testing.simulator.group_operator import GroupOperator
-from raftkv.testing.simulator.history import Operation, Outcome
+from raftkv.testing.simulator.history import Operation, Outcome, outcomes_of
 from raftkv.testing.simulator.invariants import ALL_INVARIANTS
 from raftkv.testing.simulator.invariants.base import ObservedCluster
 from raftkv.testing.simulator.invariants.between_groups import BetweenGroups
+from raftkv.testing.simulator.invariants.moved_keys import MovedKeys
+from raftkv.testing.simulator.invariants.time_to_live import TimeToLive
 from raftkv.testing.simulator.linearizability import check_history
 from raftkv.testing.simulator.member import Observer, SimulatedMember
 from raftkv.testing.simulator.network import Network
@@ -62,6 +66,7 @@ class SimulationReport(msgspec.Struct, frozen=True):
     operations: dict[str, int]
     committed: int
     terms: int
+    moved: dict[str, int]
 
 
 class SimulatedGroup(msgspec.Struct):
@@ -94,12 +99,16 @@ class Simulation:
         self.transaction_clients = TransactionClients(self.clients)
         self.waiting_clients = JobClients(self.clients)
         self.pipeline_clients = PipelineClients(self.clients)
-        self.between = BetweenGroups({number: group.observers[:] for number, group in self.groups.items()})
+        self.data_client = DataClient(self.clients)
+        times = [each for group in self.groups.values() for each in group.observers if isinstance(each, TimeToLive)]
+        self._moved_keys = MovedKeys(self.schedule, scenario, times)
+        self.between = BetweenGroups({n: group.observers[:] for n, group in self.groups.items()}, self._moved_keys)
         founders = {number: group.observed.founders for number, group in self.groups.items()}
-        self.operator = GroupOperator(self.clients, founders, self.between)
+        faults = {number: group.faults for number, group in self.groups.items()}
+        self.operator = GroupOperator(self.clients, founders, faults, self.between)
         if scenario.groups > 1:
             for group in self.groups.values():
-                group.observers += (self.between, self.pipeline_clients, self.operator)
+                group.observers += (self.between, self._moved_keys, self.pipeline_clients, self.operator)
             self._all_faults.append(self._common_faults())
 
     def _add_group(self, number: int) -> None:
@@ -173,6 +182,7 @@ class Simulation:
                     self.transaction_clients,
                     self.waiting_clients,
                     self.pipeline_clients,
+                    self.data_client,
                 ):
                     special.start()
             for faults in self._all_faults:
@@ -189,7 +199,7 @@ class Simulation:
                 self.waiting_clients.check_account()
             self.pipeline_clients.check_logs({n: group.observed.committed for n, group in self.groups.items()})
             check_history(
-                self.clients.operations
+                self.clients.operations_to_check()
                 + self.session_clients.operations_to_check()
                 + self.transaction_clients.operations_to_check()
             )
@@ -216,6 +226,7 @@ class Simulation:
             counts,
             sum(len(group.observed.committed) for group in self.groups.values()),
             sum(len(group.observed.leaders) for group in self.groups.values()),
+            {"moves": self.between.moves, "portions": self.between.portions, "keys moved": self._moved_keys.count},
         )
 
     # ---- parts of a run, for tests that direct a run themselves
@@ -299,8 +310,9 @@ class Simulation:
             return list(members.values())
         return [members[member_id] for member_id in sorted(node.membership.members)]
 
-    def _with_database_0(self) -> list[SimulatedMember]:
-        return self.present_in(self.between.owners_of(0)[0])
+    def _with_key(self, key: bytes) -> list[SimulatedMember]:
+        """Return the members that have a key of database 0."""
+        return self.present_in(self.between.tables[FIRST_GROUP].owner_of(0).by_slot[hash_slot(key)])
 
     def wait_for_groups(self) -> None:
         """Run until no move is left, and all members have what the groups share."""
@@ -323,12 +335,12 @@ class Simulation:
             last.append(self.clients.ask(at, kind, commands, then, database))
 
         def then(operation: Operation) -> None:
-            if operation.outcome is not Outcome.OK:
+            if not _is_done(operation):
                 self.schedule.after(10_000, ask, self.members[operation.redirected_to or member.id])
 
         def is_done() -> bool:
             # An operator may have removed this member meanwhile. Then it serves no clients any more.
-            return last[-1].outcome is Outcome.OK or member not in self.present_members()
+            return _is_done(last[-1]) or member not in self.present_members()
 
         ask(member)
         self.run_until(is_done, within_ms, f"a {kind.name} through {member.id}")
@@ -348,7 +360,7 @@ class Simulation:
         entry is not older than `written_ms`."""
         scenario, true_ms = self.scenario, self.schedule.now_us // 1000
         error_ms_max = scenario.wall_spread_ms + true_ms * scenario.drift_ppm_max // 1_000_000 + TTL_LATE_MS_MAX
-        for member in self._with_database_0():
+        for member in self._with_key(b"a1"):
             if member.replica is not None:
                 log_ms = member.replica.state.time.applied_ms - EPOCH_MS
                 error_ms = log_ms - min(max(log_ms, written_ms), true_ms)
@@ -375,17 +387,22 @@ class Simulation:
         return all(
             member.replica is not None
             and member.replica.keys.read_dirty([[b"GET", b"ttl"]], {}, member.clock.now_ms()) == [None]
-            for member in self._with_database_0()
+            for member in self._with_key(b"ttl")
         )
 
     def _compare_dirty_reads(self) -> None:
-        answers = {
-            repr(member.replica.keys.read_dirty(self._last_reads(), {}, member.clock.now_ms()))
-            for member in self._with_database_0()
-            if member.replica is not None
-        }
-        if len(answers) != 1:
-            raise RuleBroken("convergence", f"members answer differently: {sorted(answers)}")
+        for argv in self._last_reads():
+            answers = {
+                repr(member.replica.keys.read_dirty([argv], {}, member.clock.now_ms()))
+                for member in self._with_key(argv[-1])
+                if member.replica is not None
+            }
+            if len(answers) != 1:
+                raise RuleBroken("convergence", f"members answer differently: {sorted(answers)}")
+
+
+def _is_done(operation: Operation) -> bool:
+    return all(outcome is Outcome.OK for outcome in outcomes_of(operation))
 
 
 def run(seed: int, groups: int = 0) -> SimulationReport:

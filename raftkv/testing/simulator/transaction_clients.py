@@ -34,22 +34,23 @@ class TransactionClients(SpecialClients):
     executed = refused = 0
 
     def start(self) -> None:
+        self._pair = self.in_one_slot(PAIR)
         for _ in range(self.scenario.transaction_clients):
             self._begin(None)
 
     def _begin(self, redirected_to: int | None) -> None:
         database = self.any_database()
         if self.random.random() < 0.25:
-            self._send(database, [[b"INCR", key] for key in PAIR], [], _same_number, redirected_to)
+            self._send(database, [[b"INCR", key] for key in self._pair], [], _same_number, redirected_to)
         else:
-            key = self.random.choice(PAIR)
+            key = self.random.choice(self._pair)
             then = partial(self._on_watched, database, key)
             self.ask(Kind.WRITE, [watch_command([key])], then, redirected_to, database)
 
     def _on_watched(self, database: int, key: bytes, attempt: Operation) -> None:
         stamp = attempt.replies[0] if attempt.outcome is Outcome.OK else None
         if isinstance(stamp, int):
-            both = _transaction(database, [[b"GET", each] for each in PAIR], [])
+            both = _transaction(database, [[b"GET", each] for each in self._pair], [])
             self.ask(Kind.READ, [both], partial(self._on_read, (database, key, stamp)), None, database)
         else:
             self.think(self._begin, attempt.redirected_to)
@@ -61,7 +62,7 @@ class TransactionClients(SpecialClients):
         if found[0] != found[1]:
             raise RuleBroken("all or nothing", f"one transaction read {found}")
         number = int(found[0] or b"0") + 1
-        lines = [[b"SET", key, b"%d" % number] for key in PAIR]
+        lines = [[b"SET", key, b"%d" % number] for key in self._pair]
         return self._send(watched[0], lines, [watched], lambda _: number, None)
 
     def _send(
@@ -73,7 +74,7 @@ class TransactionClients(SpecialClients):
         redirected_to: int | None,
     ) -> None:
         """Send a transaction. `number` takes the replies of its commands and returns the number that was set."""
-        operation = self.new_write([b"INCR", PAIR[0]], database)
+        operation = self.new_write([b"INCR", self._pair[0]], database)
 
         def on_answer(attempt: Operation) -> None:
             operation.returned_us = self.schedule.now_us

@@ -55,6 +55,7 @@ class JobClients(SpecialClients):
         self.databases = (0,) if self.scenario.groups == 1 else (1, 2)
         """Those that have lists."""
 
+        self.keys = self.in_one_slot(LISTS)
         self.tickets = count(1)
         self._events: set[tuple[int, int, int]] = set()
         """(member, its incarnation, ticket) of each `ClientServed`."""
@@ -78,8 +79,8 @@ class JobClients(SpecialClients):
         if self.clients.working:
             member = self.any_member(redirected_to)
             jobs = [self.clients.token() for _ in range(self.random.choice((1, 1, 1, 3)))]
-            command = [b"RPUSH", self.random.choice(LISTS), *jobs]
-            database = self.one_of([each for each in self.databases if each != self.clients.resting])
+            command = [b"RPUSH", self.random.choice(self.keys), *jobs]
+            database = self.one_of(self.databases)
             self.operations.append(self.clients.ask(member, Kind.WRITE, [command], self._push_later, database))
 
     def one_of(self, databases: Sequence[int]) -> int:
@@ -140,7 +141,7 @@ class JobClients(SpecialClients):
             (database, key): list(map(bytes, replies[0]))  # type: ignore[arg-type]
             for replica in newest.values()
             for database in self.databases
-            for key in LISTS
+            for key in self.keys
             if (replies := replica.keys.read_dirty([[b"LRANGE", key, b"0", b"-1"]], {0: database}, replica.node.now_ms))
         }
 
@@ -179,7 +180,7 @@ class _Worker:
         if not self.member.is_up:
             self.begin()
             return
-        self.keys = shared.random.choice(([LISTS[0]], [LISTS[1]], list(LISTS)))
+        self.keys = shared.random.choice((shared.keys[:1], shared.keys[1:], shared.keys))
         self.database = shared.one_of(shared.databases)
         ticket = next(shared.tickets)
         shared.workers[ticket] = self

@@ -45,6 +45,9 @@ class TimeToLive(Invariant):
         self._written_ms = -inf
         """Those of the last checked entry with commands."""
 
+        self.jumped_ms = -inf
+        """When the running time may last have jumped ahead, because it went by a wrong wall clock."""
+
         self._starts_ms: list[float] = []
         self._had_wrong_date = bool(drift)
         self._earliest = self._latest = _NO_ENTRY
@@ -73,6 +76,7 @@ class TimeToLive(Invariant):
                 batch, written_ms, had_wrong_date = written
                 if entry.term != self._term and had_wrong_date and self._may_go_by_dates(written_ms):
                     self._earliest = self._latest = _NO_ENTRY
+                    self.jumped_ms = written_ms
                 if entry.term != self._term and LONG_DELAYS.keys() & self.observed.scenario.faults.keys():
                     self._latest = _NO_ENTRY
                 self._term, self._written_ms = entry.term, written_ms
