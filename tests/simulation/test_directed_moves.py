@@ -5,7 +5,6 @@ The invariants compare the keys before and after each portion. So many tests onl
 
 from __future__ import annotations
 
-from hashlib import sha1
 from unittest.mock import patch
 
 import msgspec
@@ -136,12 +135,10 @@ def test_keys_that_have_expired_but_are_not_removed_yet_stay_gone() -> None:
 
 
 def test_scripts_go_along() -> None:
-    simulation = grouped()
-    begin_move(simulation, 1, 1)
-    step_until(simulation, lambda: simulation.between.tables[1].arrival)
-    assert ask(simulation, 4, 1, "EVAL return(7) 0") == 7
-    assert not finish(simulation)
-    assert ask(simulation, 1, 1, f"EVALSHA {sha1(b'return(7)').hexdigest()} 0") == 7
+    simulation = grouped(added=1)
+    sha = ask(simulation, 1, 0, "SCRIPT LOAD return(7)")
+    simulation.set_up_groups(2)
+    assert ask(simulation, 1, 1, [b"EVALSHA", sha, b"0"]) == 7
 
 
 # ---- failures

@@ -117,7 +117,7 @@ class Driver:
         self._limits = limits = group.settings.moves
         self._size = ParcelSize(limits.parcel_pieces, min(limits.parcel_bytes, group.settings.message_bytes_max // 4))
         self._attempts = count(1)
-        self._attempt: Attempt = (self.term, 0)
+        self._attempt: Attempt = (move.id, self.term, 0)
         self._answered_ms = group.node.now_ms
         self._scripts: set[bytes] = set()
         """The hashes of the scripts that the target has."""
@@ -176,7 +176,7 @@ class Driver:
 
     def _copy(self, portions: Portions) -> Steps:
         """Copy the next portion, and give it up."""
-        self._attempt = attempt = (self.term, next(self._attempts))
+        self._attempt = attempt = (self.move.id, self.term, next(self._attempts))
         yield from self._send(Arrive(self.move.id, Arrival(self._version + 1, attempt, attempt)))
         yield from self._send_scripts()
         names = portions.choose(self._limits.portion_keys, self._size.size_bytes)
@@ -254,7 +254,7 @@ class Driver:
         assert given is not None
         try:
             if is_repeat:
-                self._attempt = (self.term, next(self._attempts))
+                self._attempt = (self.move.id, self.term, next(self._attempts))
                 yield from self._send(Arrive(self.move.id, Arrival(owner.version, given.copy, self._attempt)))
             for parcel in parcels_of(self._keyspace.hidden, given.changed, self._size, self._now_ms):
                 yield from self._send(Keep(self._attempt, parcel))

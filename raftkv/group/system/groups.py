@@ -74,8 +74,8 @@ class MoveEnd(msgspec.Struct, array_like=True, frozen=True):
     reason: str
 
 
-Attempt = tuple[_Number, _Number]
-"""The term of the source's leader, and a number that this leader counts up. The target obeys only the highest."""
+Attempt = tuple[_Number, _Number, _Number]
+"""`Move.id`, the term of the source's leader, and a number that it counts up. The target obeys only the highest."""
 
 
 class Given(msgspec.Struct, array_like=True, frozen=True):
