@@ -226,7 +226,7 @@ class Driver:
         limits, unsent = self._limits, portions.unsent
         if rounds >= ROUNDS_MAX and self._is_forced:
             return True
-        if len(unsent) > limits.portion_keys:
+        if len(unsent) > limits.last_round_keys_max:
             if rounds < ROUNDS_MAX:
                 return False
             raise _Stop(f"keys change faster than they are copied. {_FORCE}")
