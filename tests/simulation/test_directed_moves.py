@@ -308,7 +308,7 @@ def test_a_large_key_that_changes_all_the_time_needs_force() -> None:
 
 
 def test_keys_that_change_too_fast_need_force() -> None:
-    needs_force(MoveLimits(portion_keys=1), LOW, lambda _: ["INCR {b}1", "INCR {b}2"], "faster than")
+    needs_force(MoveLimits(last_round_keys_max=1), LOW, lambda _: ["INCR {b}1", "INCR {b}2"], "faster than")
 
 
 def test_a_slot_with_many_keys_needs_force() -> None:

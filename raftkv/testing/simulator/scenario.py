@@ -165,7 +165,7 @@ def _with_groups(scenario: Scenario, groups: int) -> Scenario:
     """Each group has faults of its own, so they come less often. Many groups are small and verify nothing: the run ends
     at a moment in which no group has an entry on its way."""
     random, (low_ms, high_ms), factor = Random(f"groups/{scenario.seed}"), scenario.fault_interval_ms, min(groups, 6)
-    limits = (MoveLimits(), TINY_MOVES, MoveLimits(40, 1000, 8, slot_keys_max=8, last_round_bytes_max=1000))
+    limits = (MoveLimits(), TINY_MOVES, MoveLimits(40, 1000, 8, 8, 8, last_round_bytes_max=1000))
     replica = msgspec.structs.replace(scenario.replica, moves=random.choice(limits))
     if groups > 4:
         replica = msgspec.structs.replace(replica, verify_interval_ms=0)
