@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from itertools import count, islice, repeat
+from itertools import chain, count, islice, repeat
 from random import Random
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import OK
 from raftkv.group.settings import MoveLimits
+from raftkv.group.state import commands_of
+from raftkv.group.system.groups import GROUPS, Change, Keep
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.wire.resp_encode import encode
 from tests.frontend.test_groups import ask, kill, pipeline, revive, says, wait
@@ -275,6 +278,30 @@ def test_a_slot_with_very_many_keys_needs_force(groups) -> None:
     assert says(ask(client, HALF), "MOVESTOPPED", f"slot {hash_slot(b'a')} has 21 keys", "FORCE")
     assert ask(client, f"{HALF} FORCE") == OK
     assert len(contents(groups, [5])) == 21
+
+
+def test_each_number_of_a_session_travels_once(groups) -> None:
+    client = groups.connect()
+    fill(client)
+    session = ask(client, "RAFT.SESSION OPEN")
+    commands = [f"RAFT.ONCE {session} {seq} APPEND {{a}}text <{seq:03}>".encode().split() for seq in range(1, 40)]
+    assert client.call(*commands[0]) == 5
+    operator = begin(groups, f"{HALF} FORCE")
+    gets = repeat([b"GET", b"k1"])
+    replies = [reply for _, reply in meanwhile(groups, operator, client, chain(commands, gets))][: len(commands)]
+    assert operator.receive() == OK
+    assert [client.call(*command) for command in commands] == replies == list(range(5, 200, 5))
+    batches = filter(None, map(commands_of, groups.stores[4].read(1, groups.replicas[4].applied, 1 << 30)))
+    changes = [
+        msgspec.msgpack.decode(argv[1], type=Change)
+        for batch in batches
+        for argv in batch.commands
+        if argv[0] == GROUPS
+    ]
+    parts = [change.sessions for change in changes if isinstance(change, Keep) and change.sessions]
+    sent = [seq for part in parts for each in (part.whole | part.additions).values() if each for seq in each.applied]
+    assert len(parts) > 4
+    assert sent == sorted({*sent}) != []
 
 
 def test_a_move_is_no_change_of_a_key(groups) -> None:

@@ -170,7 +170,9 @@ def adopts_unknown_sessions(patch) -> None:
 
 
 def closes_no_sessions_that_the_source_lacks(patch) -> None:
-    wrap(patch, Sessions, "merge", lambda f, self, others, _, now, adopts: f(self, others, (), now, adopts=adopts))
+    wrap(
+        patch, Sessions, "merge", lambda f, self, part, now, adopts: f(self, replace(part, last=-1), now, adopts=adopts)
+    )
 
 
 def tells_a_session_that_may_be_opened_later(patch) -> None:

@@ -19,4 +19,5 @@ At the group that has the keys:
     sharing.py         the leader copies from group 1 what all groups share, and reports to it
     moves.py           the leader hands a database or slots over
     portions.py        which keys it has to send for that
+    sent_sessions.py   and which numbers of sessions
 """

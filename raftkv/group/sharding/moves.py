@@ -21,6 +21,7 @@ from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.group.sharding.portions import SORTED_MAX, Portions
 from raftkv.group.sharding.routing import Routing
+from raftkv.group.sharding.sent_sessions import SentSessions
 from raftkv.group.system.group_changes import keyspace_of
 from raftkv.group.system.groups import (
     Arrival,
@@ -39,7 +40,6 @@ from raftkv.group.system.groups import (
     groups_command,
 )
 from raftkv.group.system.move_changes import TAKEN
-from raftkv.group.system.sessions import Session
 from raftkv.raft.state import Role
 from raftkv.redis.parcels import ParcelSize, parcels_of
 
@@ -57,8 +57,6 @@ ROUNDS_MAX: Final = 8
 """After so many rounds, the last one need not be short."""
 
 _FORCE: Final = "With FORCE, the move goes on, and clients wait longer"
-_NUMBER_BYTES: Final = 16
-_ID_MAX: Final = 2**63 - 1
 
 
 class Moves(Part):
@@ -121,6 +119,8 @@ class Driver:
         self._answered_ms = group.node.now_ms
         self._scripts: set[bytes] = set()
         """The hashes of the scripts that the target has."""
+
+        self._sessions = SentSessions()
 
     @property
     def _table(self) -> GroupTable:
@@ -188,6 +188,8 @@ class Driver:
                 if not portions.is_valid:
                     return
                 self.keys_copied += sum(part.is_last for part in parcel.parts) if rounds == 1 else 0
+            if rounds == 1 and self._state.sessions.table:  # so that few numbers are left while clients wait
+                yield from self._send_sessions()
             self._check_wanted()
             yield from self._settle(portions, rounds)
             if not portions.is_valid or self._table.given is not None:
@@ -277,18 +279,9 @@ class Driver:
             self._scripts.update(part)
 
     def _send_sessions(self) -> Steps:
-        """The sessions are read as they are at each step. They have all numbers that were applied before `Give`."""
-        sessions = self._state.sessions
-        part: dict[int, Session] = {}
-        first = size_bytes = 0
-        for session_id in sorted(sessions.table):
-            if (session := sessions.table.get(session_id)) is not None:
-                part[session_id] = session
-                size_bytes += session.reply_bytes + _NUMBER_BYTES * (4 + len(session.applied))
-            if size_bytes >= self._size.size_bytes:
-                yield from self._send(Keep(self._attempt, sessions=part, first=first, last=session_id))
-                part, first, size_bytes = {}, session_id + 1, 0
-        yield from self._send(Keep(self._attempt, sessions=part, first=first, last=_ID_MAX))
+        """After `Give`, the sessions have all numbers that were applied to the portion."""
+        for part in self._sessions.parts(self._state.sessions.table, self._size):
+            yield from self._send(Keep(self._attempt, sessions=part))
 
     # ---- entries
 

@@ -30,7 +30,7 @@ from typing import Annotated, Final
 import msgspec
 
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner, SlotRanges
-from raftkv.group.system.sessions import Session
+from raftkv.group.system.sessions import SessionsPart
 from raftkv.redis import sharing
 from raftkv.redis.parcels import Parcel
 from raftkv.settings import FIRST_GROUP
@@ -228,14 +228,12 @@ class Fill(msgspec.Struct, array_like=True, tag="fill"):
 
 
 class Keep(msgspec.Struct, array_like=True, tag="keep"):
-    """Keys as in `Fill`, scripts of the source, and all its sessions with ids from `first` to `last`."""
+    """Keys as in `Fill`, scripts or sessions of the source. The target takes them even if it is full."""
 
     attempt: Attempt
     parcel: Parcel | None = None
     scripts: list[bytes] = []
-    sessions: dict[int, Session] = {}
-    first: int = 0
-    last: int = -1
+    sessions: SessionsPart | None = None
 
 
 class Take(msgspec.Struct, array_like=True, tag="take"):

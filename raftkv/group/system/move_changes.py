@@ -66,6 +66,6 @@ def at_target(
         parcels.unpack(change.parcel, keyspace.hidden, time_ms)
     if isinstance(change, Keep):
         sharing.keep_scripts(keyspace, change.scripts)
-        if ids := range(change.first, change.last + 1):
-            sessions.merge(change.sessions, ids, time_ms, adopts=not table.has_had_keys)
+        if change.sessions is not None:
+            sessions.merge(change.sessions, time_ms, adopts=not table.has_had_keys)
     return table

@@ -38,7 +38,7 @@ only while no entry is on its way that could use these sessions.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator
 from hashlib import blake2b
 from heapq import heapify, heappop, heappush, heapreplace, nsmallest
 from itertools import chain, islice
@@ -143,6 +143,19 @@ class Session(msgspec.Struct, array_like=True):
 
     def _drop_reply(self, seq: int) -> None:
         self.reply_bytes -= len(self.replies.pop(seq, b""))
+
+
+class SessionsPart(msgspec.Struct, array_like=True):
+    """All sessions of a group with ids from `first` to `last`, for another group.
+
+    whole: those that it is told of for the first time.
+    additions: for the others, the numbers that were applied since. None: there are none.
+    """
+
+    first: int
+    last: int = 2**63 - 1
+    whole: dict[int, Session] = {}
+    additions: dict[int, Session | None] = {}
 
 
 class SessionWalk:
@@ -285,22 +298,23 @@ class Sessions:
         session.keep(seq, packed, limits)
         self.reply_bytes += session.reply_bytes - before
 
-    def merge(self, others: Mapping[int, Session], ids: range, now_ms: int, *, adopts: bool) -> None:
-        """A database arrives from another group, which has these sessions among `ids`. No number that was applied there
-        may be applied here. So a session that has ended there ends here, too.
+    def merge(self, part: SessionsPart, now_ms: int, *, adopts: bool) -> None:
+        """Keys arrive from another group. No number that was applied there may be applied here. So a session that has
+        ended there ends here, too.
 
         adopts: open the sessions that are unknown here. Only a group that has never applied a number may do so.
         """
-        for session_id in [each for each in self.table if each in ids and each not in others]:
+        ids, known = range(part.first, part.last + 1), part.whole | part.additions
+        for session_id in [each for each in self.table if each not in known and each in ids]:
             self.close(session_id)
-        for session_id, other in others.items():
-            if adopts:
-                self.open(now_ms, other.ttl_ms, session_id)
-            if (session := self.renew(session_id, now_ms)) is not None:
-                for seq in other.applied:
+        for session_id, other in part.whole.items() if adopts else ():
+            self.open(now_ms, other.ttl_ms, session_id)
+        for session_id, more in known.items():
+            if more is not None and (session := self.renew(session_id, now_ms)) is not None:
+                for seq in more.applied:
                     if session.find(seq) is NEW:
-                        self._keep_packed(session, seq, other.replies.get(seq))
-                session.settled = max(session.settled, other.settled)
+                        self._keep_packed(session, seq, more.replies.get(seq))
+                session.settled = max(session.settled, more.settled)
 
     def _remove(self, session_id: int) -> None:
         session = self.table.pop(session_id)
