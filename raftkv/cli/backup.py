@@ -44,7 +44,7 @@ from raftkv.client.protocol import Unreachable
 from raftkv.datadir.backup import Backup, OnBytes, examine
 from raftkv.errors import CommandError, NotDone, StorageCorrupt, YourFault
 from raftkv.raft.membership import decode_membership
-from raftkv.replay.merging import GroupSnapshot, is_whole, merge, snapshot_at
+from raftkv.replay.merging import DoNotFit, GroupSnapshot, is_whole, merge, snapshot_at
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import snapshot_bytes
 from raftkv.storage.encryption import encrypt, public_keys
@@ -99,6 +99,8 @@ def fetch_backup(address: str, password: str, file: Path) -> Backup:
         return _make(member, password, str(file))
     except Unreachable as error:
         raise NotDone(f"{error}. No backup was made") from error
+    except DoNotFit as error:
+        raise NotDone(f"{error}. No backup was made. Try again when each group has a leader") from error
     except StorageCorrupt as error:
         raise NotDone(f"the data was damaged on its way, so no backup was made. Try again. {error}") from error
     except OSError as error:

@@ -570,7 +570,7 @@ def restore(
         bool, typer.Option("--no-wait", help="With --into: search for COMMAND although the archive is behind.")
     ] = False,
     group: Annotated[
-        int, typer.Option(min=0, metavar="N", show_default=False, help="Take only the databases of this group.")
+        int, typer.Option(min=0, metavar="N", show_default=False, help="Take only the keys of this group.")
     ] = 0,
     key_file: KeyFile = None,
     password: Password = "",
@@ -740,7 +740,7 @@ def export(
 ) -> None:
     """Write all data into an RDB file for Redis 7.0 or newer.
 
-    The file has the data of one moment, or of one moment for each group. Clients are served meanwhile.
+    The file has the data of one moment. Clients are served meanwhile.
 
     \b
     Examples:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from operator import itemgetter
 from typing import Final
 
 import typer
@@ -27,6 +28,7 @@ from raftkv.cli.moments import described, entry_name, shown_date
 from raftkv.cli.source import Source
 from raftkv.cli.tables import print_above_bar, print_line, warn
 from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.group.system.groups import GroupTable
 from raftkv.redis.machine import RedisMachine
 from raftkv.replay.archives import ClusterArchives
 from raftkv.replay.history import PastChange, changes_of_keys, removals
@@ -55,6 +57,8 @@ def show_history(source: Source, keys: Sequence[str], since: str, until: str, ma
     read = archives.all_at(last.date_ms)
     for archive in read.values():
         listing.show(archive, first, last)
+    for _, line in sorted(listing.held, key=itemgetter(0)):
+        print_above_bar(line)
     _check_groups(archives, read, listing, first, last)
     if listing.count:
         print_line("To go back to just before one of these: raftkv restore DIRECTORY --before ENTRY --data DIR")
@@ -66,13 +70,16 @@ def show_history(source: Source, keys: Sequence[str], since: str, until: str, ma
 class _ChangeList:
     """Prints the changes in one archive after the other.
 
-    owners: the groups that have had databases meanwhile. present: those that were not removed.
+    held: with several groups, (moment, line) for printing later. A key may move, and its changes belong in order.
+    owners: the groups that have had keys meanwhile. present: those that were not removed.
     """
 
     def __init__(self, files: Files, fits: Callable[[bytes], bool] | None, machine_for: MachineFor) -> None:
         self.files, self.machine_for, self._fits = files, machine_for, fits
         self.count, self.is_whole = 0, True
+        self.held: list[tuple[int, str]] = []
         self.owners, self.present = {FIRST_GROUP}, [FIRST_GROUP]
+        self._noted: GroupTable | None = None
 
     def lacks(self, text: str) -> None:
         self.is_whole = False
@@ -93,11 +100,17 @@ class _ChangeList:
                 for change in _changes(replay, self._entries(archive, replay, first, last), self._fits):
                     if change.index > after and (change.index >= first.index or change.date_ms >= first.date_ms):
                         self.count += 1
-                        print_above_bar(_line(archive.group, change))
+                        self._print(archive.group, change)
                 after = max(after, replay.state.applied)
             after = max(after, *(each.last for each in archive.backups if begin.includes(each)))
             later = (each for each in archive.backups if each.last > after and last.includes(each))
             begin = next((Moment(each.last) for each in later), None)
+
+    def _print(self, group: int, change: PastChange) -> None:
+        if group:
+            self.held.append((change.moment_us, _line(group, change)))
+        else:
+            print_above_bar(_line(group, change))
 
     def _entries(self, archive: Archive, replay: Replay, first: Moment, last: Moment) -> Iterator[ArchivedEntry]:
         """Yield the entries behind `replay`, up to `last` or to a gap."""
@@ -114,8 +127,10 @@ class _ChangeList:
 
     def _note_owners(self, replay: Replay) -> None:
         """The other groups hear of moves from group 1."""
-        if (table := replay.table) is not None and table.number == FIRST_GROUP:
-            self.owners.update(owner.group for owner in table.owners.values())
+        if (table := replay.table) is not None and table is not self._noted and table.number == FIRST_GROUP:
+            self._noted = table
+            self.owners.update(group for owner in table.owners.values() for group in owner.groups)
+            self.owners.update([table.move.target] if table.move else [])
             self.present = table.present
 
 

@@ -7,7 +7,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Container, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -74,14 +74,15 @@ def import_file(path: Path, at: str, password: str, replace: bool) -> bool:
 async def _load(file: RdbFile, address: str, password: str, replace: bool) -> Report:
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery)
-        state = await carrier.open()
+        state = await carrier.open(key.database for key in _keys_in(file.path))
         if state is not None and state.position.source:
             raise YourFault(
                 f"this cluster follows {state.position.source}. Complete that first: raftkv import"
                 f" {state.position.source} --until-synced"
             )
         if replace:
-            await check_replacing(carrier, _names_in(file.path, carrier.layout.homes))
+            homes = carrier.layout.homes
+            await check_replacing(carrier, (key.name for key in _keys_in(file.path) if key.database in homes))
         if state is not None:
             await delete_half(carrier, state.position)
         with progress_bar("importing", file.size_bytes) as on_bytes:
@@ -91,10 +92,10 @@ async def _load(file: RdbFile, address: str, password: str, replace: bool) -> Re
         return report
 
 
-def _names_in(path: str, databases: Container[int]) -> Iterator[bytes]:
+def _keys_in(path: str) -> Iterator[Key]:
     with RdbFile(path) as file:
         file.verify(lambda _: None)
-        yield from (each.name for each in file.records() if isinstance(each, Key) and each.database in databases)
+        yield from (each for each in file.records() if isinstance(each, Key))
 
 
 async def _execute(

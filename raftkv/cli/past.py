@@ -8,9 +8,11 @@ group. The first of them counts.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import typer
+from msgspec.structs import replace
 
 from raftkv.cli.archive import (
     ONLY_A_PART,
@@ -35,9 +37,9 @@ from raftkv.cli.tables import print_line, warn
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.system.groups import GroupTable
 from raftkv.replay.archives import ClusterArchives
-from raftkv.replay.merging import GroupSnapshot, check_whole, merge
+from raftkv.replay.merging import DoNotFit, GroupSnapshot, check_whole, has_taken, merge
 from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, entries_to
-from raftkv.replay.search import Sent, flushed_by, last_command, other_part, what_is_at
+from raftkv.replay.search import Sent, first_part, flushed_by, last_command, what_is_at
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import Archive
 from raftkv.storage.files import Files
@@ -45,7 +47,7 @@ from raftkv.storage.files import Files
 Wait = Callable[[Sequence[Archive]], None]
 """Returns when these archives have the present."""
 
-_ONE_BY_ONE: Final = "--group N takes the databases of one group alone"
+_ONE_BY_ONE: Final = "--group N takes the keys of one group alone"
 
 
 class _Cut(NamedTuple):
@@ -72,7 +74,7 @@ def state_at(
     """Return the state of an archive or of a single backup, as that of a cluster with one group. Raises YourFault,
     NotDone and StorageCorrupt.
 
-    group: take only the databases of this group.
+    group: take only the keys of this group.
     trim: may remove keys from the state of each group, before the next one takes memory.
     """
     if not source.is_folder:
@@ -102,22 +104,40 @@ def state_at(
 
     replay = replayed(group or FIRST_GROUP)
     table = replay.table
+    if group and table is not None and table.given and (move := table.move):
+        with suppress(YourFault, StorageCorrupt):  # `check_group` then warns
+            if has_taken(replayed(move.target, table.groups[move.target].cluster_id).table, table):
+                replay.state.system_machine.groups = replace(table, given=None)
+            table = replace(table, given=None)
     if group or (table is not None and table.number != FIRST_GROUP):
         check_group(source.path, table, group)
     if table is None:
         return replay
     if archives.others and not group and not cut.exact and cut.date_ms == NEVER:
         warn("Each group is restored to the end of its own archive. For one moment in all groups, add --until")
-    return replay.replaced(*merge(replay.snapshot(), None if group else fetch))
+    try:
+        return replay.replaced(*merge(replay.snapshot(), None if group else fetch))
+    except DoNotFit as error:
+        ends_ms = [each.complete_ms for n, each in archives.all_at(cut.date_ms).items() if n in table.present]
+        to_do = f"All archives reach --until {shown_date(min(ends_ms))!r}"
+        raise YourFault(
+            f"{error}. Nothing was restored. {to_do if min(ends_ms) < cut.date_ms else 'Name another moment'}."
+            f" {_ONE_BY_ONE}"
+        ) from None
 
 
 def check_group(path: str, table: GroupTable | None, group: int) -> None:
     """Raise YourFault unless the data at `path` are those of the `group` that was asked for. 0: of all groups."""
     number = FIRST_GROUP if table is None else table.number
     if not group:
-        check_whole(path, table, f"{ONLY_A_PART}. For these databases alone, add --group {number}")
+        check_whole(path, table, f"{ONLY_A_PART}. For these keys alone, add --group {number}")
     elif group != number:
         raise YourFault(f"{path} has the data of group {number}, not of group {group}")
+    elif table is not None and table.given and table.move:
+        warn(
+            f"Some keys of database {table.move.database} were on their way to group {table.move.target}. They are"
+            " restored as they have left. That group may have newer values"
+        )
 
 
 def _find_cut(
@@ -140,6 +160,7 @@ def _find_cut(
         if archives.others:
             index = min(named.index, archive.newest.last)
             rest, writes = what_is_at(files, archive, index, machine_of(files, archive, machine_for))
+            rest = Moment.at(rest.last_us - 1) if is_moment(before) and writes else rest
             cut, writes = cut._replace(rest=rest), writes if index == named.index else []
     used = {number: (each, cut.rest) for number, each in archives.all_at(cut.date_ms).items()}
     used = {number: each for number, each in (used | cut.exact).items() if group in (0, number)}
@@ -152,8 +173,8 @@ def _find_cut(
         archive, sent = _search(files, list(used.values()), before, machine_for)
         cut, writes = _just_before(archive, sent), [sent]
     if before and archives.others and (flush := next(filter(flushed_by, writes), None)):
-        others = [each for n, each in archives.all_at(cut.date_ms).items() if n in used and n not in cut.exact]
-        found = ((each, other_part(files, each, flush, machine_of(files, each, machine_for))) for each in others)
+        searched = [each for number, each in archives.all_at(cut.date_ms).items() if number in used]
+        found = ((each, first_part(files, each, flush, machine_of(files, each, machine_for))) for each in searched)
         earlier = [(archive, part) for archive, part in found if part and part.moment_us < flush.moment_us]
         if earlier:
             cut = _just_before(*min(earlier, key=lambda each: each[1].moment_us))
@@ -166,7 +187,7 @@ def _just_before(archive: Archive, sent: Sent) -> _Cut:
         f"found: entry {entry_name(archive.group, sent.index)}, {described(sent.date_ms)}: {shown_command(sent)}"
     )
     moment = Moment(sent.index, commands=sent.position) if sent.position else Moment(sent.index - 1)
-    return _Cut({archive.group or FIRST_GROUP: (archive, moment)}, Moment.at(sent.moment_us))
+    return _Cut({archive.group or FIRST_GROUP: (archive, moment)}, Moment.at(sent.moment_us - 1))
 
 
 def _check_reaches(archive: Archive, date_ms: int) -> None:

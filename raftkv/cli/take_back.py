@@ -57,10 +57,10 @@ class Wanted:
         """Remove the other keys from the state of one group. STATE_KEY is still needed."""
         if isinstance(replay.machine, RedisMachine):
             keyspace = replay.machine.keyspace
-            self.streams |= {each for each in stream_keys(keyspace) if each[0] not in keyspace.elsewhere}
-            for db in keyspace.databases:
+            self.streams |= stream_keys(keyspace)
+            for db in keyspace.with_hidden:
                 for key in [key for key in db.values if key != STATE_KEY and not self.fits(key)]:
-                    db.remove(key)
+                    db.take_out(key)
 
 
 def take_back(replay: Replay, wanted: Wanted, address: str, password: str, *, replace: bool, dry_run: bool) -> bool:
@@ -112,7 +112,7 @@ async def _spare_own_keys(keyspace: Keyspace, wanted: Wanted, address: str, pass
     databases = keyspace.databases
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery)
-        await carrier.open()
+        await carrier.open(db.number for db in databases if db.values)
         homes = [databases[number] for number in carrier.layout.homes if number < len(databases)]
         own = own_keys(carrier)
         titles = {(db.number, name): own[name].title for db in homes for name in own if name in db.values}

@@ -67,12 +67,13 @@ def wrong_words(container: str, subcommand: bytes) -> Error:
 
 
 CROSS_SLOT: Final = Error("CROSSSLOT Keys in request don't hash to the same slot")
+IS_SPREAD: Final = "is spread over groups"
 
 
 def needs_whole(database: int) -> Error:
     """The reply to what reaches out of one slot of a spread database: to all its keys, or to another database."""
     return Error(
-        f"ERR database {database} is spread over groups, and this needs more than one of its slots, or another"
+        f"ERR database {database} {IS_SPREAD}, and this needs more than one of its slots, or another"
         " database, at once. It was not carried out. Send single commands, or move the database to one group"
     )
 

@@ -21,7 +21,7 @@ first batch, an import writes to all these keys. So nothing that an earlier one 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 from typing import Any, Final, NamedTuple
 
@@ -31,7 +31,7 @@ import trio
 from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, complete_address, hello, reply_error, user_of_variables
 from raftkv.client.tls import context_from_variables
-from raftkv.commands.refusals import ACROSS_GROUPS
+from raftkv.commands.refusals import ACROSS_GROUPS, IS_SPREAD
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
 from raftkv.migration.layout import Layout
 from raftkv.settings import FIRST_GROUP
@@ -127,9 +127,11 @@ class Carrier:
         self._databases = {0}
         """Databases that the cluster certainly has."""
 
-    async def open(self) -> State | None:
-        """Connect. Return what an earlier import has left, if it was not completed. Raises NotDone and YourFault."""
-        await self._find_groups()
+    async def open(self, databases: Iterable[int] | None = None) -> State | None:
+        """Connect. Return what an earlier import has left, if it was not completed. Raises NotDone and YourFault.
+
+        databases: those that get keys, or None for any. They are only read if the cluster has a spread database."""
+        await self._find_groups(databases)
         name, states = STATE_KEY.decode(), {}
         for number, group in self._groups.items():
             if (text := group.begin()) is not None:
@@ -152,9 +154,10 @@ class Carrier:
             self.stream = state.stream if state is not None and state.position.history else None
         return state
 
-    async def _find_groups(self) -> None:
+    async def _find_groups(self, databases: Iterable[int] | None) -> None:
         asked = self._groups[FIRST_GROUP]
         await asked.ask(("PING",))
+        _check_whole(asked.status, databases)
         listed = [group for group in asked.status.get(b"groups", ()) if group[b"databases"]]
         if b"groups" in asked.status:
             asked.disconnect("is not used any more")
@@ -167,7 +170,9 @@ class Carrier:
             self._groups[number] = _GroupCarrier(addresses, self._password, self._nursery, number)
             await self._groups[number].ask(("PING",))
         if FIRST_GROUP not in self._groups:
-            raise YourFault("group 1 needs a database for this, to note its progress. Give it one with raftkv move")
+            raise YourFault(
+                "group 1 needs a whole database for this, to note its progress. Give it one with raftkv move"
+            )
         groups = {database: group[b"group"] for group in listed for database in group[b"databases"]}
         self.layout = Layout(groups, tuple(group.home for _, group in sorted(self._groups.items())))
 
@@ -256,6 +261,22 @@ class Carrier:
                     " redis.databases says how many there are"
                 ) from error
             self._databases.add(number)
+
+
+def _check_whole(status: dict[bytes, Any], databases: Iterable[int] | None) -> None:
+    """A batch and its state are one transaction, which cannot have several slots of a spread database. Raises NotDone
+    and YourFault."""
+    if moving := status.get(b"moving"):
+        raise NotDone(f"database {moving[b'db']} is moving. Nothing was changed. Try again when the move has ended")
+    spread = {each[b"db"] for group in status.get(b"groups", ()) for each in group[b"slots"]}
+    if spread and databases is not None:
+        spread.intersection_update(databases)
+    if spread:
+        number = min(spread)
+        raise YourFault(
+            f"database {number} is spread over several groups, and keys cannot be imported there. Nothing was changed."
+            f" Make it whole with `raftkv move --db {number} --to GROUP`, repeat this command, and spread it again"
+        )
 
 
 async def ask_in(carrier: Carrier, database: int, questions: Sequence[Command]) -> list[Any]:
@@ -436,7 +457,7 @@ def _refusal(reply: Any, queued: list[Any]) -> _Refusal | None:
             raise NotDone(str(error))
         if isinstance(error, NotDone | OutcomeUnknown):
             raise error
-    if ACROSS_GROUPS in str(reply):
+    if ACROSS_GROUPS in str(reply) or IS_SPREAD in str(reply) or str(reply).startswith("CROSSSLOT"):
         raise YourFault(
             "a database is in another group than the import has learned. If it has just moved, repeat the"
             " command. Otherwise give the user the rule +raft.status"

@@ -12,11 +12,12 @@ from typing import Final
 
 import msgspec
 
+from raftkv.group.moments import US_PER_MS
 from raftkv.machine.interface import Context, StateMachine, changes_of
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
 from raftkv.replay.replay import ArchivedEntry, Replay
-from raftkv.replay.search import Sent, writes_in
+from raftkv.replay.search import Sent, moves_keys, writes_in
 from raftkv.wording import counted
 
 MANY_KEYS: Final = 100
@@ -35,10 +36,14 @@ class PastChange(msgspec.Struct, frozen=True):
     """`what` has happened to `keys`; each of them may be empty. cause: the command that has probably done it."""
 
     index: int
-    date_ms: int
+    moment_us: int
     keys: list[bytes]
     what: str
     cause: Sent | None
+
+    @property
+    def date_ms(self) -> int:
+        return self.moment_us // US_PER_MS
 
 
 class _Keys:
@@ -62,14 +67,14 @@ def changes_of_keys(
         context = replay.apply(archived)
         if not changes.reports_changes:
             named = (sent for sent in writes_in(archived, replay.machine) if any(map(fits, sent.argv[1:] or [b" "])))
-            yield from (PastChange(sent.index, sent.date_ms, [], "", sent) for sent in named)
+            yield from (PastChange(sent.index, sent.moment_us, [], "", sent) for sent in named)
         elif context.changed:
             yield from _explained(archived, context, replay.machine)
 
 
 def _explained(archived: ArchivedEntry, context: Context, machine: StateMachine) -> Iterator[PastChange]:
     """Yield the changes of one entry, in the order of its commands. Entries of `notify-stream` are left out."""
-    change = partial(PastChange, context.index, archived.date_ms)
+    change = partial(PastChange, context.index, archived.moment_us)
     keys = dict.fromkeys(key for key, _ in context.changed)
     writes = list(writes_in(archived, machine))
     explained = {key for _, key in stream_keys(machine.keyspace)} if isinstance(machine, RedisMachine) else set()
@@ -89,7 +94,7 @@ def _explained(archived: ArchivedEntry, context: Context, machine: StateMachine)
 
 def removals(replay: Replay, entries: Iterable[ArchivedEntry], machine: RedisMachine) -> Iterator[PastChange]:
     """Yield each FLUSHALL and its relatives, and the beginning of each time in which many keys went. Keys that expire
-    do not count."""
+    or move to another group do not count."""
     databases, meter = machine.keyspace.databases, machine.keyspace.meter
     machine.changes_part.report_changes(())  # it still tells when whole databases change
     event: _Removal | None = None
@@ -98,6 +103,8 @@ def removals(replay: Replay, entries: Iterable[ArchivedEntry], machine: RedisMac
         context, before, expired_before = replay.apply(archived), keys, expired
         keys, expired = sum(len(db.values) for db in databases), meter.expired_keys
         removed = before - keys - (expired - expired_before)
+        if moves_keys(archived) and not context.changed:
+            continue
         is_large = bool(context.changed) or _are_many(removed, before)
         if event is not None and (
             context.changed or event.is_over(archived.date_ms) or (is_large and not event.is_large)
@@ -106,7 +113,7 @@ def removals(replay: Replay, entries: Iterable[ArchivedEntry], machine: RedisMac
             event = None
         if event is None and (removed > 0 or is_large):
             cause = _first_of(list(writes_in(archived, machine)), _REMOVING)
-            event = _Removal(PastChange(context.index, archived.date_ms, [], "", cause), before, is_large=is_large)
+            event = _Removal(PastChange(context.index, archived.moment_us, [], "", cause), before, is_large=is_large)
         if event is not None:
             event.note(removed, archived.date_ms)
     if event is not None:

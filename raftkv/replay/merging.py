@@ -1,15 +1,17 @@
 """Makes one snapshot of those of several groups. It is that of a cluster with one group, which has all databases.
 
-Each database comes from the group that owns it in the highest version. Users, settings and libraries come from the
-first snapshot. The list of groups is left out, so a restored cluster knows no address of the old one. So are the
-sessions: each group knows only the numbers that it has applied itself.
+Each slot comes from the group that owns it in the highest version. A portion that the source of a move has given and
+the target has not taken comes from the source's hidden database. The target's one is incomplete, and never used.
+
+Users, settings and libraries come from the first snapshot. The list of groups is left out, so a restored cluster knows
+no address of the old one. So are the sessions: each group knows only the numbers that it has applied itself.
 
 Each group has a running time of its own. So the times in keys are shifted, and keep their dates.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
@@ -17,13 +19,15 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from raftkv.commands.numbers import INT64_MAX
+from raftkv.commands.keys import hash_slot
+from raftkv.commands.slots import DatabaseOwner, slots_in
 from raftkv.datadir.backup import TAKE_ANOTHER
 from raftkv.errors import YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
 from raftkv.group.system.groups import GroupTable
 from raftkv.group.system.state import SystemState, groups_in
 from raftkv.redis.machine import RedisMachine
+from raftkv.redis.parcels import later, shift_fields, shift_stream
 from raftkv.redis.snapshot import (
     Record,
     ShortStrings,
@@ -39,8 +43,14 @@ from raftkv.settings import FIRST_GROUP
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
+from raftkv.wording import counted
 
 _NOT_SHARED: Final = (ShortStrings, ValuePieces, WatchedKeys, SnapshotEnd)
+_HIDDEN: Final = -1
+
+
+class DoNotFit(YourFault):
+    """No group has some slots. Its text does not say what to do."""
 
 
 class GroupSnapshot(NamedTuple):
@@ -83,18 +93,19 @@ def check_whole(path: str, table: GroupTable | None, to_do: str) -> None:
         raise YourFault(f"{path} has only group {table.number} of a cluster with several groups. {to_do}")
 
 
+def has_taken(target: GroupTable | None, source: GroupTable) -> bool:
+    """Whether the target of a move has the portion that the source has given last."""
+    assert source.move is not None
+    database = source.move.database
+    return target is not None and target.owner_of(database).version >= source.owner_of(database).version
+
+
 def merge(first: GroupSnapshot, fetch: Fetch | None = None) -> tuple[SnapshotMeta, Slices]:
-    """`fetch` is asked for the other groups that have databases. Without it, these databases are empty."""
+    """`fetch` is asked for the other groups that have keys. Without it, their keys are left out. Raises DoNotFit."""
     table = first.table
     assert table is not None
-    found, owners, listed = {table.number: first}, dict(table.owners), dict(table.groups)
-    while fetch and (missing := {owner.group for owner in owners.values()} - found.keys()):
-        other = found[min(missing)] = fetch(min(missing), listed[min(missing)].cluster_id)
-        if other.table is not None:
-            listed = other.table.groups | listed
-            for number, owner in other.table.owners.items():
-                if number not in owners or owner.version > owners[number].version:
-                    owners[number] = owner
+    found, owners = ({table.number: first}, table.owners) if fetch is None else _all_groups(first, table, fetch)
+    shares = _shares({group: each.table for group, each in found.items()}, owners)
     system = SystemState(RedisMachine(1))
     system.restore(data for _, data in takewhile(lambda each: each[0] == SYSTEM_MACHINE, first.slices()))
     system.groups = None
@@ -111,22 +122,29 @@ def merge(first: GroupSnapshot, fetch: Fetch | None = None) -> tuple[SnapshotMet
 
     def slices() -> Slices:
         yield from ((SYSTEM_MACHINE, data) for data in system.snapshot())
-        keys, merged_table = 0, replace(table, owners=owners)
+        keys = 0
         for group, snapshot in found.items():
-            own: Container[int] = ()
+            own = shares[group]
             shifter = _Shifter(snapshot.date_ahead_ms - first.date_ahead_ms)
             for kind, data in snapshot.slices():
                 kept: list[Record] = []
                 for record in records_in(data) if kind == MACHINE else ():
                     if isinstance(record, SnapshotHead):
-                        own = {each for each in range(record.databases) if merged_table.owner_of(each).group == group}
+                        never_moved = range(record.databases) if group == FIRST_GROUP else ()
+                        own |= {each: _Share(each) for each in never_moved if each not in owners}
+                        own |= {record.databases: own[_HIDDEN]} if _HIDDEN in own else {}
                         record.log_time_ms = max(record.log_time_ms, meta.time_ms)
                     if isinstance(record, ShortStrings) and record.database in own:
-                        keys += len(record.names)
-                        kept.append(shifter.strings(record))
-                    elif isinstance(record, ValuePieces) and record.database in own:
+                        strings = shifter.strings(own[record.database].of_strings(record))
+                        keys += len(strings.names)
+                        kept.append(strings)
+                    elif (
+                        isinstance(record, ValuePieces)
+                        and (share := own.get(record.database))
+                        and share.has(record.name)
+                    ):
                         keys += not record.more
-                        for each in shifter.pieces(record):
+                        for each in shifter.pieces(replace(record, database=share.database)):
                             if each.more:
                                 yield MACHINE, msgspec.msgpack.encode([each])
                             else:
@@ -140,6 +158,67 @@ def merge(first: GroupSnapshot, fetch: Fetch | None = None) -> tuple[SnapshotMet
     return meta, slices()
 
 
+def _all_groups(
+    first: GroupSnapshot, table: GroupTable, fetch: Fetch
+) -> tuple[dict[int, GroupSnapshot], dict[int, DatabaseOwner]]:
+    """Return the groups that have keys, and the owners in their highest versions. `table`: that of `first`."""
+    found, owners, listed = {table.number: first}, dict(table.owners), dict(table.groups)
+    while missing := {group for owner in owners.values() for group in owner.groups} - found.keys():
+        other = found[min(missing)] = fetch(min(missing), listed[min(missing)].cluster_id)
+        if other.table is not None:
+            listed = other.table.groups | listed
+            for number, owner in other.table.owners.items():
+                if number not in owners or owner.version > owners[number].version:
+                    owners[number] = owner
+    return found, owners
+
+
+class _Share(NamedTuple):
+    """The keys to take from one database of a group: those of these `slots`, or all. They go to `database`."""
+
+    database: int
+    slots: set[int] | None = None
+
+    def has(self, name: bytes) -> bool:
+        return self.slots is None or hash_slot(name) in self.slots
+
+    def of_strings(self, record: ShortStrings) -> ShortStrings:
+        kept = [at for at, name in enumerate(record.names) if self.has(name)]
+        deadlines_ms = {to: record.deadlines_ms[at] for to, at in enumerate(kept) if at in record.deadlines_ms}
+        return ShortStrings(
+            self.database, [record.names[at] for at in kept], [record.values[at] for at in kept], deadlines_ms
+        )
+
+
+def _shares(
+    tables: Mapping[int, GroupTable | None], owners: Mapping[int, DatabaseOwner]
+) -> dict[int, dict[int, _Share]]:
+    """Return group -> its database or _HIDDEN -> what to take there, for the databases in `owners`. Raises DoNotFit."""
+    shares: dict[int, dict[int, _Share]] = {group: {} for group in tables}
+    on_the_way: dict[tuple[int, int], set[int]] = {}
+    """(database, target) -> slots."""
+    for group, table in tables.items():
+        if table and table.given and (move := table.move) and not has_taken(tables.get(move.target), table):
+            slots = {*slots_in(table.given.slots)} & {*slots_in(owners[move.database].slots_of(move.target))}
+            on_the_way[move.database, move.target] = slots
+            shares[group][_HIDDEN] = _Share(move.database, slots)
+    for database, owner in owners.items():
+        for group in tables.keys() & owner.groups:
+            table, wanted = tables[group], owner.slots_of(group)
+            held = () if table is None else table.owner_of(database).slots_of(group)
+            if held == wanted and (database, group) not in on_the_way:
+                shares[group][database] = _Share(database)
+                continue
+            slots = {*slots_in(wanted)} - on_the_way.get((database, group), set())
+            if lacking := slots - {*slots_in(held)}:
+                raise DoNotFit(
+                    f"the data of the groups are not of one moment: {counted(len(lacking), 'slot')} of database"
+                    f" {database} had moved to group {group}, whose data are older"
+                )
+            shares[group][database] = _Share(database, slots)
+    return shares
+
+
 class _Shifter:
     """Adds `shift_ms` to all running times in the records of one snapshot."""
 
@@ -148,16 +227,15 @@ class _Shifter:
         self._held: list[ValuePieces] = []
         """The records so far of a value that has times inside."""
 
-    def _later(self, time_ms: int) -> int:
-        return min(time_ms + self._shift_ms, INT64_MAX)
-
     def strings(self, record: ShortStrings) -> ShortStrings:
-        return replace(record, deadlines_ms={at: self._later(each) for at, each in record.deadlines_ms.items()})
+        return replace(
+            record, deadlines_ms={at: later(each, self._shift_ms) for at, each in record.deadlines_ms.items()}
+        )
 
     def pieces(self, record: ValuePieces) -> Iterator[ValuePieces]:
         """The records of a value follow each other."""
         if record.deadline_ms is not None:
-            record.deadline_ms = self._later(record.deadline_ms)
+            record.deadline_ms = later(record.deadline_ms, self._shift_ms)
         is_stream = record.type_name == Stream.type_name
         if not self._shift_ms or not (self._held or is_stream or has_deadlines(record.type_name, record.content)):
             yield record
@@ -165,24 +243,14 @@ class _Shifter:
         self._held.append(record)
         if not record.more:
             held, self._held = self._held, []
-            content = [piece for each in held for piece in each.content]
-            shifted = iter(self._stream(content) if is_stream else self._hash(content))
+            shifted = iter(self._shifted([piece for each in held for piece in each.content], is_stream=is_stream))
             for each in held:
                 yield replace(each, content=list(islice(shifted, len(each.content) if each.more else None)))
 
-    def _hash(self, pieces: list[bytes]) -> Iterable[bytes]:
-        pieces[3::3] = [text and b"%d" % self._later(int(text)) for text in pieces[3::3]]
-        return pieces
-
-    def _stream(self, pieces: list[bytes]) -> Iterable[bytes]:
+    def _shifted(self, pieces: list[bytes], *, is_stream: bool) -> Iterable[bytes]:
+        if not is_stream:
+            shift_fields(pieces, self._shift_ms)
+            return pieces
         stream = Stream.from_pieces(pieces)
-        if stream.producers is not None:
-            stream.producers.shift(self._shift_ms)
-        for group in stream.groups.values():
-            for consumer in group.consumers.values():
-                consumer.seen_ms += self._shift_ms
-                consumer.active_ms = None if consumer.active_ms is None else consumer.active_ms + self._shift_ms
-            for entry_id, pending in list(group.pending.items()):
-                if pending.consumer is not None:
-                    group.deliver(entry_id, pending.consumer, pending.delivered_ms + self._shift_ms, pending.deliveries)
+        shift_stream(stream, self._shift_ms)
         return stream.pieces()

@@ -14,6 +14,7 @@ from raftkv.commands.replies import printable
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.system.commands import inner_of
+from raftkv.group.system.groups import Give, Take, is_change
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.replay.replay import ArchivedEntry, Gap, Moment, entries_in, entries_to
@@ -22,6 +23,9 @@ from raftkv.storage.files import Files
 
 FLUSH_APART_MS_MAX: Final = 30_000
 """The entries of one FLUSHALL or FLUSHDB in two groups are at most so far apart. An election may lie between them."""
+
+FLUSH_AGAIN_MS_MAX: Final = 2000
+"""A group whose slots change meanwhile is flushed again. Its two entries count as one command if they are so near."""
 
 
 class Sent(msgspec.Struct, frozen=True):
@@ -121,16 +125,29 @@ def flushed_by(sent: Sent) -> tuple[bytes, int] | None:
     return {b"flushall": (name, 0), b"flushdb": (name, sent.database)}.get(name)
 
 
-def other_part(files: Files, archive: Archive, flush: Sent, machine: StateMachine) -> Sent | None:
-    """Return this group's part of a FLUSHALL or FLUSHDB that another group has executed. What cannot be read is left to
-    the replay, which names the damage if it matters."""
+def first_part(files: Files, archive: Archive, flush: Sent, machine: StateMachine) -> Sent | None:
+    """Return this group's first part of a FLUSHALL or FLUSHDB, of which `flush` is any part. What cannot be read is
+    left to the replay, which names the damage if it matters."""
     first_ms, last_ms = flush.date_ms - FLUSH_APART_MS_MAX, flush.date_ms + FLUSH_APART_MS_MAX
     end = min((file.last for file in archive.logs if file.date_ms > last_ms), default=archive.newest.last)
     found: list[Sent] = []
+    moves: list[int] = []
     for _, read in read_logs(files, [file for file in archive.logs if file.date_ms >= first_ms and file.first <= end]):
         with suppress(StorageCorrupt):
-            near = (archived for archived in entries_in(read()) if first_ms <= archived.date_ms <= last_ms)
-            found += [
-                sent for each in near for sent in writes_in(each, machine) if flushed_by(sent) == flushed_by(flush)
-            ]
-    return min(found, key=lambda sent: abs(sent.moment_us - flush.moment_us), default=None)
+            for archived in (each for each in entries_in(read()) if first_ms <= each.date_ms <= last_ms):
+                found += [sent for sent in writes_in(archived, machine) if flushed_by(sent) == flushed_by(flush)]
+                moves += [archived.entry.index] if moves_keys(archived) else []
+    part = min(found, key=lambda sent: abs(sent.moment_us - flush.moment_us), default=None)
+    for earlier in sorted(found, key=lambda sent: -sent.index):
+        if part is not None and earlier.index < part.index:
+            is_soon = part.date_ms - earlier.date_ms <= FLUSH_AGAIN_MS_MAX
+            if not (is_soon and any(earlier.index <= index <= part.index for index in moves)):
+                break
+            part = earlier
+    return part
+
+
+def moves_keys(archived: ArchivedEntry) -> bool:
+    """Whether an entry gives up a portion of a move, or takes one."""
+    commands = archived.batch.commands if archived.batch and archived.batch.system else ()
+    return any(is_change(argv, Give) or is_change(argv, Take) for argv in commands)

@@ -56,7 +56,7 @@ def test_all_groups_are_cut_at_one_date(tmp_path, groups):
         groups[1].send(f"SET b{number} 1", after_s=3, database=1)
     idle_until(groups[0], 7)
     assert keys(tmp_path, f"@{BEGIN_S + 5}") == keys(tmp_path, "g1:3") == ["0:a0", "0:a1", "1:b0"]
-    assert keys(tmp_path, before="SET b1") == keys(tmp_path, before="g2:3") == ["0:a0", "0:a1", "0:a2", "1:b0"]
+    assert keys(tmp_path, before="SET b1") == keys(tmp_path, before="g2:3") == ["0:a0", "0:a1", "1:b0"]
     assert len(keys(tmp_path)) == len(keys(groups[0].archive.directory)) == 6
     with pytest.raises(YourFault, match="Write g1:3"):
         keys(tmp_path, "3")

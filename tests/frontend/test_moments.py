@@ -2,24 +2,38 @@
 
 from __future__ import annotations
 
+import re
+import shutil
 from pathlib import Path
 
 import msgspec
 import pytest
 
+from raftkv.cli.archive import machine_maker
+from raftkv.cli.history import show_history
+from raftkv.cli.take_back import Wanted
 from raftkv.commands.replies import OK
+from raftkv.errors import YourFault
 from raftkv.group.moments import AHEAD_MS_MAX
 from raftkv.group.snapshots.slices import all_slices
 from raftkv.group.state import commands_of, date_of
+from raftkv.group.system.groups import Give, Take, is_change
+from raftkv.machine.interface import ReadContext
 from raftkv.storage.archive import Archive, folder_of_group, snapshot_bytes
 from raftkv.storage.files import Files
 from raftkv.storage.stores import Directory
+from raftkv.wire.peer import BackupOffer
+from tests.cli.test_archive import source
 from tests.cli.test_archive_groups import state
 from tests.frontend.test_groups import ask, connect, pipeline, wait
-from tests.support.cluster import Cluster
+from tests.frontend.test_moves import HALF, TINY, begin, limit
+from tests.support.cluster import Client, Cluster
+
+pytestmark = pytest.mark.slow
 
 DATE_MS = 1_700_000_000_000
 GROUPS = {1: (1, 2, 3), 2: (4, 5, 6)}
+DEEP = (pytest.mark.long, pytest.mark.deep)
 SKEWS = pytest.mark.parametrize("behind", [1, 2])
 
 
@@ -175,9 +189,139 @@ def test_a_clock_that_was_far_ahead_does_not_spoil_later_moments(make_cluster):
     assert [*moments_of(cluster, 4).values()][-1] <= 1000 * (DATE_MS + cluster.now_ms + 60_000)
 
 
+def test_no_entry_comes_at_a_date_up_to_which_the_archive_is_called_complete(make_cluster):
+    cluster = skewed(make_cluster, 2)
+    count(connect(cluster, 3))
+    follower = cluster.replicas[5]
+    for _ in range(30):
+        follower.backups.offer(BackupOffer(follower.applied, 1))
+        cluster.advance(100, 100)
+    applied, safe_ms = follower.applied, follower.backups.plan.safe_ms
+    assert moments_of(cluster, 5)[applied] // 1000 <= safe_ms
+    cluster.restart(4)
+    follower.node.campaign()
+    cluster.advance(3000, 100)
+    assert ask(connect(cluster, 5), "INCR n") == 3
+    assert all(each // 1000 > safe_ms for index, each in moments_of(cluster, 5).items() if index > applied)
+
+
 def test_one_group_stores_no_moment(make_cluster):
     cluster = make_cluster(newest=True)
     assert cluster.connect().ask("SET a 1") == OK
     replica = cluster.replicas[1]
     [entry] = cluster.stores[1].read(replica.applied, replica.applied, bytes_max=1 << 20)
     assert [len(msgspec.msgpack.decode(data)) for data in (entry.data, replica.state.meta(1, "").encode())] == [9, 9]
+
+
+# ---- moves
+
+KEYS = {f"k{number}".encode() for number in range(24)}
+
+
+def moving(make_cluster, tmp_path, behind: int = 2) -> tuple[Cluster, Recording, Client]:
+    """Database 0 has KEYS. Each is a hash or a string, and has a time to live."""
+    cluster = skewed(make_cluster, behind)
+    limit(cluster, TINY)
+    client = connect(cluster, 6, db=0)
+    pipeline(client, *(f"HSET k{n} f 0" if n % 2 else f"SET k{n} 0" for n in range(len(KEYS))))
+    pipeline(client, *(f"EXPIRE {key.decode()} 1000" for key in sorted(KEYS)))
+    return cluster, Recording(cluster, tmp_path), client
+
+
+def move_under_load(cluster: Cluster, client: Client, line: str) -> None:
+    """Count all keys up, one after the other, until the move has ended."""
+    operator = begin(cluster, line)
+    while operator.is_silent:
+        client.post(
+            *([b"HINCRBY", b"k%d" % n, b"f", b"1"] if n % 2 else [b"INCR", b"k%d" % n] for n in range(0, 24, 5))
+        )
+        assert all(isinstance(wait(client), int) for _ in range(5))
+    assert operator.receive() == OK
+
+
+def numbers(replay) -> dict[bytes, int]:
+    keyspace = replay.machine.keyspace
+    db = keyspace.databases[0]
+    assert not keyspace.hidden.values
+    assert db.expires.keys() == db.values.keys()
+    assert all(800_000 < each - replay.meta.time_ms < 1_100_000 for each in db.expires.values())
+    argvs = [[b"HGET", key, b"f"] if int(key[1:]) % 2 else [b"GET", key] for key in db.values]
+    return dict(zip(db.values, map(int, replay.machine.handle_read(ReadContext(0), argvs)), strict=True))
+
+
+@pytest.mark.parametrize(
+    ("behind", "slots"),
+    [
+        (2, " SLOTS 4000 16383"),
+        *(pytest.param(*each, marks=DEEP) for each in ((1, " SLOTS 4000 16383"), (1, ""), (2, ""))),
+    ],
+)
+def test_each_moment_of_a_move_has_each_key_once(make_cluster, tmp_path, behind, slots):
+    cluster, recording, client = moving(make_cluster, tmp_path, behind)
+    for line in (f"RAFT.GROUP MOVE 0 2{slots}", "RAFT.GROUP MOVE 0 1"):
+        move_under_load(cluster, client, line)
+    for name in recording.finish():
+        found = numbers(state(tmp_path, name))
+        assert found.keys() == KEYS
+        counted = [found[b"k%d" % n] for n in range(0, 24, 5)]
+        assert counted == sorted(counted, reverse=True)
+        assert counted[0] - counted[-1] <= 1
+
+
+def entries_with(cluster: Cluster, member: int, kind) -> list[int]:
+    entries = cluster.stores[member].read(1, cluster.replicas[member].applied, bytes_max=1 << 40)
+    batches = {entry.index: batch for entry in entries if (batch := commands_of(entry))}
+    return [index for index, batch in batches.items() if any(is_change(argv, kind) for argv in batch.commands)]
+
+
+def test_a_portion_on_its_way_belongs_to_one_group(make_cluster, tmp_path, capsys):
+    cluster, recording, client = moving(make_cluster, tmp_path)
+    assert ask(client, HALF) == OK
+    recording.finish()
+    given, taken = f"g1:{entries_with(cluster, 2, Give)[-1]}", f"g2:{entries_with(cluster, 5, Take)[-1]}"
+    for name in (given, taken):
+        first, second = (numbers(state(tmp_path, name, group=group)) for group in GROUPS)
+        assert sorted([*first, *second]) == sorted(KEYS)
+    wanted = Wanted(lambda key: key != b"k0")
+    assert numbers(state(tmp_path, given, trim=wanted.trim)).keys() == KEYS - {b"k0"}
+    assert "on their way" not in capsys.readouterr().err
+    with_portion = numbers(state(tmp_path, given, group=1))
+    shutil.rmtree(Path(recording.archives[5].directory).parent)
+    assert numbers(state(tmp_path, given, group=1)) == with_portion
+    assert "on their way" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("short", [2, 5])
+def test_archives_that_end_apart_neither_lose_nor_double_a_key(make_cluster, tmp_path, short):
+    _, recording, client = moving(make_cluster, tmp_path)
+    assert ask(client, HALF) == OK
+    recording.finish()
+    for pattern in ("*.log", "*.safe"):
+        next(Path(recording.archives[short].directory).glob(pattern)).unlink()
+    if short == 5:
+        with pytest.raises(YourFault, match=r"8,?192 slots of database 0 had moved to group 2.* reach --until"):
+            state(tmp_path)
+    else:
+        assert numbers(state(tmp_path)).keys() == KEYS
+
+
+def test_history_follows_a_key_across_moves(make_cluster, tmp_path, capsys):
+    _, recording, client = moving(make_cluster, tmp_path)
+    for number, group in enumerate((2, 1, 2)):
+        assert pipeline(client, f"RAFT.GROUP MOVE 0 {group}", f"SET k0 {number}") == [OK, OK]
+    recording.finish()
+    for patterns, expected in ((["k*"], [("2", "0"), ("1", "1"), ("2", "2")]), ([], [])):
+        assert show_history(source(tmp_path), patterns, "", "", machine_maker("", None))
+        lines = [line for line in capsys.readouterr().out.splitlines() if "  entry " in line]
+        assert [re.search(r"entry g(\d).* SET k0 (\d)", line).groups() for line in lines] == expected
+
+
+@pytest.mark.parametrize("is_moving", [False, True])
+def test_a_restore_before_flushdb_has_all_keys_of_a_spread_database(make_cluster, tmp_path, is_moving):
+    _, recording, client = moving(make_cluster, tmp_path)
+    if is_moving:  # as if the member had asked group 1 again
+        assert pipeline(client, "FLUSHDB", HALF, "FLUSHDB") == [OK] * 3
+    else:
+        assert pipeline(client, HALF, "FLUSHDB") == [OK] * 2
+    recording.finish()
+    assert numbers(state(tmp_path, before="FLUSHDB")).keys() == KEYS

@@ -179,14 +179,36 @@ async def test_a_new_import_stops_the_old_one_in_all_groups(cluster):
     assert keys(cluster.client) == [[b"n", STATE_KEY], [b"n", STATE_KEY], [], []]
 
 
-async def test_an_import_stops_when_a_database_has_moved(cluster):
+@pytest.mark.parametrize("slots", [(), ("SLOTS", 0, 8191)])
+async def test_an_import_stops_when_a_database_has_moved(cluster, slots):
     async with background_tasks() as nursery:
         carrier = Carrier([cluster.at], "", nursery)
         await carrier.open()
-        cluster.move(3, 2)
+        assert cluster.client("RAFT.GROUP", "MOVE", 3, 2, *slots)
         with pytest.raises(YourFault, match="repeat the command"):
             await carrier.carry([ImportCommand(3, [b"INCR", b"n"], Position())])
     cluster.move(3, 1)
+
+
+@pytest.mark.long
+def test_keys_for_a_spread_database_are_refused_before_anything_is_written(cluster, tmp_path):
+    client = cluster.client
+    fill(client)
+    assert client("RAFT.GROUP", "MOVE", 3, 2, "SLOTS", 0, 8191)
+    try:
+        raftkv("export", tmp_path / "dump.rdb", "--at", cluster.at)
+        client("FLUSHALL")
+        back = "restore", cluster.archive, "--before", "FLUSHALL", "--into", cluster.at, "--keys"
+        for words in (("import", tmp_path / "dump.rdb", "--at", cluster.at), (*back, "*")):
+            assert "database 3 is spread" in raftkv(*words, code=2)
+        with pytest.raises(YourFault, match="database 3 is spread"):
+            trio.run(follow, cluster.at, "SET a 1")
+        assert keys(client) == [[]] * 4
+        raftkv(*back, "k[012]")
+    finally:
+        cluster.move(3, 1)
+    raftkv("import", tmp_path / "dump.rdb", "--at", cluster.at)
+    assert keys(client) == FILLED
 
 
 @pytest.mark.long

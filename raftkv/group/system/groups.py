@@ -257,7 +257,7 @@ def groups_command(change: Change) -> list[bytes]:
     return [GROUPS, msgspec.msgpack.encode(change)]
 
 
-def is_change(argv: list[bytes], kind: type[OpenSession | Fill]) -> bool:
+def is_change(argv: list[bytes], kind: type[Change]) -> bool:
     """Whether a command is a change of this kind. Its tag follows the one byte with which an array begins."""
     tag = msgspec.msgpack.encode(kind.__struct_config__.tag)
     return len(argv) == 2 and argv[0] == GROUPS and argv[1].startswith(tag, 1)
