@@ -19,6 +19,9 @@ from typing import Annotated, Any, Final, Literal, TypeVar, cast, get_origin
 import msgspec
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
+OWN_CLIENT_NAME: Final = b"raftkv"
+"""The name of the connections of raftkv's client and tools. They know no slots, so they are not sent to other groups."""
+
 FIRST_GROUP: Final = 1
 GROUPS_MAX: Final = 1000
 ID_MAX = 2**31 - 1

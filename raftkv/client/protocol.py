@@ -18,7 +18,7 @@ from typing import Any
 import hiredis
 
 from raftkv.errors import NotDone, OutcomeUnknown, Overloaded, RaftkvError, command_error
-from raftkv.settings import split_address
+from raftkv.settings import OWN_CLIENT_NAME, split_address
 from raftkv.wire.arguments import NOTHING_YET, Argument
 
 Command = Sequence[Argument]
@@ -81,8 +81,9 @@ def complete_address(text: str) -> str:
 
 
 def hello(password: str | None, user: str = "") -> tuple[str, ...]:
-    """The first command on each connection: it chooses RESP3, and logs in."""
-    return ("HELLO", "3", "AUTH", user or "default", password or "") if password or user else ("HELLO", "3")
+    """The first command on each connection: it chooses RESP3, logs in, and names the connection."""
+    login = ("AUTH", user or "default", password or "") if password or user else ()
+    return ("HELLO", "3", *login, "SETNAME", OWN_CLIENT_NAME.decode())
 
 
 def user_of_variables() -> str:

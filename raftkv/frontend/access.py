@@ -11,14 +11,16 @@ from typing import Final
 from raftkv.acl.rights import Denial, Rights
 from raftkv.commands.command import DIRTY, LOCAL, WRITE, Command
 from raftkv.commands.glob import has_wildcard
-from raftkv.commands.keys import hash_slot
+from raftkv.commands.keys import hash_slot, keys_of
 from raftkv.commands.replies import Error, printable, unknown_command, wrong_arity
 from raftkv.commands.unsupported import LEFT_OUT
-from raftkv.frontend.cluster_view import host_and_port
+from raftkv.frontend.cluster_view import host_and_port, is_cluster
 from raftkv.frontend.descriptions import line
 from raftkv.frontend.frontend import DIRTY_READS_DISABLED, ClientState, Frontend
 from raftkv.frontend.handlers.unused_names import value_of
-from raftkv.settings import Settings, is_on_this_machine, split_address
+from raftkv.frontend.shards import DATABASE, own_slots
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.settings import OWN_CLIENT_NAME, Settings, is_on_this_machine, split_address
 from raftkv.wire.resp_parse import TooLarge
 
 ARGS_MAX: Final = 1024
@@ -75,7 +77,7 @@ def refusal(client: ClientState, spec: Command | None, argv: list[bytes]) -> Err
         return MONITOR_READS_NOTHING
     if spec.kind is DIRTY and not client.frontend.settings.client.dirty_reads:
         return DIRTY_READS_DISABLED
-    return None
+    return _for_other_group(client, spec, argv) if redirects_to_groups(client.frontend) else None
 
 
 CHANGED_SINCE: Final = (
@@ -167,24 +169,72 @@ def too_large(bytes_max: int) -> Error:
 
 
 def moved(frontend: Frontend, argv: list[bytes], leader_id: int) -> Error:
-    """Tell the client to send `argv` to the leader, as a node of Redis Cluster does."""
-    host, port = host_and_port(frontend.client_address_of(leader_id))
-    # An IPv6 address has no brackets: clients of Redis split the address at its last colon.
-    return Error(f"MOVED {_slot(frontend, argv)} {host}:{port}") if host else ADDRESS_UNKNOWN
-
-
-def _slot(frontend: Frontend, argv: list[bytes]) -> int:
-    """The Redis Cluster hash slot of the first key in `argv`; 0 without a key. EXEC has the keys of its transaction."""
+    """Tell the client to send `argv` to the leader of this group, as a node of Redis Cluster does. EXEC has the keys of
+    its transaction. Clients remember the slot, so a command without a key gets one of this group."""
     for part in frontend.replica.machine_view.commands_in(argv):
         spec = frontend.commands.lookup(part[0])
-        first = spec.meant(part).keys[0] if spec is not None else 0
-        if 0 < first < len(part):
-            return hash_slot(part[first])
-    return 0
+        if spec is not None and (slot := _slot(spec, part)) is not None:
+            return _moved(frontend, slot, leader_id)
+    return _moved(frontend, next((first for first, _ in own_slots(frontend)), 0), leader_id)
+
+
+def _moved(frontend: Frontend, slot: int, member_id: int) -> Error:
+    host, port = host_and_port(frontend.client_address_of(member_id))
+    # An IPv6 address has no brackets: clients of Redis split the address at its last colon.
+    return Error(f"MOVED {slot} {host}:{port}") if host else ADDRESS_UNKNOWN
+
+
+def _slot(spec: Command, argv: list[bytes]) -> int | None:
+    """The hash slot of the first key in `argv`. None: there is no key."""
+    spec = spec.meant(argv)
+    if 0 < spec.keys[0] < len(argv):
+        return hash_slot(argv[spec.keys[0]])
+    keys = keys_of(spec, argv) if spec.takes(len(argv)) else None
+    return hash_slot(keys[0][0]) if keys else None
+
+
+def redirects_to_groups(frontend: Frontend) -> bool:
+    """Whether some keys get -MOVED because another group has them. Hot."""
+    groups = frontend.replica.groups
+    return groups.routing is not None and is_cluster(frontend) and groups.owner_of(DATABASE).group != groups.number
+
+
+def may_be_for_other_group(frontend: Frontend, commands: list[list[bytes]]) -> bool:
+    """Whether commands for the machine in database 0 have to be looked at one by one. Hot."""
+    groups = frontend.replica.groups
+    return (
+        groups.routing is not None
+        and redirects_to_groups(frontend)
+        and groups.routing.placement.group_of_plain(commands, IN_DATABASE_0) != groups.number
+    )
+
+
+def _for_other_group(client: ClientState, spec: Command, argv: list[bytes]) -> Error | None:
+    """Messages reach all members, so SPUBLISH and SSUBSCRIBE work at each."""
+    db = client.db if client.transaction is None else client.transaction.db
+    if db != DATABASE or client.name == OWN_CLIENT_NAME or (spec.kind is LOCAL and spec.name != "watch"):
+        return None
+    slot = _slot(spec, argv)
+    return None if slot is None else moved_to_owner(client.frontend, slot)
+
+
+def moved_to_owner(frontend: Frontend, slot: int) -> Error | None:
+    """Return the error MOVED if another group has this slot, and clients can be sent there. Otherwise the command takes
+    the way of all others: it waits for a leader, and is forwarded.
+
+    The source of a move also forwards until the target has taken the slot. The target might send the client back."""
+    groups = frontend.replica.groups
+    number = groups.owner_of(DATABASE).by_slot[slot]
+    if number == groups.number or (leader_id := frontend.reachable_leader(number)) is None:
+        return None
+    table = groups.table
+    if table is not None and table.given is not None and any(a <= slot <= b for a, b in table.given.slots):
+        return None
+    return _moved(frontend, slot, leader_id)
 
 
 def redirection(client: ClientState, spec: Command, argv: list[bytes]) -> Error | None:
-    """Return the error MOVED if another member has to serve `argv`. A node of Redis Cluster refuses to queue such a
+    """Return the error MOVED if the leader has to serve `argv`. A node of Redis Cluster refuses to queue such a
     command, and to let a client wait for its keys."""
     frontend = client.frontend
     if frontend.settings.client.routing != "redirect":
@@ -194,6 +244,10 @@ def redirection(client: ClientState, spec: Command, argv: list[bytes]) -> Error 
         return None
     if spec.kind is LOCAL or not spec.key_specs or (client.readonly and spec.kind is not WRITE):
         return None
+    groups, db = frontend.replica.groups, client.db if client.transaction is None else client.transaction.db
+    slot = _slot(spec, argv)
+    if db == DATABASE and slot is not None and groups.owner_of(db).by_slot[slot] != groups.number:
+        return None  # it is forwarded to the other group
     return moved(frontend, argv, leader_id)
 
 

@@ -6,13 +6,16 @@ import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
+from typing import Final
 
-from raftkv.commands.replies import Reply
+from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import REDIS_VERSION
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.group.request import NO_LEADER
 from raftkv.settings import split_address
+
+NO_CLUSTER: Final = Error("ERR This instance has cluster support disabled")
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +114,7 @@ def when_led(client: ClientState, answer: Callable[[int], Reply], *, otherwise: 
 
 
 def is_cluster(frontend: Frontend) -> bool:
-    """Whether clients see a Redis Cluster, in which the leader has all slots."""
+    """Whether clients see a Redis Cluster (`shards.py`)."""
     return frontend.settings.client.routing == "redirect"
 
 
@@ -125,12 +128,13 @@ def redis_version(frontend: Frontend) -> str:
     return frontend.settings.redis.version or ("7.4.0" if frontend.shared.is_upgraded else REDIS_VERSION)
 
 
-@lru_cache(maxsize=64)
+@lru_cache(maxsize=256)
 def forty_digits(text: str) -> str:
     """An identity with as many digits as Redis's identities have."""
     return hashlib.sha256(text.encode()).hexdigest()[:40]
 
 
-def node_id(frontend: Frontend, member_id: int) -> str:
-    """The name of a member in Redis Cluster and in Sentinel. It is the same on every member, and never changes."""
-    return forty_digits(f"{frontend.cluster_id} {member_id}")
+def node_id(cluster_id: str, member_id: int) -> str:
+    """The name of a member in Redis Cluster and in Sentinel. It is the same on every member, and never changes.
+    `cluster_id`: that of its group."""
+    return forty_digits(f"{cluster_id} {member_id}")

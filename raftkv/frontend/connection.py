@@ -29,7 +29,7 @@ from typing import Final
 from raftkv.commands.command import DIRTY, KINDS, READ, Kind
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.errors import ProtocolError
-from raftkv.frontend.access import ADDRESS_UNKNOWN, moved
+from raftkv.frontend.access import ADDRESS_UNKNOWN, may_be_for_other_group, moved
 from raftkv.frontend.dispatcher import Dispatcher, ReplySlots, cut_pipeline
 from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath, FastPathClient
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
@@ -235,6 +235,7 @@ class ClientConnection(FastPathClient):
             and self.special in ("", "tracking")  # nor does the client
             # The user may certainly send them all.
             and (self.account.rights is None or all(map(self.account.rights.passes, commands)))
+            and (self.db or not may_be_for_other_group(frontend, commands))  # none gets -MOVED
             # Last, because this notes the keys as read.
             and (self.tracking is None or self.tracking.on_pipeline(commands, frontend.commands))
         ):

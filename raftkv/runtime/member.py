@@ -86,13 +86,14 @@ class Member:
             return self.settings.client.address
         return self.links.client_addresses.get(member_id)
 
-    def reachable_leader(self) -> int | None:
+    def reachable_leader(self, group: int = 0) -> int | None:
         """The leader, if clients can be sent there: its address is known, and this member is connected to it.
+        `group`: 0 for this member's.
 
         A member believes in a killed leader until the election timeout. A client that is sent there comes back at once,
         again and again, and has used up its tries before there is a new leader.
         """
-        leader_id = self.replica.leader_id
+        leader_id = self.replica.groups.leadership_of(group)[0] if group else self.replica.leader_id
         if leader_id is None or self.client_address_of(leader_id) is None:
             return None
         is_connected = leader_id == self.settings.node.id or self.links.get(leader_id) is not None

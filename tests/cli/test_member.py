@@ -59,7 +59,7 @@ def test_the_password_is_given() -> None:
     seen: list[list[str]] = []
     with member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.NODE": "OK"}, seen) as address:
         assert run("member", "remove", "2", "--at", address, "--password", "secret").exit_code == 0
-    assert seen[0] == ["HELLO", "3", "AUTH", "default", "secret"]
+    assert seen[0] == ["HELLO", "3", "AUTH", "default", "secret", "SETNAME", "raftkv"]
 
 
 @pytest.mark.parametrize(

@@ -116,7 +116,7 @@ def test_the_password_is_sent_and_a_refusal_shown() -> None:
     with member({"HELLO": Exception("WRONGPASS no"), "RAFT.STATUS": 1}, seen) as address:
         code, output = run(address, "--password", "secret")
     assert code == 1
-    assert seen[0] == ["HELLO", "3", "AUTH", "default", "secret"]
+    assert seen[0] == ["HELLO", "3", "AUTH", "default", "secret", "SETNAME", "raftkv"]
     assert "error: the password is wrong: set the variable RAFTKV_CLIENT_REQUIREPASS" in output
     assert "secret" not in output
 

@@ -390,7 +390,7 @@ def test_clusterscan_finds_each_key(make_cluster: Callable[..., Cluster], member
     def walk(options: str) -> set[bytes]:
         cursor, found = client.ask(f"clusterscan 0 {options}")
         while cursor != b"0":
-            assert hash_slot(cursor) == 0
+            assert hash_slot(cursor) == (SLOT if "slot" in options else 0)
             cursor, more = client.ask(f"clusterscan {cursor.decode()} {options}")
             found += more
         return set(found)

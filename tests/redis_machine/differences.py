@@ -22,7 +22,7 @@ NEWER_LEFT_OUT: Final = {
     "vector sets, arrays, search, JSON, time series, Bloom filters, HIMPORT": "each is a project of its own",
     "BACKUP": "use `raftkv backup`",
     "CLIENT IMPORT-SOURCE": "`raftkv import` does not need it",
-    "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT": "a database is whole in one group, which has all its slots",
+    "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT": "slots move by `raftkv move`",
     "CLUSTER SYNCSLOTS, TRIMSLOTS, XIDMPRECORD": "servers use them among themselves",
     "EXEC with conditions": "Valkey 9.1 does not have it yet; use WATCH or a script",
 }
@@ -869,7 +869,7 @@ NEWER_DIFFERENCES: Final = (
     KeyDifference(
         "CLUSTER GETSLOTMIGRATIONS, CLUSTER MIGRATION",
         "the lists of migrations are always empty",
-        "a database is whole in one group, which has all its slots",
+        "slots move by `raftkv move`",
     ),
     KeyDifference(
         "CLIENT CAPA",

@@ -186,7 +186,7 @@ class Cluster:
             event_loop=self.event_loop,
             replica=self.replicas[member],
             links=links,  # type: ignore[arg-type]
-            cluster_id=self._cluster_id,
+            cluster_id=f"id{self._group_of(member)}" if member in self.groups else self._cluster_id,
             founders=settings.cluster.members,
             commands=commands_of(self.replicas[member], has_cluster=bool(self._cluster_id)),
             certificates=Certificates(settings, Log()),

@@ -1,8 +1,8 @@
-"""CLUSTER, CLUSTERSCAN, READONLY, READWRITE and ASKING: what clients of Redis Cluster need.
+"""CLUSTER, READONLY, READWRITE and ASKING: what clients of Redis Cluster need.
 
-With `client.routing = "redirect"`, clients see a cluster with one shard. The leader has all slots, and the other
-members are its replicas. After a failover, clients learn of the new leader by -MOVED, or ask for the slots again. The
-leader has every key. So it executes commands on keys of different slots, and SELECT, which a Redis Cluster refuses.
+With `client.routing = "redirect"`, clients see a shard for each group (`frontend/shards.py`). After a failover or a
+move, they learn of the new owner by -MOVED (`frontend/access.py`), or ask for the slots again. A leader that has all of
+a database executes commands on keys of different slots, and any member executes SELECT. A Redis Cluster refuses both.
 
 After READONLY, a member that does not lead serves reads, too. They are as linearizable as everywhere.
 
@@ -12,137 +12,137 @@ are then refused, as by a Redis without a cluster.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from typing import Final
 
-import hiredis
-
-from raftkv.commands.command import READ
 from raftkv.commands.keys import SLOTS, hash_slot
-from raftkv.commands.refusals import SYNTAX
-from raftkv.commands.replies import OK, Encoded, Error, Reply, Verbatim, printable, wrong_arity
-from raftkv.frontend.cluster_view import (
-    PeerView,
-    forty_digits,
-    host_and_port,
-    is_cluster,
-    known_peers,
-    node_id,
-    own_view,
-    when_led,
-)
+from raftkv.commands.replies import OK, Error, Reply, Verbatim, printable, wrong_arity
+from raftkv.commands.slots import count_slots
+from raftkv.frontend.cluster_view import NO_CLUSTER, PeerView, forty_digits, host_and_port, is_cluster, node_id
 from raftkv.frontend.frontend import ClientState, Frontend
-from raftkv.frontend.handlers.cluster_keys import count_keys_in_slot, get_keys_in_slot, slot_in, slot_stats
-from raftkv.frontend.no_reply import ForMachine, NoReply
+from raftkv.frontend.handlers.cluster_keys import count_keys_in_slot, get_keys_in_slot, slot_stats
+from raftkv.frontend.no_reply import NO_REPLY, NoReply
+from raftkv.frontend.shards import DATABASE, Shard, shards
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.redis.handlers.arguments import integer, option_pairs
+from raftkv.group.request import NO_LEADER
 
 command: Final = LocalSpecs("cluster")
 
 
-NO_CLUSTER: Final = Error("ERR This instance has cluster support disabled")
 NOT_A_MASTER: Final = Error("ERR The specified node is not a master")
-NO_MOVES: Final = Error("ERR slots cannot move here: a database is whole in one group, which has all its slots")
-
-_SCAN_CURSOR: Final = re.compile(rb"0|0-\{[^}]+\}-([0-9]{1,20})")
-_SCAN_COUNT_MAX: Final = 10_000
+NO_MOVES: Final = Error("ERR slots cannot move by this command: use raftkv move, or RAFT.GROUP MOVE")
 
 
-def nodes(frontend: Frontend, leader_id: int | None) -> list[PeerView]:
-    """The members whose client address is known, the leader first."""
-    return sorted([own_view(frontend), *known_peers(frontend)], key=lambda node: node.id != leader_id)
+def _when_led(client: ClientState, answer: Callable[[list[Shard]], Reply]) -> Reply | NoReply:
+    """Answer when each slot has a leader: a client that asks during an election would take a quick answer for final.
+    Wait as long as a command does. A group that is down must not keep clients from the others."""
+    frontend = client.frontend
+    groups, due_ms = frontend.replica.groups, frontend.now_ms() + frontend.settings.raft.no_leader_wait_ms
+
+    def poll() -> Reply | NoReply:
+        owners = groups.owner_of(DATABASE).groups
+        leaderless = [number for number in owners if frontend.reachable_leader(number) is None]
+        is_late = frontend.is_stopping or frontend.now_ms() >= due_ms
+        if leaderless == owners:
+            return NO_LEADER if is_late else NO_REPLY
+        return answer(shards(frontend)) if is_late or all(map(groups.is_down, leaderless)) else NO_REPLY
+
+    return client.answer_when(poll)
 
 
 @command("cluster|slots", 2, "stale")
 def slots(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
-    def answer(leader_id: int) -> Reply:
-        known = [node for node in nodes(client.frontend, leader_id) if node.is_connected]
-        owners: list[Reply] = [[*node.client_host_and_port, node_id(client.frontend, node.id), {}] for node in known]
-        return [[0, SLOTS - 1, *owners]]
+    """Libraries refuse to work if a slot is missing. So a shard without a leader has any member in the first place."""
 
-    return when_led(client, answer)
+    def answer(known: list[Shard]) -> Reply:
+        ranges = []
+        for shard in known:
+            nodes = [node for node in shard.nodes if node.is_connected] or shard.nodes[:1]
+            owners: list[Reply] = [[*node.client_host_and_port, shard.name_of(node.id), {}] for node in nodes]
+            ranges += [(first, last, owners) for first, last in shard.slots if owners]
+        return [[first, last, *owners] for first, last, owners in sorted(ranges)]
+
+    return _when_led(client, answer)
 
 
 @command("cluster|shards", 2, "stale")
-def shards(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
-    def answer(leader_id: int) -> Reply:
-        known = [_shard_node(client.frontend, node, node.id == leader_id) for node in nodes(client.frontend, leader_id)]
-        return [{b"slots": [0, SLOTS - 1], b"nodes": known}]
+def shard_list(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
+    def described(shard: Shard) -> Reply:
+        nodes = [_shard_node(client.frontend, shard, node) for node in shard.nodes]
+        return {b"slots": [slot for ends in shard.slots for slot in ends], b"nodes": nodes}
 
-    return when_led(client, answer)
+    return _when_led(client, lambda known: list(map(described, known)))
 
 
-def _shard_node(frontend: Frontend, node: PeerView, leads: bool) -> Reply:
+def _shard_node(frontend: Frontend, shard: Shard, node: PeerView) -> Reply:
     host, port = node.client_host_and_port
-    is_own = node.id == frontend.settings.node.id
+    is_followed = node.id == frontend.replica.leader_id != frontend.settings.node.id
     return {
-        b"id": node_id(frontend, node.id),
+        b"id": shard.name_of(node.id),
         b"port": port,
         b"ip": host,
         b"endpoint": host,
-        b"role": "master" if leads else "replica",
-        b"replication-offset": frontend.replica.status().commit if leads and not is_own else node.offset,
+        b"role": "master" if node.id == shard.leader_id else "replica",
+        b"replication-offset": frontend.replica.status().commit if is_followed else node.offset,
         b"health": "online" if node.is_connected else "fail",
     }
 
 
 @command("cluster|nodes", 2, "stale")
 def nodes_text(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return Verbatim("".join(f"{line}\n" for line in _node_lines(client.frontend)).encode())
+    lines = (line for shard in shards(client.frontend) for line in _node_lines(client.frontend, shard))
+    return Verbatim("".join(f"{line}\n" for line in lines).encode())
 
 
 @command("cluster|replicas", 3, "admin stale")
 @command("cluster|slaves", 3, "admin stale")
 def replicas(client: ClientState, argv: list[bytes]) -> Reply:
-    """The other members, if `argv` names the leader."""
-    frontend = client.frontend
-    leader_id, name = frontend.reachable_leader(), printable(argv[2])
-    known = {node_id(frontend, node.id): node.id for node in nodes(frontend, leader_id)}
-    if name not in known:
-        return Error(f"ERR Unknown node {name}")
-    if known[name] != leader_id:
-        return NOT_A_MASTER
-    return [line.encode() for line in _node_lines(frontend) if not line.startswith(name)]
+    """The other members of a group, if `argv` names its leader."""
+    name = printable(argv[2])
+    for shard in shards(client.frontend):
+        for node in shard.nodes:
+            if shard.name_of(node.id) == name:
+                _, *others = _node_lines(client.frontend, shard)
+                return [line.encode() for line in others] if node.id == shard.leader_id else NOT_A_MASTER
+    return Error(f"ERR Unknown node {name}")
 
 
-def _node_lines(frontend: Frontend) -> Iterator[str]:
-    leader_id = frontend.reachable_leader()
-    leader = "-" if leader_id is None else node_id(frontend, leader_id)
-    term = frontend.replica.status().term
-    for node in nodes(frontend, leader_id):
+def _node_lines(frontend: Frontend, shard: Shard) -> Iterator[str]:
+    leader = "-" if shard.leader_id is None else shard.name_of(shard.leader_id)
+    ranges = "".join(f" {first}" if first == last else f" {first}-{last}" for first, last in shard.slots)
+    for node in shard.nodes:
         is_own = node.id == frontend.settings.node.id
         host, port = node.client_host_and_port
         _, peer_port = host_and_port(frontend.settings.peer.address if is_own else node.peer_address)
-        role, master, slots = ("master", "-", f" 0-{SLOTS - 1}") if node.id == leader_id else ("slave", leader, "")
+        role, master, slots = ("master", "-", ranges) if node.id == shard.leader_id else ("slave", leader, "")
         flags = f"myself,{role}" if is_own else role if node.is_connected else f"{role},fail"
         link = "connected" if node.is_connected else "disconnected"
-        yield f"{node_id(frontend, node.id)} {host}:{port}@{peer_port} {flags} {master} 0 0 {term} {link}{slots}"
+        yield f"{shard.name_of(node.id)} {host}:{port}@{peer_port} {flags} {master} 0 0 {shard.epoch} {link}{slots}"
 
 
 @command("cluster|info", 2, "stale")
 def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    """Messages between members are not counted, so these fields are left out. An epoch is a term."""
-    frontend = client.frontend
-    is_led = frontend.reachable_leader() is not None
-    covered = SLOTS if is_led else 0
+    """Messages between members are not counted, so these fields are left out."""
+    known = shards(client.frontend)
+    serving = [shard for shard in known if shard.slots and shard.leader_id is not None]
+    covered = sum(count_slots(shard.slots) for shard in serving)
     fields = {
-        "cluster_state": "ok" if is_led else "fail",
+        "cluster_state": "ok" if covered == SLOTS else "fail",
         "cluster_slots_assigned": covered,
         "cluster_slots_ok": covered,
         "cluster_slots_pfail": 0,
         "cluster_slots_fail": 0,
-        "cluster_known_nodes": 1 + len(frontend.replica.status().peers),
-        "cluster_size": int(is_led),
-        "cluster_current_epoch": frontend.replica.status().term,
-        "cluster_my_epoch": frontend.replica.status().term,
+        "cluster_known_nodes": sum(shard.size for shard in known),
+        "cluster_size": len(serving),
+        "cluster_current_epoch": max(shard.epoch for shard in known),
+        "cluster_my_epoch": next(shard.epoch for shard in known if shard.cluster_id == client.frontend.cluster_id),
     }
     return Verbatim("".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode())
 
 
 @command("cluster|myid", 2, "stale")
 def my_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return node_id(client.frontend, client.frontend.settings.node.id)
+    return node_id(client.frontend.cluster_id, client.frontend.settings.node.id)
 
 
 @command("cluster|myshardid", 2, "stale")
@@ -173,7 +173,7 @@ def key_slot(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 @command("cluster|setslot", -4, "admin stale no_async_loading")
 def refused(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     arg = printable(argv[1]).upper()
-    return Error(f"ERR CLUSTER {arg} is not possible here: all slots go with the leader, and Raft says who that is")
+    return Error(f"ERR CLUSTER {arg} is not possible here: Raft elects the masters, and raftkv move assigns slots")
 
 
 @command("cluster|migrateslots", -4, "admin stale no_async_loading")
@@ -203,43 +203,6 @@ def migration(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return [] if action == b"status" else 0
 
 
-@command("clusterscan", -2, "readonly", acl="keyspace", keys="not_key", in_transaction="refused")
-def cluster_scan(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
-    """SCAN, with a hash tag in the cursor. The leader has all slots, so the tag is always one of slot 0."""
-    if not is_cluster(client.frontend):
-        return NO_CLUSTER
-    cursor = _SCAN_CURSOR.fullmatch(argv[1])
-    if cursor is None:
-        return Error("ERR Invalid cursor")
-    scan, slot = [b"SCAN", cursor[1] or b"0"], None
-    for option, value in option_pairs(argv[2:], b"MATCH", b"COUNT", b"TYPE", b"SLOT"):
-        if option == b"COUNT":
-            if (count := integer(value)) < 1:
-                return SYNTAX
-            scan += [option, b"%d" % min(count, _SCAN_COUNT_MAX)]
-        elif option != b"SLOT":
-            scan += [option, value]
-        elif slot is None:
-            slot = slot_in(value)
-        else:
-            return Error("ERR SLOT option can only be specified once")
-    if b"scan" not in client.frontend.replica.machine_view.commands:
-        return [b"0", []]
-
-    def translate(reply: Reply) -> Reply:
-        page: Any = reply
-        if isinstance(reply, Encoded):
-            reader = hiredis.Reader()
-            reader.feed(reply.data)
-            page = reader.gets()
-        if not isinstance(page, list):
-            return reply
-        keys = [key for key in page[1] if slot is None or hash_slot(key) == slot]
-        return [b"0" if page[0] == b"0" else b"0-{06S}-" + page[0], keys]
-
-    return ForMachine(READ, scan, translate, client.frontend.replica.keys.cost_of(scan, client.db) or 0)
-
-
 @command("readonly", 1, "loading stale fast", acl="connection")
 def readonly(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.readonly = is_cluster(client.frontend)
@@ -254,7 +217,7 @@ def readwrite(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 
 @command("asking", 1, "fast", acl="connection")
 def asking(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    """Accepted without effect. Slots never move one by one, so no client is ever told to ask."""
+    """Accepted without effect. The keys of a slot change their owner all at once, so no client is ever told to ask."""
     return no_cluster(client) or OK
 
 

@@ -18,21 +18,19 @@ from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import SYNTAX, Refused, wrong_words
 from raftkv.commands.replies import Error, LazyItems, Reply
+from raftkv.commands.slots import slots_in
 from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.parts.usage import BYTES_IN, BYTES_OUT, TIME_NS
+from raftkv.frontend.shards import DATABASE, own_slots
 from raftkv.redis.handlers.arguments import integer
 
 SLICE_KEYS: Final = 8192
 """About three milliseconds."""
 
-_DATABASE: Final = 0
-"""The only one of a Redis Cluster."""
-
 INVALID_SLOT: Final = Error("ERR Invalid slot")
 INVALID_SLOT_OR_COUNT: Final = Error("ERR Invalid slot or number of keys")
 REPEATED: Final = Error("ERR Multiple filters of the same type are disallowed.")
-ELSEWHERE: Final = Error("ERR another group has database 0. Ask one of its members: RAFT.GROUP LIST names them")
 
 _MEASURED: Final = {
     b"cpu-usec": (TIME_NS, 1000),
@@ -89,7 +87,9 @@ def slot_stats(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         return frontend.usage.slots[slot][position] // unit if slot in frontend.usage.slots else 0
 
     def answer() -> Reply:
-        shown = sorted(slots, key=lambda slot: sign * figure(slot, metric))[:limit] if sign else slots
+        shown = [slot for slot in slots_in(own_slots(frontend)) if slot in slots]
+        if sign:
+            shown = sorted(shown, key=lambda slot: sign * figure(slot, metric))[:limit]
         return LazyItems(len(shown), lambda: ([slot, {each: figure(slot, each) for each in fields}] for slot in shown))
 
     return walk.begin(answer)
@@ -126,8 +126,6 @@ class KeyWalk:
 
     def begin(self, answer: Callable[[], Reply]) -> Reply | NoReply:
         """Reply with `answer()` when the walk is over. Return the result from a handler."""
-        if not self.client.frontend.replica.keys.are_here([], _DATABASE):
-            return ELSEWHERE
         reply = self.client.answer_when(lambda: answer() if self._go_on() else NO_REPLY)
         if reply is MUST_NOT_WAIT and self.client.frontend.key_walker is self.client:
             # Nobody continues this walk, and the next one would wait until the client is gone.
@@ -141,7 +139,7 @@ class KeyWalk:
             if frontend.key_walker is not None and not frontend.key_walker.closed:
                 return False
             frontend.key_walker = self.client
-            self._left = frontend.replica.machine_view.list_keys(_DATABASE)
+            self._left = frontend.replica.machine_view.list_keys(DATABASE)
         keys = list(islice(self._left, SLICE_KEYS))
         self._look_at(keys)
         is_over = len(keys) < SLICE_KEYS or len(self.found) == self._limit
@@ -152,8 +150,8 @@ class KeyWalk:
     def _look_at(self, keys: list[bytes]) -> None:
         slot, existing_keys = self._slot, self.client.frontend.replica.machine_view.existing_keys
         if slot is None:
-            self.counts.update(map(hash_slot, existing_keys(_DATABASE, keys)))
+            self.counts.update(map(hash_slot, existing_keys(DATABASE, keys)))
             return
-        self.found += existing_keys(_DATABASE, [key for key in keys if hash_slot(key) == slot])
+        self.found += existing_keys(DATABASE, [key for key in keys if hash_slot(key) == slot])
         if self._limit is not None:
             del self.found[self._limit :]

@@ -104,7 +104,7 @@ def sentinels(client: ClientState, argv: list[bytes]) -> Reply:
 
 def _sentinel(frontend: Frontend, peer: PeerView) -> Fields:
     return {
-        **_instance(frontend, node_id(frontend, peer.id), peer.id, "sentinel", peer.silence_ms),
+        **_instance(frontend, node_id(frontend.cluster_id, peer.id), peer.id, "sentinel", peer.silence_ms),
         "last-hello-message": peer.silence_ms or 0,
         "voted-leader": "?",
         "voted-leader-epoch": 0,
@@ -119,7 +119,7 @@ def _instance(frontend: Frontend, name: str, member: int, kind: str, silence_ms:
         "name": name,
         "ip": host,
         "port": port,
-        "runid": node_id(frontend, member),
+        "runid": node_id(frontend.cluster_id, member),
         "flags": kind if silence_ms is not None else f"s_down,{kind},disconnected",
         "link-pending-commands": 0,
         "link-refcount": 1,
@@ -162,7 +162,7 @@ def check_quorum(client: ClientState, argv: list[bytes]) -> Reply:
 
 @command("sentinel|myid", 2, "admin")
 def my_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return node_id(client.frontend, client.frontend.settings.node.id)
+    return node_id(client.frontend.cluster_id, client.frontend.settings.node.id)
 
 
 @command("sentinel|is-master-down-by-addr", 6, "admin")

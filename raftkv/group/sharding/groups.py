@@ -11,6 +11,7 @@ from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Reply
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.errors import ProtocolError
 from raftkv.group.deferral import Submit
 from raftkv.group.events import MembersChanged
@@ -27,7 +28,7 @@ from raftkv.group.sharding.outcomes import Outcomes
 from raftkv.group.sharding.routing import Routing
 from raftkv.group.sharding.sharing import Sharing
 from raftkv.group.status import GroupSummary
-from raftkv.group.system.groups import Change, GroupTable, groups_command
+from raftkv.group.system.groups import NEVER_MOVED, Change, GroupTable, groups_command
 from raftkv.machine.interface import IN_DATABASE_0, Batch, Context, changes_of
 from raftkv.settings import FIRST_GROUP
 from raftkv.wire.peer import (
@@ -98,13 +99,26 @@ class Groups(Part):
         """Linked foreign member -> its group."""
         return self.group.links.foreign
 
+    def owner_of(self, database: int) -> DatabaseOwner:
+        """The newest that this member has heard of."""
+        return NEVER_MOVED if self.routing is None else self.routing.placement.owners.get(database, NEVER_MOVED)
+
+    def leadership_of(self, number: int) -> tuple[int | None, int]:
+        """The leader of a group, if this member knows one, and its term."""
+        known = self.group.node if self.routing is None or number == self.number else self.routing.remote_group(number)
+        return known.leader_id, known.term
+
+    def is_down(self, number: int) -> bool:
+        """Whether one of several groups has been without a leader for so long that commands do not wait for one."""
+        return self.routing is not None and self.routing.is_down(number)
+
     def summaries(self) -> list[GroupSummary]:
         """One for each group, this one included. Empty while there is no `table`."""
         table, routing, found = self.table, self.routing, []
         if table is None or routing is None:
             return []
         for number in table.present:
-            leader_id = self.group.node.leader_id if number == self.number else routing.remote_group(number).leader_id
+            leader_id = self.leadership_of(number)[0]
             databases = [each for each, owner in routing.placement.groups.items() if owner == number]
             listed = table.groups[number]
             spread = sorted(each for each, owner in routing.placement.owners.items() if owner.is_spread)
