@@ -20,7 +20,7 @@ import msgspec
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 OWN_CLIENT_NAME: Final = b"raftkv"
-"""The name of the connections of raftkv's client and tools. They know no slots, so they are not sent to other groups."""
+"""raftkv's client and tools give their connections this name. They know no slots, so no -MOVED names another group."""
 
 FIRST_GROUP: Final = 1
 GROUPS_MAX: Final = 1000

@@ -94,12 +94,12 @@ def content(client: Client) -> Content:
     """Return everything that a server has."""
     found: Content = {}
     for database in range(DATABASES):
-        for names in _names(client, database):
-            found |= _about(client, database, names)
+        for names in names_in(client, database):
+            found |= about_keys(client, database, names)
     return found
 
 
-def _names(client: Client, database: int) -> Iterator[list[bytes]]:
+def names_in(client: Client, database: int) -> Iterator[list[bytes]]:
     """Yield the names of all keys of a database. One may come twice."""
     cursor = b"0"
     while True:
@@ -109,7 +109,7 @@ def _names(client: Client, database: int) -> Iterator[list[bytes]]:
             return
 
 
-def _about(client: Client, database: int, names: list[bytes]) -> Content:
+def about_keys(client: Client, database: int, names: list[bytes]) -> Content:
     """Return all that can be known about these keys."""
     client("SELECT", database)
     types = ask_all(client, [("TYPE", name) for name in names])
@@ -165,12 +165,12 @@ def assert_same_data(first: Client, second: Client) -> int:
     """Compare two servers without holding all their data in memory. Return how many keys they have."""
     count = 0
     for database in range(DATABASES):
-        names, others = ({name for page in _names(client, database) for name in page} for client in (first, second))
+        names, others = ({name for page in names_in(client, database) for name in page} for client in (first, second))
         assert names == others, f"only one server has {list(names ^ others)[:5]}"
         every = list(names)
         for at in range(0, len(every), PIPELINE):
             piece = every[at : at + PIPELINE]
-            assert_equal(_about(first, database, piece), _about(second, database, piece))
+            assert_equal(about_keys(first, database, piece), about_keys(second, database, piece))
         count += len(every)
     return count
 

@@ -30,7 +30,7 @@ command: Final = LocalSpecs("cluster")
 
 
 NOT_A_MASTER: Final = Error("ERR The specified node is not a master")
-NO_MOVES: Final = Error("ERR slots cannot move by this command: use raftkv move, or RAFT.GROUP MOVE")
+NO_MOVES: Final = Error("ERR slots cannot move here by this command: use raftkv move, or RAFT.GROUP MOVE")
 
 
 def _when_led(client: ClientState, answer: Callable[[list[Shard]], Reply]) -> Reply | NoReply:

@@ -1,6 +1,6 @@
 """CLUSTERSCAN: SCAN for clients of Redis Cluster. It goes through one range of slots after the other.
 
-A cursor is ``<number of the slots behind the range>-{<tag>}-<cursor of SCAN>``. The tag has the first slot of the range,
+A cursor is ``<number of the slots behind the range>-{<tag>}-<cursor of SCAN>``. The tag has its first slot,
 so the client sends the cursor to the group that has this slot.
 
 All groups have their keys in the same order. So after a move, the new owner of the first slot goes on with the same
