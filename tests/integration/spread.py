@@ -19,7 +19,7 @@ import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from itertools import batched, count, product
+from itertools import count, product
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
@@ -61,9 +61,9 @@ def read_keys(member: Member) -> dict[bytes, Key]:
     """Read all keys but the shared ones, slot by slot: a pipeline is slow if it changes the group often."""
     found = {}
     with member.client(PATIENCE_S) as client:
-        names = {name for page in names_in(client, 0) for name in page} - {*SHARED}
-        for page in batched(sorted(names, key=hash_slot), PIPELINE):
-            about = about_keys(client, 0, list(page))
+        names = sorted({name for page in names_in(client, 0) for name in page} - {*SHARED}, key=hash_slot)
+        for page in (names[at : at + PIPELINE] for at in range(0, len(names), PIPELINE)):
+            about = about_keys(client, 0, page)
             hashes = [name for name in page if about[0, name][0] == b"hash"]
             replies = ask_all(client, [("HPEXPIRETIME", name, "FIELDS", 1, "field 0") for name in hashes])
             fields = dict(zip(hashes, replies, strict=True))
@@ -300,7 +300,7 @@ def run(directory: Path, keys: int, *, groups: int = 2, members: int = 3, kills:
     watch, began_s = Stopwatch(), time.monotonic()
     with GroupedCluster(directory, (members,) * groups, *PATIENT) as cluster:
         with cluster.groups[1].wait_leader().client(PATIENCE_S) as client:
-            for numbers in batched(range(keys), PIPELINE):
+            for numbers in (range(keys)[at : at + PIPELINE] for at in range(0, keys, PIPELINE)):
                 ask_all(client, [command for number in numbers for command in commands_for(number)])
             fill(client, 0)
         load, shares = Load(cluster, keys, expects_kills=kills), []
