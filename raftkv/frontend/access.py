@@ -18,7 +18,7 @@ from raftkv.frontend.cluster_view import host_and_port, is_cluster
 from raftkv.frontend.descriptions import line
 from raftkv.frontend.frontend import DIRTY_READS_DISABLED, ClientState, Frontend
 from raftkv.frontend.handlers.unused_names import value_of
-from raftkv.frontend.shards import DATABASE, own_slots
+from raftkv.frontend.shards import DATABASE
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.settings import OWN_CLIENT_NAME, Settings, is_on_this_machine, split_address
 from raftkv.wire.resp_parse import TooLarge
@@ -170,12 +170,12 @@ def too_large(bytes_max: int) -> Error:
 
 def moved(frontend: Frontend, argv: list[bytes], leader_id: int) -> Error:
     """Tell the client to send `argv` to the leader of this group, as a node of Redis Cluster does. EXEC has the keys of
-    its transaction. Clients remember the slot, so a command without a key gets one of this group."""
+    its transaction. A command without a key counts as slot 0."""
     for part in frontend.replica.machine_view.commands_in(argv):
         spec = frontend.commands.lookup(part[0])
         if spec is not None and (slot := _slot(spec, part)) is not None:
             return _moved(frontend, slot, leader_id)
-    return _moved(frontend, next((first for first, _ in own_slots(frontend)), 0), leader_id)
+    return _moved(frontend, 0, leader_id)
 
 
 def _moved(frontend: Frontend, slot: int, member_id: int) -> Error:

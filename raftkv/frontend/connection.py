@@ -39,6 +39,7 @@ from raftkv.frontend.transaction import outcome_unknown
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import DATA, ROOM
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
+from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 
 ENCODED_BYTES_AT_ONCE: Final = 1024 * 1024
@@ -108,6 +109,11 @@ class ClientConnection(FastPathClient):
             self.on_readable()
         elif not self.closed:
             self._on_received(data, RECEIVE_BYTES)
+
+    def on_commands(self, commands: list[list[bytes]]) -> None:
+        self.busy = self.can_take_fast_path = False
+        self.queued, self.pipeline_bytes = commands, sum(map(command_bytes, commands))
+        self._look_for_more()
 
     def on_readable(self) -> None:
         # While replies are stuck, receiving goes on; but a client that has not logged in must not fill our memory.

@@ -27,6 +27,7 @@ import msgspec
 
 from raftkv.commands.command import DIRTY, KINDS, LOCAL, READ
 from raftkv.commands.replies import Error, Reply
+from raftkv.frontend.access import redirects_to_groups
 from raftkv.frontend.dispatcher import PIPELINE_COST_MAX
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL
@@ -61,6 +62,10 @@ class FastPathClient(ClientState, Responder):
     def on_request(self, data: bytes | None) -> None:
         """Take the usual way with `data`, which contains something else than short commands for the machine. None: the
         data could not be received."""
+
+    @abstractmethod
+    def on_commands(self, commands: list[list[bytes]]) -> None:
+        """Take the usual way with commands that are parsed already."""
 
 
 class FastPath:
@@ -157,13 +162,8 @@ class FastPath:
     def _submit(self, batches: dict[int, ClientBatch]) -> None:
         """Have the commands executed, those that write first."""
         frontend, by_kind = self._frontend, sorted(batches.items())
-        if (routing := frontend.replica.groups.routing) is not None and routing.placement.spread:
-            groups_of = routing.placement.groups_of
-            by_kind = [
-                (kind, part)
-                for kind, batch in by_kind
-                for part in ([batch] if kind == LOCAL else batch.divided(groups_of(batch.commands, batch.databases)))
-            ]
+        if frontend.replica.groups.routing is not None:
+            by_kind = [(kind, part) for kind, batch in by_kind for part in self._by_group(kind, batch)]
         for kind, batch in by_kind:
             commands = batch.commands
             if not commands:  # its only command was too long to join
@@ -184,6 +184,22 @@ class FastPath:
                 frontend.replica.submit(
                     way, commands, batch.databases, batch.size_bytes, batch, clients=clients, cost=batch.cost
                 )
+
+    def _by_group(self, kind: int, batch: ClientBatch) -> list[ClientBatch]:
+        """Divide a batch for a spread database. Clients that may get -MOVED are left out, and take the usual way."""
+        frontend = self._frontend
+        routing, redirects = frontend.replica.groups.routing, redirects_to_groups(frontend)
+        if routing is None or kind == LOCAL or not (redirects or routing.placement.spread):
+            return [batch]
+        parts = batch.divided(routing.placement.groups_of(batch.commands, batch.databases))
+        for group, part in list(parts.items()) if redirects else ():
+            if group != routing.number and len(part.databases) < len(part.commands):
+                del parts[group]
+                frontend.stats.reads += len(part.clients)
+                frontend.stats.traffic.received_bytes += part.size_bytes
+                for client, commands in zip(part.clients, part.shares(part.commands), strict=True):
+                    client.on_commands(list(commands))
+        return list(parts.values())
 
 
 class ClientBatch(msgspec.Struct, eq=False):
@@ -221,11 +237,11 @@ class ClientBatch(msgspec.Struct, eq=False):
         self.counts.append(count)
         self.commands += commands
 
-    def divided(self, groups: Sequence[object]) -> list[ClientBatch]:
-        """Return one batch for each group, and one for the clients that need several. `groups`: that of each command.
+    def divided(self, groups: Sequence[object]) -> dict[object, ClientBatch]:
+        """Return a batch for each group, and under None the clients that need several. `groups`: that of each command.
         Hot in a spread database."""
         if len(set(groups)) < 2:
-            return [self]
+            return dict.fromkeys(groups[:1], self)
         parts: dict[object, ClientBatch] = {}
         start = 0
         for client, count in zip(self.clients, self.counts, strict=True):
@@ -241,9 +257,9 @@ class ClientBatch(msgspec.Struct, eq=False):
             part.cost = self.cost * len(part.commands) // start
             size_bytes -= part.size_bytes
         part.size_bytes += size_bytes  # INFO counts each byte
-        return list(parts.values())
+        return parts
 
-    def _shares(self, items: Sequence[T]) -> Iterator[Sequence[T]]:
+    def shares(self, items: Sequence[T]) -> Iterator[Sequence[T]]:
         """Divide `items`, of which there is one for each command, among the clients."""
         start = 0
         for count in self.counts:
@@ -260,7 +276,7 @@ class ClientBatch(msgspec.Struct, eq=False):
         if replies is not self.prepared:
             self._encode(replies[start:stop])
         if None in self.encoded:
-            for client, share, data in zip(self.clients, self._shares(replies[start:stop]), self.encoded, strict=True):
+            for client, share, data in zip(self.clients, self.shares(replies[start:stop]), self.encoded, strict=True):
                 if data is None:
                     client.on_replies(list(share), 0, len(share))
         self.event_loop.send_at_end(self)
@@ -297,11 +313,11 @@ class ClientBatch(msgspec.Struct, eq=False):
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         """Hot with several groups."""
         if sum(map(len, replies)) > BATCH_BYTES_MAX:  # some may have to be sent in pieces
-            for client, share in zip(self.clients, self._shares(replies), strict=True):
+            for client, share in zip(self.clients, self.shares(replies), strict=True):
                 client.on_encoded(share)
             return
         is_one_each = len(replies) == len(self.clients)
-        self.encoded = list(replies if is_one_each else map(b"".join, self._shares(replies)))
+        self.encoded = list(replies if is_one_each else map(b"".join, self.shares(replies)))
         self.event_loop.send_at_end(self)
 
     def on_redirect(self, leader_id: int) -> None:
@@ -318,6 +334,6 @@ class ClientBatch(msgspec.Struct, eq=False):
 
     def each(self) -> Iterator[tuple[FastPathClient, int]]:
         """See `SharedResponder`."""
-        for client, share in zip(self.clients, self._shares(self.commands), strict=True):
+        for client, share in zip(self.clients, self.shares(self.commands), strict=True):
             client.pipeline = list(share)
             yield client, len(share)

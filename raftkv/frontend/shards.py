@@ -49,7 +49,7 @@ def shards(frontend: Frontend) -> list[Shard]:
             members = (_foreign_view(frontend, *each) for each in sorted(others[number].addresses.items()))
             nodes = [node for node in members if node.client_address is not None]
         leader_id = frontend.reachable_leader(number)
-        nodes.sort(key=lambda node: node.id != leader_id)
+        nodes.sort(key=lambda node: (node.id != leader_id, node.id))
         epoch = groups.leadership_of(number)[1] + owner.version
         found.append(Shard(cluster_id, owner.slots_of(number), nodes, size, leader_id, epoch))
     return found

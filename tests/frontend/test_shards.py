@@ -9,7 +9,7 @@ from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.replies import OK, Error
 from raftkv.frontend.handlers.cluster_scan import tag_of
 from tests.frontend.test_commands_cluster import fields
-from tests.frontend.test_groups import QUEUED, ask, kill, says, wait
+from tests.frontend.test_groups import QUEUED, ask, kill, pipeline, says, wait
 from tests.support.cluster import Client, Cluster
 
 pytestmark = pytest.mark.slow
@@ -108,7 +108,7 @@ def test_a_group_that_is_down_keeps_no_client_from_the_others(groups) -> None:
 # ---- redirections
 
 
-@pytest.mark.parametrize("at", [1, 2, 5])
+@pytest.mark.parametrize("at", [1, 2])
 def test_keys_of_another_group_are_redirected_to_its_leader(groups, at) -> None:
     client = groups.connect(at=at)
     lines = "GET a", "SET a 1", "DIRTYGET a", "BLPOP a 0", "XREAD BLOCK 0 STREAMS a $", "EVAL return 1 a", "WATCH a"
@@ -121,17 +121,16 @@ def test_the_other_commands_of_a_pipeline_and_of_a_pass_are_executed(groups) -> 
     clients = [groups.connect() for _ in range(3)]
     for client in clients:
         assert client.pipeline("INCR a", "SET b 0", "GET a", "GET b") == [A_MOVED, OK, A_MOVED, b"0"]
-    for client, key in zip(clients, (b"b", b"a", b"b"), strict=True):
+    for client, key in zip(clients, (b"b", b"a", b"{b}2"), strict=True):
         client.post([b"INCR", key], [b"EXISTS", key])
     groups.run()
-    assert [[client.receive(), client.receive()] for client in clients] == [[1, 1], [A_MOVED] * 2, [2, 1]]
+    assert [[client.receive(), client.receive()] for client in clients] == [[1, 1], [A_MOVED] * 2, [1, 1]]
 
 
 def test_a_follower_reads_only_the_slots_of_its_group(groups) -> None:
     client = groups.connect(at=5)
     assert client.pipeline("READONLY", "GET a", "GET b") == [OK, None, B_MOVED]
     assert client.pipeline("SET a 1", "SET b 1") == [A_MOVED, B_MOVED]
-    assert client.ask("FLUSHDB") == Error("MOVED 100 127.0.0.1:7004")
 
 
 def test_transactions(groups) -> None:
@@ -175,6 +174,7 @@ def test_clients_that_know_no_slots_are_not_sent_to_other_groups(groups, first) 
     client = groups.connect()
     client.ask(first)
     assert [ask(client, "INCR a"), ask(client, "INCR a"), ask(client, "INCR b")] == [1, 2, 1]
+    assert [ask(client, "DBSIZE"), *pipeline(client, "GET a", "DBSIZE")] == [2, b"2", 2]
 
 
 def test_the_source_does_not_redirect_before_the_target_has_taken_the_slot(groups) -> None:

@@ -24,9 +24,10 @@ from raftkv.commands.keys import ALL_KEYS_COMMANDS
 from raftkv.commands.replies import Encoded, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.part import ReplicaContext
-from raftkv.group.request import NO_LEADER, Request, in_group, part_of
+from raftkv.group.request import NO_LEADER, Request, in_group, innermost, part_of
 from raftkv.group.sharding.placement import unwrapped
 from raftkv.group.sharding.responders import OUTDATED, Routes, Step
+from raftkv.settings import OWN_CLIENT_NAME
 from raftkv.wire.resp_encode import NULLS, encode
 
 
@@ -39,7 +40,8 @@ class Gathering:
         self._request = request
         self._name = unwrapped(request.commands[0])[0].lower()
         self._is_flush = self._name in (b"flushall", b"flushdb")
-        is_cluster = not group.settings.forwards and not request.databases.get(0)
+        knows_slots = getattr(innermost(request.responder), "name", b"") != OWN_CLIENT_NAME
+        is_cluster = knows_slots and not group.settings.forwards and not request.databases.get(0)
         self._only_here = is_cluster and self._name in ALL_KEYS_COMMANDS
         """With `client.routing = "redirect"`, database 0 is a Redis Cluster. Its clients ask each group themselves."""
 

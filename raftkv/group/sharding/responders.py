@@ -59,6 +59,7 @@ class Step:
         self.account = getattr(innermost(client), "account", None)
         """See `Accounts` in `frontend/`."""
 
+        self.name = getattr(innermost(client), "name", b"")
         self.group, self.share = group, share
         self._count = count
         self._then = then
