@@ -98,7 +98,7 @@ class FakeMember:
     def _reply(self, argv: list[bytes]) -> Any:
         match argv[0]:
             case b"HELLO":
-                if self.password and argv[-1] != self.password:
+                if self.password and argv[4:5] != [self.password]:
                     self.wrong_passwords += 1
                     return Error("WRONGPASS invalid username-password pair or user is disabled.")
                 return {b"proto": 3}
