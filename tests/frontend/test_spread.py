@@ -3,17 +3,27 @@ slots of database 0. Keys with {b} are in group 1 and those with {a} in group 2;
 
 from __future__ import annotations
 
+import re
+from functools import partial
+from itertools import cycle, islice, pairwise
+from random import Random
+
 import pytest
+from msgspec.structs import replace
 
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.refusals import CROSS_SLOT
-from raftkv.commands.replies import NULL_ARRAY, OK
+from raftkv.commands.replies import NULL_ARRAY, OK, Push
+from raftkv.group.settings import MoveLimits
 from raftkv.group.sharding.placement import Placement
 from raftkv.group.sharding.routing import Routing
-from tests.frontend.test_groups import ask, connect, keys_at, kill, pipeline, says, wait
-from tests.support.cluster import Cluster
+from raftkv.group.system.groups import Take
+from tests.frontend.test_groups import EVERYWHERE, ask, connect, keys_at, kill, pipeline, says, wait
+from tests.redis_machine.test_keys_of_commands import FILLING, random_command
+from tests.support.cluster import Client, Cluster
 
 SPREAD = "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383"
+DEEP = [pytest.mark.long, pytest.mark.deep]
 KEYS = [b"key:%d" % number for number in range(40)]
 
 
@@ -171,12 +181,11 @@ def test_nothing_reaches_out_of_its_slot(spread) -> None:
     assert keys_at(spread, 1, 0) == [b"b", b"{b}w1"]
 
 
-def scanned(client, between=lambda: None) -> list[bytes]:
+def scanned(send) -> list[bytes]:
     cursor, found = None, []
     while cursor != b"0":
-        cursor, keys = ask(client, f"SCAN {int(cursor or 0)} COUNT 3")
+        cursor, keys = send(f"SCAN {int(cursor or 0)} COUNT 3")
         found += keys
-        between()
     return sorted(found)
 
 
@@ -187,7 +196,7 @@ def test_commands_about_all_keys_ask_all_groups(spread, at, resp3) -> None:
     for flush in ("FLUSHDB", "FLUSHALL"):
         assert pipeline(client, flush, "DBSIZE") == [OK, 0]
         fill(client)
-        assert sorted(ask(client, "KEYS *")) == scanned(client) == sorted(KEYS)
+        assert sorted(ask(client, "KEYS *")) == scanned(partial(ask, client)) == sorted(KEYS)
         assert {hash_slot(ask(client, "RANDOMKEY")) // 8192 for _ in range(30)} == {0, 1}
     kill(spread, *((4, 5, 6) if at == 1 else (1, 2, 3)))
     spread.advance(5000)
@@ -213,3 +222,198 @@ def test_a_group_without_a_whole_database_loses_its_events(spread) -> None:
     assert [wait(client), *pipeline(client, "SET d 1", "XADD a * f v", "FLUSHDB")][-1] == OK
     assert keys_at(spread, 4, 0) == keys_at(spread, 1, 0) == []
     assert spread.replicas[6].machine.keyspace.stream_setting.lost == 3
+
+
+def test_with_redirect_each_group_answers_for_itself(make_cluster) -> None:
+    cluster = make_cluster(newest=True, client_routing="redirect")
+    cluster.add_group(2, [2])
+    first, second = cluster.connect(at=1), cluster.connect(at=2)
+    assert [ask(first, SPREAD), ask(first, "SET b 1"), ask(second, "SET a 1")] == [OK] * 3
+    assert pipeline(second, "KEYS *", "SCAN 0", "FLUSHDB", "DBSIZE") == [[b"a"], [b"0", [b"a"]], OK, 0]
+    assert pipeline(first, "DBSIZE", "RANDOMKEY") == [1, b"b"]
+
+
+# ---- moves
+
+
+def test_a_client_that_waits_for_several_slots_is_refused_when_its_database_is_spread(whole) -> None:
+    lines = ("BLPOP b c 0", "XREAD BLOCK 0 STREAMS b c $ $")
+    clients = [(connect(whole, at, 0), line) for at in (1, 2, 5) for line in lines]
+    for client, line in clients:
+        client.send(line.encode().split())
+    assert ask(whole.connect(), SPREAD) == OK
+    assert [wait(client) for client, _ in clients] == [CROSS_SLOT] * 6
+
+
+def test_waiting_clients_watches_caches_and_sessions_follow_their_slot(whole) -> None:
+    writer = connect(whole, 3, 0)
+    once = f"RAFT.ONCE {ask(writer, 'RAFT.SESSION OPEN')} 1 INCR {{a}}n"
+    assert ask(writer, once) == 1
+    for move in (SPREAD, "RAFT.GROUP MOVE 0 1 SLOTS 15000 16383"):
+        members = [[connect(whole, at, 0, resp3=True) for _ in range(4)] for at in (1, 2, 4, 5)]
+        for popper, reader, watcher, cache in members:
+            popper.send(b"BLPOP {a}q 0".split())
+            reader.send(b"XREAD BLOCK 0 STREAMS {a}s $".split())
+            assert [ask(watcher, "WATCH a"), *pipeline(cache, "CLIENT TRACKING on", "EXISTS a")[:1]] == [OK, OK]
+        assert pipeline(writer, move, once) == [OK, 1]
+        for *_, cache in members:
+            while not cache.is_silent:
+                assert cache.receive() == Push([b"invalidate", None])
+            ask(cache, "GET a")
+        entry_id, *_ = pipeline(writer, "XADD {a}s * f v", "RPUSH {a}q 1 1 1 1", "SET a 1")
+        for popper, reader, watcher, cache in members:
+            assert [wait(popper), wait(reader)] == [[b"{a}q", b"1"], {b"{a}s": [[entry_id, [b"f", b"v"]]]}]
+            assert wait(cache) == Push([b"invalidate", [b"a"]])
+            assert pipeline(watcher, "MULTI", "DEL a", "EXEC")[-1] is None
+
+
+def test_notifications_come_from_each_group_and_none_from_a_move(whole) -> None:
+    client, listeners = connect(whole, 3, 0), [connect(whole, at, 0) for at in (1, 2, 4, 5)]
+    assert pipeline(client, "SET a 0", "CONFIG SET notify-keyspace-events KA") == [OK, OK]
+    for listener in listeners:
+        assert ask(listener, "PSUBSCRIBE *")[2] == 1
+    assert pipeline(client, SPREAD, "SET a 1", "SET b 1") == [OK] * 3
+    whole.advance(100)
+    for listener in listeners:
+        assert sorted(listener.receive()[2] for _ in "ab") == [b"__keyspace@0__:a", b"__keyspace@0__:b"]
+        assert listener.is_silent
+
+
+class Moving:
+    """Moves the slots of database 0 to and fro in small portions, one step of all members at a time."""
+
+    def __init__(self, cluster: Cluster, seed: int) -> None:
+        self.cluster, self.chance, self.moves = cluster, Random(seed), 0
+        for replica in cluster.replicas.values():
+            replica.follow_settings(replace(replica.group.settings, moves=MoveLimits(portion_keys=8)))
+        self._lines = cycle([SPREAD, "RAFT.GROUP MOVE 0 2", "RAFT.GROUP MOVE 0 1 SLOTS 0 9999", "RAFT.GROUP MOVE 0 1"])
+        self._operator = cluster.connect(at=3)
+        self._operator.post(next(self._lines).encode().split())
+
+    def step(self) -> None:
+        """Some members rest, so that messages take different times."""
+        cluster = self.cluster
+        cluster.now_ms += 1
+        cluster.event_loop._pass(0.0)
+        for number, replica in cluster.replicas.items():
+            for peer in replica.groups.foreign:
+                replica.groups.on_liveness(peer, cluster.now_ms)
+            if self.chance.random() < 0.6:
+                replica.on_tick(cluster.now_ms)
+                cluster._turn(number, replica)
+        cluster.ports[3]._frontend.on_tick()
+        if not self._operator.is_silent:
+            assert self._operator.receive() == OK
+            self._operator.post(next(self._lines).encode().split())
+            self.moves += 1
+
+    def pipeline(self, client: Client, *lines: str) -> list:
+        client.post(*(line.encode().split() for line in lines))
+        return [self._reply(client) for _ in lines]
+
+    def _reply(self, client: Client):
+        for _ in range(20_000):
+            if not client.is_silent:
+                return client.receive()
+            self.step()
+        raise AssertionError("no reply")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=DEEP) for each in range(1, 20))])
+def test_no_key_is_missed_or_counted_twice_while_slots_move(whole, seed) -> None:
+    clients, names = [connect(whole, at, 0) for at in (1, 2, 4, 5)], [key.decode() for key in KEYS]
+    fill(clients[0])
+    moving = Moving(whole, seed)
+
+    def send(*lines: str) -> list:
+        return moving.pipeline(moving.chance.choice(clients), *lines)
+
+    while moving.moves < 8:
+        some = moving.chance.sample(names, 3)
+        assert send(*(f"{line} {name}" for line in ("INCR", "DECR") for name in some)) == [2, 2, 2, 1, 1, 1]
+        assert [send("DBSIZE")[0], sorted(send("KEYS *")[0])] == [len(KEYS), sorted(KEYS)]
+        assert scanned(lambda line: send(line)[0]) == sorted(KEYS)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=DEEP) for each in range(1, 20))])
+def test_no_key_outlives_a_flush_while_slots_move(whole, seed) -> None:
+    clients, moving = [connect(whole, at, 0) for at in (1, 2, 4, 5)], Moving(whole, seed)
+    by_slot = sorted(KEYS[:16], key=hash_slot)
+    for flush in islice(cycle(["FLUSHDB", "FLUSHALL"]), 40):
+        writer, flusher = moving.chance.choices(clients, k=2)
+        assert moving.pipeline(writer, *(f"INCR {key.decode()}" for key in by_slot)) == [1] * len(by_slot)
+        for _ in range(moving.chance.randrange(30)):
+            moving.step()
+        assert moving.pipeline(flusher, flush) == [OK]
+    assert moving.moves >= 4
+
+
+@pytest.fixture
+def held_up(whole, monkeypatch):
+    """The upper half of the slots is given up, and not taken. Returns a function that lets the move go on."""
+    fill(connect(whole, 1, 0))
+    held, submit = [], Routing.submit_change
+    monkeypatch.setattr(
+        Routing, "submit_change", lambda *given: held.append(given) if isinstance(given[2], Take) else submit(*given)
+    )
+    whole.connect().send(SPREAD.encode().split())
+    while not held:
+        whole.advance(10)
+
+    def go_on() -> None:
+        monkeypatch.setattr(Routing, "submit_change", submit)
+        submit(*held[0])
+        whole.run()
+
+    return go_on
+
+
+@EVERYWHERE
+def test_pauses_grow_and_end_when_the_keys_have_arrived(whole, held_up, at) -> None:
+    client, popper, other = (connect(whole, at, 0) for _ in range(3))
+    attempts, users = [], whole.replicas[at].users
+    again, users.requeue = users.requeue, lambda request: (attempts.append(whole.now_ms), again(request))
+    client.send([b"INCR", b"b"], [b"RPUSH", b"a", b"job"], [b"INCR", b"b"])
+    popper.send([b"BLPOP", b"a", b"0"])
+    whole.advance(400, step_ms=1)
+    pauses = [later - earlier for earlier, later in pairwise(sorted({*attempts}))]
+    assert (pauses[0], pauses[-1], ask(other, "GET b")) == (5, 50, b"1")
+    held_up()
+    assert not client.is_silent
+    assert not popper.is_silent
+    assert [client.receive() for _ in range(3)] == [1, 1, 2]
+
+
+@pytest.mark.usefixtures("held_up")
+def test_a_request_for_keys_that_are_held_up_ends_with_a_clear_error(whole) -> None:
+    sent = [(connect(whole, at, 0), line) for at in (1, 2, 4, 5) for line in ("SET a 1", "GET a", "DBSIZE")]
+    for client, line in sent:
+        client.send(line.encode().split(), [b"SET", b"b", b"1"])
+    for client, line in sent:
+        assert says(wait(client), "TRYAGAIN", "from group 1 to group 2", "not carried out"), line
+        assert says(wait(client), "An earlier command")
+    assert says(ask(client, "FLUSHALL"), "UNKNOWN FLUSHALL was carried out in some groups")
+
+
+# ---- random commands
+
+NOT_REPEATABLE = re.compile(r"rand|spop|expire|ttl|etex$|^b[lrz]|object|memory|dump|xinfo|pending|claim|move$|increx")
+ABOUT_TIME = {b"*", b"ex", b"px", b"block", b"db"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=DEEP) for each in range(1, 30))])
+def test_random_commands_get_the_replies_of_a_whole_database(spread, seed) -> None:
+    chance, reference = Random(seed), connect(spread, 1, 1)
+    clients = [connect(spread, at, 0) for at in (1, 2, 4, 5)]
+    filling = [line.encode().split() for line in FILLING.replace("\n", "|").split("|") if line.strip()]
+    for _ in range(4):
+        drawn = (random_command(chance) for _ in range(300))
+        usable = [argv for spec, argv in drawn if not NOT_REPEATABLE.search(spec.name) and ABOUT_TIME.isdisjoint(argv)]
+        for argv in [[b"FLUSHDB"], *filling, *usable]:
+            reply = chance.choice(clients).call(*argv)
+            assert says(reply, "CROSSSLOT") or reply == reference.call(*argv), argv
+        halves = [keys_at(spread, member, 0) for member in (1, 4)]
+        assert halves == [[key for key in keys_at(spread, 1, 1) if hash_slot(key) // 8192 == half] for half in (0, 1)]

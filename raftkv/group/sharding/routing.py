@@ -43,7 +43,7 @@ from raftkv.group.sharding.placement import ALL_GROUPS, ALL_OWNERS, Placement, f
 from raftkv.group.sharding.remote_group import RemoteGroup
 from raftkv.group.sharding.responders import OUTDATED, InParts, Step, ToAllGroups
 from raftkv.group.system.group_changes import keyspace_of
-from raftkv.group.system.groups import Change, GroupTable, groups_command
+from raftkv.group.system.groups import NEVER_MOVED, Change, GroupTable, groups_command
 from raftkv.group.system.machine import PASSWORD
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import IN_DATABASE_0
@@ -423,12 +423,14 @@ class Routing(Part):
         return bool(self._busy or self._soon or self._later or self._unplaced or self._unshared)
 
     def _held_up(self, request: Request) -> Error | None:
-        """The error for a request that has come back for too long, if a move explains that. All others end as after a
-        failover (`UserChanges.try_again`)."""
-        move = None if self._table is None else self._table.move
-        if move is None or not (
-            share_in(request) or move.database in databases_of(request.commands, request.databases)
-        ):
+        """Return the error for a request that has come back for too long, if a portion of its database is given and not
+        taken. All others end as after a failover (`UserChanges.try_again`)."""
+        if self._table is None or (move := self._table.move) is None:
+            return None
+        target = self._table if move.target == self.number else self.remote_group(move.target).state
+        given, taken = (each.owners.get(move.database, NEVER_MOVED).version for each in (self.placement, target))
+        is_concerned = share_in(request) or move.database in databases_of(request.commands, request.databases)
+        if given <= taken or not is_concerned:
             return None
         return Error(
             f"TRYAGAIN Keys of database {move.database} are held up on their way from group {move.source} to group"
