@@ -9,8 +9,11 @@ A spread database is divided by hash slots (`slots.py`). Clients of Redis Cluste
 
 from __future__ import annotations
 
+import re
 from binascii import crc_hqx
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import compress, repeat
+from operator import not_
 from typing import Any, Final
 
 from raftkv.commands.command import Command
@@ -164,9 +167,14 @@ def hash_slot(key: bytes) -> int:
 ALL_KEYS_COMMANDS: Final = frozenset({b"dbsize", b"flushdb", b"keys", b"randomkey", b"scan"})
 """These commands name no key, and are about all keys of their database."""
 
+_MANY_KEYS: Final = 8
+_up_to_tag: Final = re.compile(rb"[^{]*+\{[^}]++\}").match
+
 
 def slots_of_keys(keys: Sequence[bytes]) -> set[int]:
     """Return the slots of these keys, but at most two: a second one is a reason to refuse."""
+    if len(keys) > _MANY_KEYS and (tagged := _up_to_tag(keys[0])):  # others that begin like this have its slot
+        keys = [keys[0], *compress(keys, map(not_, map(bytes.startswith, keys, repeat(tagged[0]))))]
     slots: set[int] = set()
     for key in keys:
         slots.add(hash_slot(key))

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from raftkv.commands.keys import hash_slot
+from raftkv.commands.keys import hash_slot, slots_of_keys
 from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import NULL_ARRAY, OK, Push
 from raftkv.group.settings import MoveLimits
@@ -96,6 +96,12 @@ def test_several_slots_are_refused_even_in_one_group(spread) -> None:
     assert pipeline(client, "MULTI", "SET b 1", "SET c 1", "EXEC")[-1] == CROSS_SLOT
     assert pipeline(client, "WATCH b", "MULTI", "SET c 1", "PING", "EXEC")[-1] == CROSS_SLOT
     assert ask(client, "DBSIZE") == 0
+
+
+@pytest.mark.parametrize("first", [b"{a}", b"x{a}y", b"{}{a}", b"{a", b"}{a}", b"{{a}}"])
+@pytest.mark.parametrize("last", [b"{a}x", b"a", b"{b}", b"{}{a}x", b"{ab", b"{{a}x"])
+def test_the_slots_of_many_keys(first, last) -> None:
+    assert slots_of_keys([first] * 20 + [last]) == {hash_slot(first), hash_slot(last)}
 
 
 def test_clients_of_one_pass_go_as_one_request_to_each_group(spread, monkeypatch) -> None:
