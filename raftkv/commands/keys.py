@@ -199,6 +199,8 @@ class SlotFinder:
         if spec is None or not (spec := spec.meant(argv)).takes(len(argv)):
             return set()
         if "movablekeys" in spec.flags:
+            if spec.group == "scripting" and argv[2] == b"1":  # hot, and `keys_of` is slow
+                return slots_of_keys(argv[3:4])
             return slots_of_keys([key for key, _ in keys_of(spec, argv) or ()])
         first, last, step = spec.keys
         return slots_of_keys(argv[first : last + 1 or None : step]) if first else set()
