@@ -56,7 +56,7 @@ class Finding:
 
 @dataclass
 class Findings:
-    """commands: how many were seen in the database. found: by (what, why). gaps: why members were not watched."""
+    """commands: how many had keys of the database. found: by (what, why). gaps: why members were not watched."""
 
     commands: int = 0
     found: dict[tuple[str, str], Finding] = field(default_factory=dict)
@@ -111,9 +111,10 @@ class MonitorReader:
         is_queued = transaction is not None and transaction.is_queuing
         if transaction is not None and transaction.selected is not None:
             database = transaction.selected
-        self.findings.commands += database == self._database
         slots = slots_of_keys(argv[1:]) if name == b"watch" else _FINDER.slots_of(argv)
-        if slots and database != self._database:
+        if slots and database == self._database:
+            self.findings.commands += 1
+        elif slots:
             slots = {_ELSEWHERE}
         if why := self._refusal(database, name, argv, len(slots), is_queued=is_queued):
             self.findings.add(name.decode(errors="replace").upper(), why, argv)

@@ -191,7 +191,7 @@ def _about_commands(options: MoveOptions, groups: Groups) -> Iterator[str]:
     with spinner("watching"):
         findings = watch(addresses, options.password, options.database, options.watch_s)
     seen = counted(findings.commands, "command", grouped=True)
-    print_line(f"saw {seen}{':' if findings.found else ', and none that a spread database refuses'}")
+    print_line(f"saw {seen} with keys{':' if findings.found else ', and none that a spread database refuses'}")
     if findings.found:
         found = sorted(findings.found.items(), key=lambda each: (-each[1].count, each[0]))
         rows = [(f"{finding.count:,}", what, why, finding.example) for (what, why), finding in found]

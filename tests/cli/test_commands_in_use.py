@@ -96,7 +96,7 @@ def test_the_mark_of_a_long_command_is_no_key(cluster):
 
 
 def test_examples_are_short_and_of_the_first_use(cluster):
-    findings = reader_of(cluster, [b"MSET", b"a", b"x" * 5000, b"b", b"\n"], "MSET c 1 d 2", "GET a").findings
+    findings = reader_of(cluster, [b"MSET", b"a", b"x" * 5000, b"b", b"\n"], "MSET c 1 d 2", "GET a", "PING").findings
     [finding] = findings.found.values()
     assert (findings.commands, finding.count, finding.example) == (3, 2, f"MSET a {'x' * 40}... b '\\n'")
 
