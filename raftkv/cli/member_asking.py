@@ -152,6 +152,9 @@ class GroupAsker:
             except Unreachable:
                 self._may_be_done = True
                 raise
+            except NotDone:  # it may come at once, and for a long time
+                tell(status)
+                raise
 
     def _look(self, address: str) -> Status:
         status = fetch(address, self._password, REACH_S)

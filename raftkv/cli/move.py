@@ -214,7 +214,7 @@ def _progress(options: MoveOptions, plan: Plan) -> Iterator[Tell]:
         nonlocal due_s
         groups, moving = groups_of(status), newest_move(status, options.password)
         share = share_moved(groups, moving, options.database, plan)
-        text = escape(describe_move(moving, groups) if moving else "waiting for the next move to begin")
+        text = escape(describe_move(moving, groups) if moving else "waiting for the leaders of the groups")
         bar.update(task, completed=share, description=text)
         if not console.is_terminal and time.monotonic() >= due_s:
             console.print(f"{int(100 * share)} %: {text}")

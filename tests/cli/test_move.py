@@ -195,8 +195,10 @@ def test_progress_is_told_without_a_terminal(cluster, monkeypatch):
 
     monkeypatch.setattr(move, "LINE_S", 0)
     monkeypatch.setattr(move, "describe_move", lambda *args: was_told.set() or describe(*args))
-    cluster.replies.append(copy)
-    assert "25 %: database 0 moves from group 1 to group 2; 1,000 of 4,000 keys\n" in cluster.run("move --db 0 --to 2")
+    cluster.replies += [Exception("CLUSTERDOWN no leader"), copy]
+    output = cluster.run("move --db 0 --to 2")
+    assert "0 %: waiting for the leaders of the groups\n" in output
+    assert "25 %: database 0 moves from group 1 to group 2; 1,000 of 4,000 keys\n" in output
 
 
 def test_a_move_whose_command_is_gone_is_stopped(cluster):
