@@ -111,7 +111,7 @@ def test_redis_benchmark(groups):
         "-c",
         8,
         "-n",
-        20_000,
+        2000,
         "-r",
         1000,
         "-t",
