@@ -10,6 +10,8 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
+from raftkv.commands.command import Kind
+from raftkv.group.events import ClientServed
 from raftkv.group.settings import MoveLimits
 from raftkv.group.sharding import moves
 from raftkv.group.state import commands_of
@@ -17,6 +19,7 @@ from raftkv.group.system.group_changes import keyspace_of, shared_of
 from raftkv.group.system.groups import (
     GROUPS,
     Arrive,
+    BeginMove,
     Change,
     CopyShared,
     InFirstGroup,
@@ -24,6 +27,7 @@ from raftkv.group.system.groups import (
     StopMove,
     groups_command,
 )
+from raftkv.machine.internal_commands import exec_command, watch_command
 from raftkv.redis.engine import database
 from raftkv.testing.simulator.scenario import TINY_MOVES
 from raftkv.testing.simulator.simulation import Simulation
@@ -31,6 +35,7 @@ from tests.simulation.test_directed_groups import (
     ask,
     begin_move,
     end_of_move,
+    events_at,
     grouped,
     move,
     replies,
@@ -108,7 +113,7 @@ def test_keys_change_at_each_step() -> None:
     fill(simulation, 1, 60)
     for slots in (((0, 12000),), ((0, 16383),)):
         begin_move(simulation, 1, 1, slots, is_forced=True)
-        keep_writing(simulation, 4, 1, lambda n: [f"DEL k{n // 2}" if n % 2 else f"APPEND new{n} x"])
+        keep_writing(simulation, 4, 1, lambda n: [f"DEL k{n // 2}" if n % 2 else f"APPEND new{n} x", "INCR a"])
         assert not finish(simulation)
 
 
@@ -194,11 +199,11 @@ def test_a_new_leader_finds_the_portion_taken() -> None:
 
 
 def test_a_step_that_comes_late_is_refused() -> None:
-    """All steps from before the newest `Arrive` are sent again and again."""
+    """All steps of earlier moves and attempts are sent again and again."""
     simulation = grouped(moves=MoveLimits(portion_keys=2))
     fill(simulation, 2, 4)
     seen = {number: len(group.observed.committed) for number, group in simulation.groups.items()}
-    old, newer, answers = [], [], []
+    steps, old, answers = [], [], []
 
     def repeat_old_steps() -> None:
         for number, group in simulation.groups.items():
@@ -206,19 +211,23 @@ def test_a_step_that_comes_late_is_refused() -> None:
             seen[number] = len(group.observed.committed)
             for argv in (argv for batch in batches for argv in batch.commands if argv[0] == GROUPS):
                 change = msgspec.msgpack.decode(argv[1], type=Change)
-                if not isinstance(change, InFirstGroup | CopyShared) and (number, change) not in old:
-                    old.extend(newer if isinstance(change, Arrive) else ())
-                    newer[:] = [*([] if isinstance(change, Arrive) else newer), (number, change)]
+                if isinstance(change, Arrive | BeginMove) and (number, change) not in steps:
+                    old[:] = steps
+                if not isinstance(change, InFirstGroup | CopyShared) and (number, change) not in steps:
+                    steps.append((number, change))
         for number, change in old:
             routing = simulation.members[3 * number - 2].replica.groups.routing
             routing.submit_change(number, change, lambda error, change=change: answers.append((error, change)))
-        simulation.schedule.after(4000, repeat_old_steps)
+        simulation.schedule.after(3000, repeat_old_steps)
 
     repeat_old_steps()
-    move(simulation, 2, 2, ((0, 2),))
+    simulation.members[4].set_memory(True)
     begin_move(simulation, 2, 2)
+    assert "is full" in finish(simulation)
+    simulation.members[4].set_memory(False)
+    begin_move(simulation, 2, 2, ((1, 16383),))
     step_until(simulation, lambda: hidden_at(simulation, 4))
-    send(simulation, 1, 2, "FLUSHDB", "SET a 1", "SET b 1", "SET c 1")
+    send(simulation, 1, 2, "FLUSHDB", *(f"SET {key} 1" for key in "abcdef"))
     assert not finish(simulation)
     assert answers
     assert [change for error, change in answers if error is None] == []
@@ -319,3 +328,59 @@ def test_a_group_with_a_slot_is_not_removed() -> None:
     simulation = grouped()
     move(simulation, 1, 1, ((1, 16383),))
     assert says(ask(simulation, 1, 0, groups_command(RemoveGroup(2))), "ERR group 2 has keys")
+
+
+# ---- spread databases
+
+
+def test_a_member_that_has_not_heard_of_a_portion() -> None:
+    simulation = grouped()
+    move(simulation, 1, 1, ((0, 0),))
+    events = events_at(simulation, 2)
+    simulation.members[2].wait(1, [b"BLPOP", b"{b}early", b"0"], 1)
+    simulation.run_for(20)
+    for other in (1, 4):
+        simulation.network.delay(other, 2, 400_000)
+    move(simulation, 1, 1, LOW)
+    replies(simulation, send(simulation, 1, 1, "SET b 1", "RPUSH {b}early job", "RPUSH {b}late job"))
+    simulation.members[2].wait(2, [b"BLPOP", b"{b}late", b"0"], 1)
+    read, write = send(simulation, 2, 1, "GET b", kind=Kind.READ), send(simulation, 2, 1, "STRLEN b", "INCR a")
+    assert [replies(simulation, read), replies(simulation, write)] == [[b"1"], [1, 1]]
+    simulation.run_until(lambda: len(events) == 2, 1000, "the jobs")
+    assert all(isinstance(event, ClientServed) for event in events)
+
+
+def test_a_transaction_goes_to_the_group_of_its_slot() -> None:
+    simulation = grouped()
+    move(simulation, 2, 2, HIGH)
+    stamp = ask(simulation, 1, 2, watch_command([b"a"]))
+    for watched, number in (([(2, b"a", stamp)], 1), ([], 2)):
+        assert ask(simulation, 1, 2, exec_command([[b"INCR", b"a"]], {0: 2}, watched)) == [number]
+
+
+def test_commands_about_all_keys_see_each_key_once() -> None:
+    simulation = grouped(moves=MoveLimits(portion_keys=2))
+    fill(simulation, 2, 30)
+    keys = sorted(b"k%d" % n for n in range(30))
+    move(simulation, 2, 2, ((0, 0),))
+    begin_move(simulation, 2, 2)
+    while simulation.between.tables[1].move:
+        assert ask(simulation, 2, 2, "DBSIZE", Kind.READ) == 30
+        assert sorted(ask(simulation, 5, 2, "KEYS *", Kind.READ)) == keys
+        cursor, seen = ask(simulation, 3, 2, "SCAN 0 COUNT 8", Kind.READ)
+        while cursor != b"0":
+            cursor, page = ask(simulation, 3, 2, [b"SCAN", cursor, b"COUNT", b"8"], Kind.READ)
+            seen += page
+        assert sorted(set(seen)) == keys
+
+
+def test_flushall_misses_no_key() -> None:
+    """Group 1 flushes before the keys arrive, and group 2 after they have left."""
+    simulation = grouped()
+    fill(simulation, 1)
+    simulation.network.delay(2, 4, 300_000)
+    flush = send(simulation, 2, 0, "FLUSHALL")
+    simulation.run_for(20)
+    move(simulation, 1, 1, LOW)
+    assert replies(simulation, flush) == [b"OK"]
+    assert ask(simulation, 1, 1, "DBSIZE") == 0

@@ -1,0 +1,224 @@
+"""A bug for each rule of moves and of spread databases. Most of these rules are one line in a longer function. So a bug
+is a change of this function's text: (the function, its text, the wrong text, the run that must find it)."""
+
+from __future__ import annotations
+
+import inspect
+import textwrap
+
+import pytest
+
+from raftkv.group.admission import Admission
+from raftkv.group.sharding import gathering
+from raftkv.group.sharding.moves import Driver
+from raftkv.group.sharding.placement import Placement
+from raftkv.group.sharding.portions import Portions
+from raftkv.group.sharding.routing import Routing
+from raftkv.group.system import group_changes
+from raftkv.group.system.move_changes import arrive, at_source, at_target
+from raftkv.redis import moving, parcels, snapshot
+from raftkv.redis.engine.database import Database
+from tests.simulation import test_directed_groups as groups
+from tests.simulation import test_directed_moves as moves
+
+ALL_TYPES = moves.test_keys_of_all_types_keep_their_values_and_times
+CHANGES = moves.test_keys_change_at_each_step
+FLUSH = moves.test_a_flush_or_a_swap_begins_the_copy_anew
+LATE = moves.test_a_step_that_comes_late_is_refused
+LAST_ROUND = moves.test_a_new_leader_has_the_last_round_from_its_snapshot
+TAKEN = moves.test_a_new_leader_finds_the_portion_taken
+FULL = moves.test_a_full_target_stops_the_move_and_drops_its_copy
+GONE = moves.test_a_target_that_is_gone_stops_the_move_only_before_give
+STOP = moves.test_an_operator_stops_a_move_between_two_portions
+LARGE_KEY = moves.test_a_large_key_that_changes_all_the_time_needs_force
+ALL_KEYS = moves.test_commands_about_all_keys_see_each_key_once
+UNAWARE = moves.test_a_member_that_has_not_heard_of_a_portion
+
+MUTANTS = {
+    # ---- the entries
+    "Done keeps the hidden keys": (at_source, "keyspace.hidden.clear()", "pass", ALL_TYPES),
+    "a late Done counts": (at_source, "is not None and change.version == owner.version", "is not None", LATE),
+    "a late Give counts": (at_source, "is None and change.version == owner.version", "is None", LATE),
+    "a late End counts": (at_source, "(change.move_id, table.number)", "(move.id, table.number)", LATE),
+    "an Arrive of an earlier move counts": (arrive, "(change.move_id, table.number)", "(move.id, table.number)", LATE),
+    "an Arrive of an earlier attempt counts": (arrive, "before.attempt >= arrival.attempt", "False", LATE),
+    "Arrive does not see that the portion is taken": (arrive, ".version >= arrival.version", ".version < 0", TAKEN),
+    "a new copy begins with the old keys": (
+        arrive,
+        "arrival.copy == arrival.attempt:\n        keyspace.hidden.clear()",
+        "arrival.copy == arrival.attempt:\n        pass",
+        moves.test_a_new_leader_copies_again,
+    ),
+    "a repeated Arrive drops the copy": (arrive, "arrival.copy == arrival.attempt", "True", LAST_ROUND),
+    "the target obeys any attempt": (at_target, " or table.arrival.attempt != change.attempt", "", LATE),
+    "an attempt does not name its move": (Driver._copy, "(self.move.id, self.term,", "(0, self.term,", LATE),
+    "a group that has had keys adopts sessions": (
+        at_target,
+        ", has_had_keys=True",
+        "",
+        groups.test_a_session_that_has_ended_at_the_target_stays_closed,
+    ),
+    "a copy outlives its move": (group_changes._use, "table.arrival is not None", "False", FULL),
+    "CopyShared brings a portion": (
+        group_changes._copy,
+        "if first.move is None else",
+        "if True else",
+        moves.test_a_copy_of_what_all_share_brings_no_portion,
+    ),
+    "CopyShared forgets End": (
+        group_changes._copy,
+        "ended=ended",
+        "ended=first.ended",
+        moves.test_a_copy_of_what_all_share_does_not_go_on_with_a_move_that_has_ended,
+    ),
+    "a group with a slot is removed": (
+        group_changes._remove,
+        "number in table.owner_of(each).groups",
+        "number == table.owner_of(each).group",
+        moves.test_a_group_with_a_slot_is_not_removed,
+    ),
+    "a full target takes Fill": (Admission._refusal, "is_change(argv, Fill)", "False", FULL),
+    "a full target refuses Keep": (
+        Admission._refusal,
+        "is_change(argv, Fill)",
+        "b'keep' in argv[-1]",
+        moves.test_a_full_target_takes_a_portion_that_was_given_up,
+    ),
+    "a snapshot forgets the hidden keys": (
+        snapshot._Reader.finish,
+        "self._space.with_hidden",
+        "self._space.databases",
+        LAST_ROUND,
+    ),
+    # ---- the leader of the source
+    "changes are not noted": (Database._preserve, "self.changed is not None and is_change", "False", CHANGES),
+    "a new key is not in its portion": (Portions.sort_changes, " = self.names[name] = None", " = None", CHANGES),
+    "a new key of a later portion is forgotten": (Portions.sort_changes, "slot in self._wanted", "False", CHANGES),
+    "Give follows entries in flight": (
+        Driver._settle,
+        "group.state.applied < group.node.log.last_index",
+        "False",
+        CHANGES,
+    ),
+    "Give does not wait for overdue keys": (
+        Driver._settle,
+        "self._database.overdue or ",
+        "",
+        moves.test_keys_that_have_expired_but_are_not_removed_yet_stay_gone,
+    ),
+    "the last round is not sent": (Driver._hand_over, "given.changed", "[]", LAST_ROUND),
+    "a flush goes unnoticed": (
+        Database._reset,
+        '| None = None\n    """See `note_changes`',
+        '| None = getattr(self, \'changed\', None)\n    """',
+        FLUSH,
+    ),
+    "a swap goes unnoticed": (Database.exchange, "self.changed = other.changed = None", "pass", FLUSH),
+    "a taken portion is sent for ever": (Driver._hand_over, "refused.reply != TAKEN", "True", TAKEN),
+    "scripts stay": (Driver._send_scripts, "while missing:", "while False:", moves.test_scripts_go_along),
+    "sessions stay": (
+        Driver._hand_over,
+        "yield from self._send_sessions()",
+        "pass",
+        groups.test_numbers_move_with_their_database,
+    ),
+    "a full target stops nothing": (Driver._reason_to_stop, '("OOM", "MISCONF")', "()", FULL),
+    "a target that is gone stops nothing": (Driver._reason_to_stop, "> PATIENCE_MS", "< 0", GONE),
+    "a target that is gone stops a move after Give": (Driver._drive, "if self._table.given is None:", "if True:", GONE),
+    "an operator stops nothing": (Driver._check_wanted, "self._table.move.is_stopping", "False", STOP),
+    "a large key needs no FORCE": (Driver._may_be_last, "size_bytes > limits.last_round_bytes_max", "False", LARGE_KEY),
+    "FORCE does not help": (Driver._may_be_last, "self._is_forced", "False", LARGE_KEY),
+    "many changes need no FORCE": (
+        Driver._may_be_last,
+        "len(unsent) > limits.portion_keys",
+        "False",
+        moves.test_keys_that_change_too_fast_need_force,
+    ),
+    "a large slot needs no FORCE": (
+        Driver._check_portion,
+        "not self._is_forced",
+        "False",
+        moves.test_a_slot_with_many_keys_needs_force,
+    ),
+    # ---- keys, times and watches
+    "Give leaves keys behind": (moving.give_up, "_carry(names, database, keyspace.hidden)", "pass", ALL_TYPES),
+    "Take replaces the other keys": (moving.take_over, "if database.values:", "if False:", ALL_TYPES),
+    "watches outlive Give": (
+        moving.give_up,
+        "hash_slot(key) in leaving",
+        "False",
+        groups.test_a_watch_ends_when_its_database_leaves,
+    ),
+    "Take raises no watch version": (
+        moving.take_over,
+        ", watch_version)\n",
+        ", 0)\n",
+        groups.test_a_stamp_fits_no_watch_of_the_next_owner,
+    ),
+    "deleted keys stay in the copy": (parcels.unpack, "parcel.gone", "()", CHANGES),
+    "a part replaces those before": (parcels.unpack, "if part.at:", "if False:", ALL_TYPES),
+    "keys keep the source's time": (parcels.unpack, "later(part.deadline_ms, shift_ms)", "part.deadline_ms", ALL_TYPES),
+    "fields keep the source's time": (parcels.unpack, "(part.content, shift_ms)", "(part.content, 0)", ALL_TYPES),
+    "streams keep the source's time": (parcels.unpack, "(value, shift_ms)", "(value, 0)", ALL_TYPES),
+    "keys end a little early": (parcels.unpack, "time_ms - parcel.time_ms", "time_ms - parcel.time_ms - 20", ALL_TYPES),
+    "fields of later parts never end": (parcels._joined, "type(more) is ExpiringHash", "False", ALL_TYPES),
+    # ---- routing by slots
+    "the owner takes any slot of its databases": (
+        Placement.is_for,
+        "self.group_of_plain(commands, databases) == group",
+        "group in self.holders[databases.get(0, 0)]",
+        UNAWARE,
+    ),
+    "clients wait for any slot of its databases": (
+        Routing.is_here,
+        "own.group_of(argv, database) == self.number == hinted.group_of(argv, database)",
+        "True",
+        UNAWARE,
+    ),
+    "WATCH has no slot": (
+        Placement.group_of,
+        "_slots_of(argv), database",
+        "_SLOTS.slots_of(argv) if argv[0] != WATCH else (), database",
+        moves.test_a_transaction_goes_to_the_group_of_its_slot,
+    ),
+    "a transaction has no slot": (
+        Placement._group_of_transaction,
+        "slots |= _SLOTS.slots_of(argv)",
+        "pass",
+        moves.test_a_transaction_goes_to_the_group_of_its_slot,
+    ),
+    "the owner takes any share": (Placement.is_for, "share == self.share_of(group, request)", "True", ALL_KEYS),
+    "a reply counts for any share": (
+        Placement.share_of,
+        "sha256(msgspec.msgpack.encode(slots))",
+        "sha256()",
+        moves.test_flushall_misses_no_key,
+    ),
+    "SCAN goes on with the highest cursor": (gathering._joined_pages, "cursor = min(", "cursor = max(", ALL_KEYS),
+}
+
+
+def wrong_code(name: str):
+    function, right, wrong, _ = MUTANTS[name]
+    text = textwrap.dedent(inspect.getsource(function))
+    assert text.count(right) == 1, f"{function.__qualname__} has changed: adapt the bug '{name}'"
+    names = {}
+    exec(compile(text.replace(right, wrong), name, "exec"), function.__globals__, names)
+    return names[function.__name__].__code__
+
+
+def test_each_bug_fits_the_text_of_its_function() -> None:
+    for name in MUTANTS:
+        wrong_code(name)
+
+
+@pytest.mark.long
+@pytest.mark.deep
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_directed_run_finds_the_bug(name: str, monkeypatch) -> None:
+    function, _, _, test = MUTANTS[name]
+    monkeypatch.setattr(function, "__code__", wrong_code(name))
+    with pytest.raises(AssertionError) as raised:
+        test()
+    print(name, "-", str(raised.value)[:200])
+    assert "grouped" not in [frame.name for frame in raised.traceback]
