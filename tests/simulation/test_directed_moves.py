@@ -146,6 +146,21 @@ def test_scripts_go_along() -> None:
     assert ask(simulation, 1, 1, [b"EVALSHA", sha, b"0"]) == 7
 
 
+def test_numbers_that_are_applied_at_each_step_go_along() -> None:
+    simulation = grouped()
+    session, lines = ask(simulation, 1, 0, "RAFT.SESSION OPEN"), []
+
+    def next_line(n: int) -> list[str]:
+        lines.append(f"RAFT.ONCE {session} {n + 1} INCR a")
+        return lines[-1:]
+
+    begin_move(simulation, 1, 1)
+    keep_writing(simulation, 4, 1, next_line)
+    assert not finish(simulation)
+    replies(simulation, send(simulation, 1, 1, *lines))
+    assert int(ask(simulation, 1, 1, "GET a")) == len(lines)
+
+
 # ---- failures
 
 

@@ -1,4 +1,5 @@
-"""A bug for each rule between groups, as in mutants.py. Either a random run must find it, or a directed one."""
+"""A bug for each rule between groups, as in mutants.py. Either a random run must find it, or a directed one.
+test_move_mutants.py has most of those for moves."""
 
 from __future__ import annotations
 
@@ -58,6 +59,10 @@ def with_moves(seed: int) -> Scenario:
 def with_failovers(seed: int) -> Scenario:
     faults = {"crash_leader": 3, "trigger_election": 1, "break_link": 3}
     return replace(with_moves(seed), faults=faults, fault_interval_ms=(200, 600))
+
+
+def with_aimed_faults(seed: int) -> Scenario:
+    return replace(with_moves(seed), aimed_faults=0.2, session_clients=2, transaction_clients=2, wall_spread_ms=5000)
 
 
 # ---- outcomes
@@ -282,7 +287,7 @@ def test_a_directed_run_finds_the_bug(mutant, test, monkeypatch) -> None:
     assert "grouped" not in [frame.name for frame in raised.traceback]
 
 
-@pytest.mark.parametrize("kind", [with_moves, with_failovers])
+@pytest.mark.parametrize("kind", [with_moves, with_failovers, with_aimed_faults])
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_a_random_run_finds_nothing_without_a_bug(kind, seed: int) -> None:
     Simulation(kind(seed)).run()

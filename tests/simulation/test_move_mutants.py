@@ -14,16 +14,21 @@ from raftkv.group.sharding.moves import Driver
 from raftkv.group.sharding.placement import Placement
 from raftkv.group.sharding.portions import Portions
 from raftkv.group.sharding.routing import Routing
+from raftkv.group.sharding.sent_sessions import SentSessions
 from raftkv.group.system import group_changes
 from raftkv.group.system.move_changes import arrive, at_source, at_target
 from raftkv.redis import moving, parcels, snapshot
 from raftkv.redis.engine.database import Database
+from raftkv.testing.failure import SimulationFailed
+from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation import test_directed_groups as groups
 from tests.simulation import test_directed_moves as moves
+from tests.simulation.test_group_mutants import with_moves
 
 ALL_TYPES = moves.test_keys_of_all_types_keep_their_values_and_times
 CHANGES = moves.test_keys_change_at_each_step
 FLUSH = moves.test_a_flush_or_a_swap_begins_the_copy_anew
+NUMBERS = moves.test_numbers_that_are_applied_at_each_step_go_along
 LATE = moves.test_a_step_that_comes_late_is_refused
 LAST_ROUND = moves.test_a_new_leader_has_the_last_round_from_its_snapshot
 TAKEN = moves.test_a_new_leader_finds_the_portion_taken
@@ -116,11 +121,12 @@ MUTANTS = {
     "a swap goes unnoticed": (Database.exchange, "self.changed = other.changed = None", "pass", FLUSH),
     "a taken portion is sent for ever": (Driver._hand_over, "refused.reply != TAKEN", "True", TAKEN),
     "scripts stay": (Driver._send_scripts, "while missing:", "while False:", moves.test_scripts_go_along),
-    "sessions stay": (
-        Driver._hand_over,
-        "yield from self._send_sessions()",
-        "pass",
-        groups.test_numbers_move_with_their_database,
+    "the last numbers stay": (Driver._hand_over, "yield from self._send_sessions()", "pass", NUMBERS),
+    "a session is sent only once": (
+        SentSessions.parts,
+        "== (session.settled, session.applied)",
+        "is not None",
+        NUMBERS,
     ),
     "a full target stops nothing": (Driver._reason_to_stop, '("OOM", "MISCONF")', "()", FULL),
     "a target that is gone stops nothing": (Driver._reason_to_stop, "> PATIENCE_MS", "< 0", GONE),
@@ -130,7 +136,7 @@ MUTANTS = {
     "FORCE does not help": (Driver._may_be_last, "self._is_forced", "False", LARGE_KEY),
     "many changes need no FORCE": (
         Driver._may_be_last,
-        "len(unsent) > limits.portion_keys",
+        "len(unsent) > limits.last_round_keys_max",
         "False",
         moves.test_keys_that_change_too_fast_need_force,
     ),
@@ -160,7 +166,7 @@ MUTANTS = {
     "keys keep the source's time": (parcels.unpack, "later(part.deadline_ms, shift_ms)", "part.deadline_ms", ALL_TYPES),
     "fields keep the source's time": (parcels.unpack, "(part.content, shift_ms)", "(part.content, 0)", ALL_TYPES),
     "streams keep the source's time": (parcels.unpack, "(value, shift_ms)", "(value, 0)", ALL_TYPES),
-    "keys end a little early": (parcels.unpack, "time_ms - parcel.time_ms", "time_ms - parcel.time_ms - 20", ALL_TYPES),
+    "keys end a little early": (parcels.unpack, "time_ms - parcel.time_ms", "time_ms - parcel.time_ms - 50", ALL_TYPES),
     "fields of later parts never end": (parcels._joined, "type(more) is ExpiringHash", "False", ALL_TYPES),
     # ---- routing by slots
     "the owner takes any slot of its databases": (
@@ -197,6 +203,13 @@ MUTANTS = {
     "SCAN goes on with the highest cursor": (gathering._joined_pages, "cursor = min(", "cursor = max(", ALL_KEYS),
 }
 
+RANDOM = {
+    "the last round is not sent": "moved keys",
+    "keys end a little early": "moved times",
+    "the owner takes any share": "all keys",
+}
+"""Bug -> the rule by which a random run must find it, too."""
+
 
 def wrong_code(name: str):
     function, right, wrong, _ = MUTANTS[name]
@@ -222,3 +235,14 @@ def test_a_directed_run_finds_the_bug(name: str, monkeypatch) -> None:
         test()
     print(name, "-", str(raised.value)[:200])
     assert "grouped" not in [frame.name for frame in raised.traceback]
+
+
+@pytest.mark.long
+@pytest.mark.deep
+@pytest.mark.parametrize("name", RANDOM)
+def test_a_random_run_finds_the_bug(name: str, monkeypatch) -> None:
+    monkeypatch.setattr(MUTANTS[name][0], "__code__", wrong_code(name))
+    with pytest.raises(SimulationFailed) as raised:
+        [Simulation(with_moves(seed)).run() for seed in range(1, 21)]
+    print(name, "-", str(raised.value)[:200])
+    assert raised.value.rule == RANDOM[name]

@@ -145,6 +145,9 @@ AUTO_FAULTS = {"empty_disk": 16, "remove_member": 2}
 TINY_MOVES = MoveLimits(parcel_pieces=8, parcel_bytes=200, portion_keys=4)
 """A move has several portions and rounds, and a value has several parts."""
 
+STRICT_MOVES = MoveLimits(parcel_bytes=500, portion_keys=8, slot_keys_max=8, last_round_bytes_max=1000)
+"""Some moves stop unless they are forced."""
+
 AUTO_SEEDS_FROM = 1_000_000
 
 GROUPS_BY_SEED = {1: 2, 9: 2, 3: 4}
@@ -165,8 +168,7 @@ def _with_groups(scenario: Scenario, groups: int) -> Scenario:
     """Each group has faults of its own, so they come less often. Many groups are small and verify nothing: the run ends
     at a moment in which no group has an entry on its way."""
     random, (low_ms, high_ms), factor = Random(f"groups/{scenario.seed}"), scenario.fault_interval_ms, min(groups, 6)
-    limits = (MoveLimits(), TINY_MOVES, MoveLimits(40, 1000, 8, 8, 8, last_round_bytes_max=1000))
-    replica = msgspec.structs.replace(scenario.replica, moves=random.choice(limits))
+    replica = msgspec.structs.replace(scenario.replica, moves=random.choice((MoveLimits(), TINY_MOVES, STRICT_MOVES)))
     if groups > 4:
         replica = msgspec.structs.replace(replica, verify_interval_ms=0)
         scenario = msgspec.structs.replace(scenario, members=3, spares=0)
