@@ -249,13 +249,8 @@ def numbers(replay) -> dict[bytes, int]:
     return dict(zip(db.values, map(int, replay.machine.handle_read(ReadContext(0), argvs)), strict=True))
 
 
-@pytest.mark.parametrize(
-    ("behind", "slots"),
-    [
-        (2, " SLOTS 4000 16383"),
-        *(pytest.param(*each, marks=DEEP) for each in ((1, " SLOTS 4000 16383"), (1, ""), (2, ""))),
-    ],
-)
+@pytest.mark.parametrize("behind", [pytest.param(1, marks=DEEP), 2])
+@pytest.mark.parametrize("slots", ["", pytest.param(" SLOTS 4000 16383", marks=DEEP)])
 def test_each_moment_of_a_move_has_each_key_once(make_cluster, tmp_path, behind, slots):
     cluster, recording, client = moving(make_cluster, tmp_path, behind)
     for line in (f"RAFT.GROUP MOVE 0 2{slots}", "RAFT.GROUP MOVE 0 1"):
