@@ -13,12 +13,11 @@ own ones, and puts their replies between the machine's.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import chain, islice
+from itertools import chain, islice, repeat
 from operator import itemgetter
 from typing import Final
 
 from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
-from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend.access import database_after, is_quick, too_large, transaction_refusal
@@ -26,11 +25,12 @@ from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.table import lowest_kind
-from raftkv.group.request import LEADERSHIP_LOST, OUT_OF_MEMORY, REPLY_TOO_LARGE
+from raftkv.group.request import LEADERSHIP_LOST, NO_REFUSALS, OUT_OF_MEMORY, REPLY_TOO_LARGE
 from raftkv.machine.internal_commands import WATCH, exec_command, watch_command
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_interleave import interleave
+from raftkv.wire.resp_values import error_in, is_null, value_of
 
 QUEUED: Final = Simple("QUEUED")
 TOO_MANY: Final = Error("ERR the transaction has too many commands (client.transaction_commands_max)")
@@ -42,10 +42,7 @@ all of them at once, and COMMAND or CLIENT LIST take some milliseconds each."""
 TOO_MANY_OWN: Final = Error(
     f"ERR the transaction has more than {OWN_COMMANDS_MAX} commands that are about the server or the connection"
 )
-_NULL_ARRAYS: Final = (b"*-1\r\n", b"_\r\n")
 _REPLY_TOO_LARGE: Final = encode(REPLY_TOO_LARGE, False)
-_NO_REFUSALS: Final = (REPLY_TOO_LARGE.text, "UNKNOWN ", "ERR internal error in ")
-"""How the errors begin after which a transaction was executed, or may have been. EXECABORT would deny that."""
 
 
 # ---- between MULTI and EXEC
@@ -117,17 +114,18 @@ def whole_transaction(client: ClientState, commands: list[list[bytes]], start: i
 
 
 def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
-    """Have the machine watch keys. The reply is a stamp, by which EXEC will know whether a key has changed."""
+    """Have the machine watch keys. The reply is a stamp, by which EXEC will know whether a key has changed. Keys
+    in several groups get one each."""
     watched = client.watched  # UNWATCH replaces this dictionary, so a stamp that comes later has no effect
     database = client.db
     for key in keys:
         watched[database, key] = None
 
     def note(reply: Reply) -> Reply:
-        stamp = parse_integer(reply.data[1:-2]) if isinstance(reply, Encoded) else reply
-        if not isinstance(stamp, int):
+        stamps = value_of(reply)
+        if not isinstance(stamps, int | list):
             return reply
-        for key in keys:
+        for key, stamp in zip(keys, stamps if isinstance(stamps, list) else repeat(stamps), strict=False):
             if watched[database, key] is None:
                 watched[database, key] = stamp
         return OK
@@ -201,9 +199,8 @@ def exec_abort(refusal: Error) -> Error:
 
 def _exec_reply(reply: Reply) -> Reply:
     """EXEC's reply, made from the machine's reply."""
-    if isinstance(reply, Encoded) and reply.data.startswith(b"-"):
-        reply = Error(reply.data[1:-2].decode(errors="replace"))
-    if not isinstance(reply, Error) or reply.text.startswith(_NO_REFUSALS):
+    reply = error_in(reply) or reply
+    if not isinstance(reply, Error) or reply.text.startswith(NO_REFUSALS):
         return reply
     return reply if reply == CROSS_SLOT else exec_abort(reply)  # as in Redis Cluster
 
@@ -233,7 +230,7 @@ class TransactionRequest(InternalRequest):
         if encoded == _REPLY_TOO_LARGE:
             list(self._execute_own())
             self._answer(Encoded(encoded))
-        elif encoded.startswith(b"-") or encoded in _NULL_ARRAYS:
+        elif encoded.startswith(b"-") or is_null(Encoded(encoded)):
             self._answer(_exec_reply(Encoded(encoded)))
         else:
             self._answer_interleaved(encoded)

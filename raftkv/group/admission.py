@@ -22,7 +22,7 @@ from raftkv.commands.replies import Error, Reply, unknown_command
 from raftkv.group.request import OUT_OF_MEMORY, Request, answer
 from raftkv.group.settings import GroupSettings
 from raftkv.group.state import ReplicatedState
-from raftkv.group.system.groups import Fill, is_change
+from raftkv.group.system.groups import Fill, change_with_branch, is_change
 from raftkv.group.system.versions import Check, Versions
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 
@@ -156,6 +156,8 @@ class Admission:
         inner = self._system_machine.inner(argv)
         if refusal is None and (self.memory_is_full or self.disks_are_full) and is_change(argv, Fill):
             return OUT_OF_MEMORY if self.memory_is_full else DISKS_FULL
+        if refusal is None and (change := change_with_branch(argv)) is not None:
+            return self._machine_refusal(request.kind, change.branch.command)
         if refusal is not None or inner is None:
             return refusal
         # The state may have changed since the command was applied, and a repeat must get its first reply nevertheless.

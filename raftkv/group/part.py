@@ -38,8 +38,11 @@ Handlers = Mapping[type, Callable[[int, Any], None]]
 class OwnerCheck(Protocol):
     """Judges by this member's state."""
 
-    def send_back(self, requests: list[Request]) -> None:
-        """Take out of `requests` what this group must not execute. Their members try again."""
+    def check_writes(self, requests: list[Request]) -> None:
+        """Take out of `requests` what is not for this group, or has to wait for a lock. They go on later."""
+
+    def check_reads(self, requests: list[Request]) -> None:
+        """The same for reads that are about to be answered."""
 
     def is_here(self, argv: list[bytes], database: int) -> bool:
         """Whether this group has the keys of a command, and may execute it."""

@@ -125,24 +125,28 @@ class Proposer(Part):
             requests = writes.take(self.group.settings.entry_bytes_max)
             if not requests:
                 return
-            if self.group.owner_check is not None:
-                self.group.owner_check.send_back(requests)
-                if not requests:
-                    continue
-            if self._admission.concerns(requests):
-                admitted = self._admission.admit(requests)
-                if not admitted:
-                    writes.on_answered(requests)
-                    continue
-                requests = admitted
-            if self._eviction.next_deletion is not None:
-                requests = self._after_deletions(requests)
-            commands, databases = join(requests)
-            system = self._admission.has_system and any(request.system for request in requests)
-            if system and not self.proposals.waiting:  # an entry on its way could use the sessions that give way
-                self._make_room_for_sessions(commands)
-            self._append(commands, databases, requests, system=system)
-            writes.on_begun(requests, self._node.now_ms)
+            self.propose_requests(requests)
+
+    def propose_requests(self, requests: list[Request]) -> None:
+        """Put those of these writes into one entry that may enter the log."""
+        if self.group.owner_check is not None:
+            self.group.owner_check.check_writes(requests)
+            if not requests:
+                return
+        if self._admission.concerns(requests):
+            admitted = self._admission.admit(requests)
+            if not admitted:
+                self._pending.writes.on_answered(requests)
+                return
+            requests = admitted
+        if self._eviction.next_deletion is not None:
+            requests = self._after_deletions(requests)
+        commands, databases = join(requests)
+        system = self._admission.has_system and any(request.system for request in requests)
+        if system and not self.proposals.waiting:  # an entry on its way could use the sessions that give way
+            self._make_room_for_sessions(commands)
+        self._append(commands, databases, requests, system=system)
+        self._pending.writes.on_begun(requests, self._node.now_ms)
 
     def _make_room_for_sessions(self, commands: list[list[bytes]]) -> None:
         """If these commands open more sessions than there may be, close others before, in an entry of its own."""

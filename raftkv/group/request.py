@@ -188,7 +188,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
         commands may go. `Admission` sets this for each attempt.
     clients: how many clients wait. If there are several, the commands of each stand together.
     cost: about how many microseconds its long commands take (`StateMachine.steps_of`).
-    came_back: whether a group has refused it, or lost it (`sharding/routing.py`).
+    goes_alone: whether it gets a `Forward` of its own, because a group has refused it, or may let it wait.
     """
 
     kind: Kind
@@ -201,7 +201,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     refusals: dict[int, Error] | None = None
     clients: int = 1
     cost: int = 0
-    came_back: bool = False
+    goes_alone: bool = False
 
     @property
     def weight(self) -> int:
@@ -346,6 +346,9 @@ REPLY_TOO_LARGE: Final = Error(
     "ERR the reply is too large to be carried between members (peer.frame_bytes_max); the command was carried out,"
     " ask the leader itself for such a reply"
 )
+
+NO_REFUSALS: Final = (REPLY_TOO_LARGE.text, "UNKNOWN ", "ERR internal error in ")
+"""How the errors begin after which a transaction was executed, or may have been."""
 
 OUT_OF_MEMORY = Error("OOM command not allowed when used memory > 'maxmemory'.")
 

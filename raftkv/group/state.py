@@ -175,7 +175,7 @@ class ReplicatedState:
     def restore_slices(self, meta: SnapshotMeta, slices: Slices) -> None:
         """Like `restore`, for a snapshot that is in no store."""
         restore(meta.index, slices, self.system_machine, self.machine)
-        group_changes.tell_machine(self.system_machine)
+        group_changes.on_restored(self.system_machine)
         self.applied = meta.index
         self.membership = decode_membership(meta.membership)
         self.time.on_applied(meta.term, meta.time_ms, meta.taken_ms, meta.date_lag_ms, is_sample=False)

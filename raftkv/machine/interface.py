@@ -403,11 +403,13 @@ class ReadContext(msgspec.Struct, frozen=True, gc=False):
         come back.
     databases: as in `Context`.
     date_ahead_ms: date minus running time, as of the last applied entry.
+    index: the last applied entry.
     """
 
     now_ms: int
     databases: Mapping[int, int] = IN_DATABASE_0
     date_ahead_ms: int = 0
+    index: int = 0
 
     scopes = old_names.attribute("databases")
 

@@ -166,6 +166,15 @@ MessagePack. A member asks it if another group has the keys."""
 decode_later_reads: Final = msgspec.msgpack.Decoder(dict[bytes, list[bytes]]).decode
 
 
+LAST_CHANGE: Final = b"LASTCHANGE"
+
+
+def last_change_command(keys: list[bytes], transaction: list[bytes] | None = None) -> list[bytes]:
+    """Make the internal read of `redis/last_change.py`. It replies the index of an entry, and with a `transaction` from
+    `exec_command` an array of this index and its reply. Null: these keys have to be locked to be read."""
+    return [LAST_CHANGE, b"" if transaction is None else transaction[1], *keys]
+
+
 EVICT: Final = b"EVICT"
 
 

@@ -36,6 +36,7 @@ from raftkv.redis.engine import tables
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
 from raftkv.redis.engine.lazy_free import members_waiting
+from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.engine.tables import HashTable
 from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.registry import SPECS
@@ -394,6 +395,8 @@ def evict(db: Database, argv: list[bytes]) -> Reply:
             for key in keys:
                 # The leader has chosen before it applied the latest commands. One of them may have been PERSIST.
                 may_go = (not evicted.only_expiring or key in database.expires) and (number, key) not in spared
+                if number in keyspace.locks and keyspace.locks.overlap(KeySet(number, [key])):
+                    continue
                 if may_go and database.remove(key):
                     count += 1
                     database.tell_removed("e", b"evicted", key)

@@ -21,7 +21,7 @@ import msgspec
 from raftkv import old_names
 from raftkv.commands.command import Kind, fits
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE
+from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
 from raftkv.compiled import has_compiled
 from raftkv.machine import internal_commands
@@ -30,10 +30,10 @@ from raftkv.machine.interface import DEFERRED, Context, ReadContext, StateMachin
 from raftkv.machine.internal_commands import CONFIGURE
 from raftkv.machine.meter import Meter
 from raftkv.machine.waiting import Waiting
-from raftkv.redis import change_stream, lookups, transactions
+from raftkv.redis import change_stream, last_change, lookups, transactions
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.lazy_free import free_some
-from raftkv.redis.engine.limits import BATCH_COST_MAX, Budget
+from raftkv.redis.engine.limits import BATCH_COST_MAX, ENTRY_COST_MAX, Budget
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay
 from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, STEPS_MAX
@@ -56,7 +56,7 @@ from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.calls import ScriptCommand, rights_reader, script_commands
 from raftkv.redis.scripting.growth import script_growth
 from raftkv.redis.scripting.host import ScriptHost
-from raftkv.redis.serving import Serving, first_ready_key
+from raftkv.redis.serving import Serving, first_ready_key, is_locked
 from raftkv.redis.snapshot import digests_of, keyspace_from, slices_of
 from raftkv.redis.types.rope import String
 from raftkv.redis.wrappers import Use, wrapped
@@ -144,7 +144,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
     def handle_read(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
         self.keyspace.entry = None
         self.keyspace.clock_ms = max(context.now_ms, self.keyspace.log_time_ms)
-        self.keyspace.date_ahead_ms = context.date_ahead_ms
+        self.keyspace.date_ahead_ms, self.keyspace.read_index = context.date_ahead_ms, context.index
         self.keyspace.budget = Budget()
         self.keyspace.script_steps = 0
         if self.evictor.notes_use:
@@ -182,7 +182,12 @@ class RedisMachine(StateMachine, Waiting, Changes):
         # Members send this number to each other as 64 bits. A larger one would only mean "too much", too.
         return max(0, min(units, BATCH_COST_MAX)) if units else 0
 
+    def is_too_long(self, argv: list[bytes], units_max: int) -> bool:
+        """Whether an internal EXEC would be more work than this. All members find the same."""
+        return _is_too_long(self.keyspace, argv, units_max)
+
     def free_memory(self) -> bool:
+        last_change.forget_old(self.keyspace)
         with self._meter.contained("use of keys"):
             self.evictor.on_tick()
         return free_some()
@@ -296,11 +301,15 @@ class WaitingForKeys(Waiting):
         return b"" if wait is None else wait.kind
 
     def can_serve(self, waiter: Waiter) -> bool:
-        wait = wait_of(waiter.command)
-        return wait is not None and first_ready_key(self._machine.keyspace, waiter.database, wait) is not None
+        keyspace, wait = self._machine.keyspace, wait_of(waiter.command)
+        if wait is None or is_locked(keyspace, waiter):
+            return False
+        return first_ready_key(keyspace, waiter.database, wait) is not None
 
     def due_ms(self, waiter: Waiter) -> int | None:
         wait, databases = wait_of(waiter.command), self._machine.keyspace.databases
+        if is_locked(self._machine.keyspace, waiter):
+            return None
         return None if wait is None or waiter.database >= len(databases) else wait.due_ms(databases[waiter.database])
 
     def can_answer(self, command: list[bytes], database: int, *, leads: bool = True) -> bool:  # noqa: ARG002
@@ -469,9 +478,21 @@ def _with_origins(handlers: _Handlers) -> _Handlers:
     return handlers | _internal(internal_commands.ON_BEHALF, on_behalf, -3)
 
 
-def _spend_ahead(all_databases: Sequence[Database], commands: list[list[bytes]], databases: Mapping[int, int]) -> None:
+def _is_too_long(keyspace: Keyspace, argv: list[bytes], units_max: int) -> bool:
+    try:
+        _spend_ahead(keyspace.databases, *internal_commands.prepared_in(argv), Budget(units_max))
+    except Refused:
+        return True
+    return False
+
+
+def _spend_ahead(
+    all_databases: Sequence[Database],
+    commands: list[list[bytes]],
+    databases: Mapping[int, int],
+    budget: Budget | None = None,
+) -> None:
     """Check whether a transaction would be too much work, as far as the present state shows. Raises Refused."""
-    budget: Budget | None = None
     for position, argv in enumerate(commands):
         found = _EXACT.get(argv[0]) if argv else None
         if found is None:
@@ -521,7 +542,19 @@ _LOG_ONLY: Final = (
     | _internal(CONFIGURE, _configure, -3)
 )
 
-_READS_ONLY: Final = _internal(
+
+def _last_change(db: Database, argv: list[bytes]) -> Reply:
+    """Execute the internal read LASTCHANGE."""
+    index = last_change.last_change(db, argv[2:], is_first_round=bool(argv[1]))
+    if index is None or not argv[1]:
+        return index
+    transaction = [internal_commands.EXEC, argv[1]]
+    if _is_too_long(db.keyspace, transaction, ENTRY_COST_MAX):
+        return None
+    return [index, *_run(_READ_HANDLERS, db.keyspace, [transaction], {})]
+
+
+_READS_ONLY: Final = _internal(internal_commands.LAST_CHANGE, _last_change, -2) | _internal(
     internal_commands.LATER_READS, lambda db, argv: msgspec.msgpack.encode(later_reads(db, argv[1:])), -2
 )
 

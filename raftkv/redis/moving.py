@@ -16,11 +16,11 @@ from raftkv.redis.engine.database import Database, Keyspace
 def give_up(keyspace: Keyspace, number: int, slots: SlotRanges, names: Iterable[bytes] | None) -> None:
     """Hide the keys of these slots. `names`: at least these keys. None: the database has no others.
 
-    Their watches end, because nobody here will see their changes.
+    Their watches end, and it is not known any more that they are unchanged: nobody here will see their changes.
     """
     database, leaving = keyspace.databases[number], {*slots_in(slots)}
     keyspace.watches.drop(database.watched, [key for key in database.watched if hash_slot(key) in leaving])
-    database.update_has_observers()
+    database.forget_unchanged()
     keyspace.hidden.clear()
     if names is None:
         database.exchange(keyspace.hidden)

@@ -25,6 +25,7 @@ from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.versions import OLDEST_FIRST_SINCE
 from raftkv.redis.handlers.blocking import Wait, wait_of
 from raftkv.redis.notifications import publishing_events
+from raftkv.redis.used_keys import keys_used
 
 _Queue = deque[tuple[int, Waiter, Wait]]
 """(turn, client, what it waits for). Among the queues of one key, the client with the lowest turn is served first."""
@@ -50,6 +51,8 @@ class Serving:
         for turn, waiter in enumerate(self._context.waiters):
             wait = wait_of(waiter.command)
             if wait is None or waiter.ticket in self._served or not 0 <= waiter.database < len(databases):
+                continue
+            if is_locked(self._keyspace, waiter):
                 continue
             waiting.append((waiter, wait))
             for key in dict.fromkeys(wait.keys):
@@ -105,6 +108,13 @@ class Serving:
         self._keyspace.ready.clear()
         for database in self._keyspace.databases:
             database.await_nothing()
+
+
+def is_locked(keyspace: Keyspace, waiter: Waiter) -> bool:
+    """Whether a transaction across groups has locked a key that this client may use."""
+    if waiter.database not in keyspace.locks:
+        return False
+    return any(map(keyspace.locks.overlap, keys_used([waiter.command], {0: waiter.database}, [waiter.database])))
 
 
 def first_ready_key(keyspace: Keyspace, number: int, wait: Wait) -> bytes | None:

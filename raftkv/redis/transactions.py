@@ -16,7 +16,7 @@ import msgspec
 
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Reply
-from raftkv.machine.internal_commands import MALFORMED, decode_transaction
+from raftkv.machine.internal_commands import MALFORMED, WatchStamp, decode_transaction
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG
 
@@ -36,11 +36,9 @@ def execute(keyspace: Keyspace, packed: bytes, run: Run, check_work: CheckWork, 
         transaction = decode_transaction(packed)
     except msgspec.DecodeError:
         return MALFORMED
-    unchanged = not transaction.watched or all(_is_unchanged(keyspace, *each) for each in transaction.watched)
-    if not is_read:
-        for number, key, stamp in transaction.watched:
-            if 0 <= number < len(keyspace.databases):
-                keyspace.databases[number].unwatch(key, stamp)
+    unchanged = not transaction.watched or are_unchanged(keyspace, transaction.watched)
+    if transaction.watched and not is_read:
+        unwatch(keyspace, transaction.watched)
     if not unchanged:
         return NULL_ARRAY
     keyspace.budget.spend(0)
@@ -58,8 +56,15 @@ def execute(keyspace: Keyspace, packed: bytes, run: Run, check_work: CheckWork, 
         keyspace.budget, keyspace.reading_budget = whole, whole_reading
 
 
-def _is_unchanged(keyspace: Keyspace, number: int, key: bytes, stamp: int) -> bool:
-    return 0 <= number < len(keyspace.databases) and keyspace.databases[number].is_unchanged(key, stamp)
+def are_unchanged(keyspace: Keyspace, watched: list[WatchStamp]) -> bool:
+    databases = keyspace.databases
+    return all(0 <= at < len(databases) and databases[at].is_unchanged(key, stamp) for at, key, stamp in watched)
+
+
+def unwatch(keyspace: Keyspace, watched: list[WatchStamp]) -> None:
+    for number, key, stamp in watched:
+        if 0 <= number < len(keyspace.databases):
+            keyspace.databases[number].unwatch(key, stamp)
 
 
 def watch(db: Database, argv: list[bytes]) -> Reply:

@@ -174,6 +174,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
         `ForwardReply.time_ms`. Members before version 0.4.0 neither send this field nor heed it.
     received: for another group. The sender has the outcomes of all its entries up to this one.
     share: for a command about the keys of several groups (`group/sharding/gathering.py`).
+    is_of_one_client: only then may these commands wait for a lock (`group/sharding/locking.py`).
     """
 
     request_id: int
@@ -190,6 +191,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     may_skip_round: bool = False
     received: Number = 0
     share: bytes = b""
+    is_of_one_client: bool = False
 
 
 _Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=2**53)]

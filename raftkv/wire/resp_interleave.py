@@ -59,6 +59,19 @@ def interleave(encoded: bytes, slots: Sequence[bytes | None]) -> Iterator[bytes]
         yield b"".join(piece)
 
 
+def elements(encoded: bytes) -> list[bytes]:
+    """Return the elements of an array. The last one takes no time, however many values it has."""
+    position = encoded.index(_CRLF) + 2
+    count = int(encoded[1 : position - 2])
+    if count > 2 and encoded.count(_CRLF) == count + 1:  # each is one line
+        return [line + _CRLF for line in encoded.split(_CRLF)[1:-1]]
+    found = []
+    for _ in range(count - 1):
+        found.append(b"".join([section for section, _ in _element(encoded, position)]))
+        position += len(found[-1])
+    return [*found, encoded[position:]] if count else []
+
+
 def _sections(encoded: bytes, slots: Sequence[bytes | None]) -> Iterator[_Section]:
     position = encoded.index(_CRLF) + 2
     for slot in slots:

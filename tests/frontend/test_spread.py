@@ -84,17 +84,23 @@ def test_several_slots_are_refused_even_in_one_group(spread) -> None:
     client = connect(spread, 2, 0)
     session = ask(client, "RAFT.SESSION OPEN")
     for line in (
-        *("MSET b 1 c 2", "MGET a b", "RENAME a d", "EVAL return(1) 2 b c", "ZUNIONSTORE b 1 c", "WATCH b c"),
+        *(
+            "MSETNX b 1 c 2",
+            "RENAME a d",
+            "EVAL return(1) 2 b c",
+            "ZUNIONSTORE b 1 c",
+            f"RAFT.ONCE {session} 3 DEL b c",
+        ),
         *("BLPOP b c 0", "XREAD BLOCK 0 STREAMS b c $ $", "SORT b STORE c", "SORT b STORE get STORE c"),
         *(
             "GEORADIUS b 1 1 1 km STORE b STORE c",
-            f"RAFT.ONCE {session} 1 DEL a b",
+            f"RAFT.ONCE {session} 1 DEL b c",
             f"RAFT.ONCE {session} 2 BLPOP a b 0",
         ),
     ):
         assert pipeline(client, "DEL a", line, "DEL b") == [0, CROSS_SLOT, 0], line
-    assert pipeline(client, "MULTI", "SET b 1", "SET c 1", "EXEC")[-1] == CROSS_SLOT
-    assert pipeline(client, "WATCH b", "MULTI", "SET c 1", "PING", "EXEC")[-1] == CROSS_SLOT
+    assert pipeline(client, "MULTI", "SET a 1", "RENAME b c", "EXEC")[-1] == CROSS_SLOT
+    assert pipeline(client, "WATCH b", "MULTI", "SET c 1", "RENAME b c", "PING", "EXEC")[-1] == CROSS_SLOT
     assert ask(client, "DBSIZE") == 0
 
 

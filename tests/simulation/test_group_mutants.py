@@ -141,7 +141,7 @@ def sends_refused_requests_together_again(patch) -> None:
         Forwarder,
         "forward",
         lambda f, self, all_, *given, **named: f(
-            self, [replace(each, came_back=False) for each in all_], *given, **named
+            self, [replace(each, goes_alone=False) for each in all_], *given, **named
         ),
     )
 

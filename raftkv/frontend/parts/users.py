@@ -27,7 +27,7 @@ from raftkv.frontend.part import FrontendPart
 from raftkv.frontend.parts.blocking.clients import WaitingClient
 from raftkv.frontend.parts.pubsub.subscriptions import PATTERN
 from raftkv.frontend.parts.tracking import TrackingClient
-from raftkv.group.request import Request
+from raftkv.group.request import Request, innermost
 from raftkv.machine.internal_commands import as_sent, limited_command, prepared_in
 from raftkv.runtime import users_file
 from raftkv.runtime.member import Member
@@ -236,6 +236,7 @@ class Accounts(FrontendPart[AccountHolder]):
     def _is_still_allowed(self, request: Request) -> bool:
         """Whether a request that has waited fits the newest rules. For the request of several clients, False may also
         mean that one of them may not send a command of another one. Ask again for each client then."""
+        request = getattr(innermost(request.responder), "stands_for", None) or request
         clients = getattr(request.responder, "clients", None) or [request.responder]
         accounts: set[Account | None] = {getattr(client, "account", None) for client in clients}
         return all(

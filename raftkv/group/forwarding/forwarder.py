@@ -160,8 +160,8 @@ class Forwarder:
         """The messages that carry `requests` to the leader: one for each kind and RESP version. There are more if one
         would weigh more than `weight_max`. Requests for raftkv's own state go apart, and so do questions for the read
         index. Long requests go apart, because the leader lets short ones overtake them. Each ADMIN request goes alone,
-        because the leader may answer it much later. So does a request that came back: a leader refuses a message as a
-        whole, and keys that are on their way must not hold up the others.
+        because the leader may answer it much later. So does a request with `goes_alone`: a leader refuses a message as
+        a whole, and keys that are on their way must not hold up the others.
 
         `has_data`: whether this member has not lost its data. `received`: see `Forward`."""
         parts: list[list[Request]] = []
@@ -177,7 +177,7 @@ class Forwarder:
                 bool(request.commands),
                 is_long,
             )
-            if request.came_back or share_in(request):
+            if request.goes_alone or share_in(request):
                 key = (len(parts),)
             at = filling.get(key)
             if at is None or weights[at] + weight > weight_max or request.kind is Kind.ADMIN:
@@ -193,7 +193,8 @@ class Forwarder:
             incarnation = self.incarnation if first.kind is Kind.WRITE else 0
             head = (self._last_id, int(first.kind), first.responder.resp3, *join(part), first.system, weight)
             skips = has_data and not first.commands and all(map(_may_skip_round, part))
-            messages.append(Forward(*head, incarnation, *follows, wants_replies, skips, received, share_in(first)))
+            share, is_alone = share_in(first), len(part) == 1 and first.clients == 1
+            messages.append(Forward(*head, incarnation, *follows, wants_replies, skips, received, share, is_alone))
             is_certain = leader_sync.names_forwards or first.kind is not Kind.WRITE
             forwarded = _Forwarded(messages[-1], part, leader_id, leader_sync, now_ms, is_certain)
             self.in_flight[self._last_id] = forwarded

@@ -15,6 +15,12 @@ from raftkv.raft.state import Role
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
 
 
+def is_sent_again(request: Request, member: int) -> bool:
+    """Whether `member` sends these writes again after the next leader sync. Version 0.2.0 sends none again."""
+    responder = request.responder
+    return isinstance(responder, RemoteResponder) and responder.member == member and responder.forward.incarnation > 0
+
+
 class ForwardReceiver(Part):
     def __init__(
         self,
@@ -35,17 +41,7 @@ class ForwardReceiver(Part):
         return {Forward: self._on_forward}
 
     def _forget(self, member: int) -> None:
-        """Drop the writes that `member` sends again after the next leader sync. Version 0.2.0 sends none again."""
-
-        def is_sent_again(request: Request) -> bool:
-            responder = request.responder
-            return (
-                isinstance(responder, RemoteResponder)
-                and responder.member == member
-                and responder.forward.incarnation > 0
-            )
-
-        self.group.pending.writes.forget(is_sent_again)
+        self.group.pending.writes.forget(lambda request: is_sent_again(request, member))
 
     def _on_forward(self, origin: int, message: Forward) -> None:
         node, links = self.group.node, self.group.links

@@ -18,17 +18,16 @@ from random import Random
 from typing import Any
 from zlib import crc32
 
-import hiredis
-
 from raftkv.commands.keys import ALL_KEYS_COMMANDS
 from raftkv.commands.replies import Encoded, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.part import ReplicaContext
 from raftkv.group.request import NO_LEADER, Request, in_group, innermost, part_of
-from raftkv.group.sharding.placement import unwrapped
 from raftkv.group.sharding.responders import OUTDATED, Routes, Step
+from raftkv.redis.used_keys import unwrapped
 from raftkv.settings import OWN_CLIENT_NAME
 from raftkv.wire.resp_encode import NULLS, encode
+from raftkv.wire.resp_values import value_of
 
 
 class Gathering:
@@ -108,7 +107,5 @@ def _joined_pages(pages: list[tuple[int, list[bytes]]]) -> Reply:
     return [b"%d" % cursor, [key for _, keys in pages for key in keys if not cursor or crc32(key) < cursor]]
 
 
-def _decoded(reply: bytes) -> list[Any]:
-    reader = hiredis.Reader()
-    reader.feed(reply)
-    return list(reader.gets())
+def _decoded(reply: bytes) -> Any:
+    return value_of(Encoded(reply))

@@ -23,8 +23,10 @@ from raftkv.group.parts.users import UserChanges
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import Responder
 from raftkv.group.sharding.announcements import Announcements
+from raftkv.group.sharding.locking import Locking
 from raftkv.group.sharding.moves import Moves
 from raftkv.group.sharding.outcomes import Outcomes
+from raftkv.group.sharding.resolver import Resolver
 from raftkv.group.sharding.routing import Routing
 from raftkv.group.sharding.sharing import Sharing
 from raftkv.group.status import GroupSummary
@@ -176,12 +178,21 @@ class Groups(Part):
 
     def _begin(self) -> None:
         group = self.group
-        self.routing = routing = Routing(group, self._submit, self._waiting, self._users)
+        locking = Locking(group, self._proposer, self._sync_sender)
+        self.routing = routing = Routing(group, self._submit, self._waiting, self._users, locking)
         self._announcements = Announcements(group, self._sync_sender)
         self._outcomes = Outcomes(group, self._sync_sender)
         self._sharing = Sharing(group, self._proposer, routing)
         self._moves = moves = Moves(group, self._proposer, routing)
-        self._parts = (self._announcements, self._outcomes, self._sharing, moves, routing)
+        self._parts = (
+            self._announcements,
+            self._outcomes,
+            self._sharing,
+            moves,
+            Resolver(group, routing),
+            locking,
+            routing,
+        )
         for part in self._parts:
             group.handlers.update(part.messages())
         group.parts = [*group.parts, *self._parts]

@@ -41,6 +41,7 @@ from raftkv.group.system.groups import (
 )
 from raftkv.group.system.move_changes import TAKEN
 from raftkv.raft.state import Role
+from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.parcels import ParcelSize, parcels_of
 
 WORK: Final = True
@@ -148,6 +149,8 @@ class Driver:
                 due_ms = self._group.node.now_ms + AGAIN_MS
                 while self._group.node.now_ms < due_ms:
                     yield WAIT
+        while self._state.transactions.committed and self.move.source not in self._routing.placement.with_databases:
+            yield WAIT  # a group without keys may be removed, and others may still have to ask for its notes
         yield from self._propose(End(self.move.id, reason))
 
     def _reason_to_stop(self, error: Error) -> str:
@@ -191,7 +194,10 @@ class Driver:
             if rounds == 1 and self._state.sessions.table:  # so that few numbers are left while clients wait
                 yield from self._send_sessions()
             self._check_wanted()
-            yield from self._settle(portions, rounds)
+            try:
+                yield from self._settle(portions, rounds)
+            finally:
+                self._routing.locking.reserve(None)
             if not portions.is_valid or self._table.given is not None:
                 return
             names = portions.next_round()
@@ -207,6 +213,7 @@ class Driver:
             yield from _working(portions.sort_changes())
         if not portions.is_valid or not self._may_be_last(portions, rounds):
             return
+        yield from self._wait_for_locks(KeySet(self.move.database, slots=[*slots_in(portions.slots)]))
         while portions.is_valid and (
             self._database.overdue or portions.unsorted > SORTED_MAX or group.state.applied < group.node.log.last_index
         ):
@@ -222,6 +229,16 @@ class Driver:
             give = Give(self.move.id, self._version, Given(self._attempt, portions.slots, list(portions.unsent)), names)
             self._proposer.propose_alone(self._command(give))
             yield WAIT
+
+    def _wait_for_locks(self, slots: KeySet) -> Steps:
+        """A prepared transaction stays in its group, so its keys have to."""
+        locking, due_ms = self._routing.locking, self._group.node.now_ms + PATIENCE_MS
+        locking.reserve(slots)
+        while locking.is_locked(slots):
+            if self._group.node.now_ms > due_ms:
+                raise _Stop("a transaction across groups keeps keys locked. Is a group down?")
+            yield WAIT
+            self._check_wanted()
 
     def _may_be_last(self, portions: Portions, rounds: int) -> bool:
         """Whether clients may wait for the keys that are not sent. Raises _Stop if that will not get better."""

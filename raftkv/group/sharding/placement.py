@@ -3,27 +3,30 @@
 Nearly every command needs the group of its client's database. The machine refuses what reaches from there into a
 database of another group: MOVE, COPY, SWAPDB, and SELECT or FLUSHALL in a script.
 
-In a spread database, a command needs the group of its slot. One without keys counts as slot 0. Several slots are
-refused even if one group has them all, so that a move breaks no application.
+In a spread database, a command needs the group of its slot. One without keys counts as slot 0. Transactions, and
+commands that can be split, may need several groups. Others are refused if they have several slots, even if one group
+has them all, so that a move breaks no application.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from hashlib import sha256
+from itertools import chain
 from typing import Final
 
 import msgspec
 
-from raftkv.commands.keys import ALL_KEYS_COMMANDS, SlotFinder, hash_slot
+from raftkv.commands.keys import ALL_KEYS_COMMANDS, hash_slot, slots_of_keys
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import CROSS_SLOT, across_groups, needs_whole
 from raftkv.commands.replies import Error
 from raftkv.commands.slots import SPREAD, DatabaseOwner
 from raftkv.group.request import Request, databases_of, names_of, share_in
-from raftkv.group.system.groups import NEVER_MOVED
-from raftkv.machine.internal_commands import EXEC, LATER_READS, WATCH, as_sent, decode_transaction
-from raftkv.redis.registry import COMMANDS
+from raftkv.group.system.groups import NEVER_MOVED, change_with_branch
+from raftkv.machine.internal_commands import EXEC, LAST_CHANGE, as_sent, decode_transaction
+from raftkv.redis.engine.locks import KeySet
+from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, unwrapped
 from raftkv.settings import FIRST_GROUP
 
 ALL_GROUPS: Final = -1
@@ -32,6 +35,9 @@ ALL_GROUPS: Final = -1
 ALL_OWNERS: Final = -2
 """The command is about all keys of a spread database, or of the cluster. Each group that has some does its share
 (`gathering.py`)."""
+
+SEVERAL_GROUPS: Final = -3
+"""The keys that the command names are in several groups (`coordinator.py`)."""
 
 _FIXED: Final = {
     **dict.fromkeys((b"raft.settings", b"raft.users", b"configure", b"addlibraries"), FIRST_GROUP),
@@ -44,12 +50,6 @@ _FIXED_SUBCOMMANDS: Final = {
     b"raft.session": dict.fromkeys((b"open", b"keepalive", b"close"), ALL_GROUPS),
 }
 _SPECIAL: Final = frozenset({*_FIXED, *_FIXED_SUBCOMMANDS, b"exec", b"swapdb", b"onbehalf", b"raft.once"})
-_SLOTS: Final = SlotFinder(COMMANDS)
-
-
-def unwrapped(argv: list[bytes]) -> list[bytes]:
-    """Return the command inside ONBEHALF, LIMITED and RAFT.ONCE."""
-    return as_sent(argv[3:] if len(argv) > 3 and argv[0].lower() == b"raft.once" else argv)
 
 
 def fixed_group(argv: list[bytes]) -> int | None:
@@ -58,13 +58,6 @@ def fixed_group(argv: list[bytes]) -> int | None:
     if name in _FIXED_SUBCOMMANDS and len(argv) > 1:
         return _FIXED_SUBCOMMANDS[name].get(argv[1].lower())
     return _FIXED.get(name)
-
-
-def _slots_of(argv: list[bytes]) -> set[int]:
-    """Like `SlotFinder.slots_of`, for internal commands, too."""
-    if argv[0] == WATCH:
-        return _SLOTS.slots_of([b"EXISTS", *argv[1:]])
-    return _SLOTS.slots_of(argv[1:] if argv[0] == LATER_READS and len(argv) > 1 else argv)
 
 
 class Placement:
@@ -97,7 +90,7 @@ class Placement:
 
     def groups_of(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[int | Error]:
         """Return `group_of` for each command. Hot in a spread database."""
-        spread, database_of, with_one_key = self.spread.get, databases.get, _SLOTS.with_one_key
+        spread, database_of, with_one_key = self.spread.get, databases.get, WITH_ONE_KEY
         return [
             by_slot[hash_slot(argv[1])]
             if (by_slot := spread(database_of(at, 0))) and argv[0] in with_one_key and len(argv) > 1
@@ -106,17 +99,20 @@ class Placement:
         ]
 
     def group_of(self, command: list[bytes], database: int) -> int | Error:
-        """Return the group of a command, ALL_GROUPS, ALL_OWNERS, or the error if no group can execute it."""
+        """Return the group of a command, one of the constants above, or the error if no group can execute it."""
         argv = unwrapped(command)
         name, group = argv[0].lower(), fixed_group(argv)
         if name == b"swapdb" and len(argv) > 1 and (first := parse_integer(argv[1])) in self.groups:
-            return self._group_of_slots((), first or 0)
+            return self._group_of_keys(KeySet(first or 0))
         if argv[0] == EXEC and len(argv) == 2:
             return self._group_of_transaction(argv[1], database)
+        if (change := change_with_branch(argv)) is not None:
+            used = change.branch.used
+            return self._group_of_keys(used) if used.database in self.spread else needs_whole(used.database)
         if group is None and database in self.spread:
             is_question = name == b"script" and len(argv) > 1 and argv[1].lower() == b"exists"
             if not is_question and name not in ALL_KEYS_COMMANDS:
-                return self._group_of_slots(_slots_of(argv), database)
+                return self._group_in_spread(command, argv, database)
             group = ALL_OWNERS
         if group == ALL_OWNERS and command[0].lower() == b"raft.once":
             # A move brings the source's numbers to the target, which would then take its own share for done.
@@ -150,36 +146,45 @@ class Placement:
 
     # ---- commands with several keys
 
-    def _group_of_slots(self, slots: Iterable[int], database: int) -> int | Error:
-        if database not in self.spread:
-            return self.groups.get(database, FIRST_GROUP)
-        slot, *others = {*slots} or {0}
-        return CROSS_SLOT if others else self.spread[database][slot]
+    def _group_of_keys(self, used: KeySet) -> int:
+        if (by_slot := self.spread.get(used.database)) is None:
+            return self.groups.get(used.database, FIRST_GROUP)
+        slots = slots_of_keys(used.keys)  # quick for many keys with one hash tag
+        groups = map(by_slot.__getitem__, chain(used.slots, map(hash_slot, used.keys) if len(slots) > 1 else slots))
+        first = next(groups, by_slot[0])
+        return first if all(map(first.__eq__, groups)) else SEVERAL_GROUPS
+
+    def _group_in_spread(self, command: list[bytes], argv: list[bytes], database: int) -> int | Error:
+        used = KeySet(database, argv[2:] if argv[0] == LAST_CHANGE else [])
+        if not add_keys_of(argv, used):
+            return CROSS_SLOT
+        is_numbered = command[0].lower() == b"raft.once"  # its number moves with one slot
+        return CROSS_SLOT if is_numbered and len(slots_of_keys(used.keys)) > 1 else self._group_of_keys(used)
 
     def _group_of_transaction(self, packed: bytes, selected: int) -> int | Error:
         try:
             transaction = decode_transaction(packed)
         except msgspec.DecodeError:
-            return self._group_of_slots((), selected)
-        databases = {database for database, _, _ in transaction.watched}
-        slots = {hash_slot(key) for database, key, _ in transaction.watched if database in self.spread}
+            return self._group_of_keys(KeySet(selected))
+        used = {database: KeySet(database) for database, _, _ in transaction.watched}
+        for database, key, _ in transaction.watched:
+            used[database].keys.append(key)
         groups: set[int] = set()
         for position, argv in enumerate(map(as_sent, transaction.commands)):
             database, fixed = transaction.databases.get(position, 0), fixed_group(argv) if argv else None
             if fixed in (ALL_OWNERS, FIRST_GROUP):
                 groups.update(self.with_databases if fixed == ALL_OWNERS else [FIRST_GROUP])
                 continue
-            databases.add(database)
+            own = used.get(database) or used.setdefault(database, KeySet(database))
             if argv and database in self.spread:
                 if argv[0].lower() in ALL_KEYS_COMMANDS:
                     return needs_whole(database)
-                slots |= _SLOTS.slots_of(argv)
-        if len(databases) > 1 and (spread := databases & self.spread.keys()):
+                if not add_keys_of(argv, own):
+                    return CROSS_SLOT
+        groups.update(map(self._group_of_keys, used.values() if used or groups else [KeySet(selected)]))
+        spread = used.keys() & self.spread.keys()
+        if spread and (len(used) > 1 or (SEVERAL_GROUPS in groups and len(groups) > 1)):
             return needs_whole(min(spread))
-        for database in databases if databases or groups else [selected]:
-            if isinstance(group := self._group_of_slots(slots, database), Error):
-                return group
-            groups.add(group)
         return _one_of(sorted(groups))
 
 

@@ -4,7 +4,7 @@
                 that one was not executed for certain. So nobody sees a later command without the earlier ones.
 `ToAllGroups`   The commands for scripts and sessions.
 
-`gathering.py` has the commands about all keys.
+`gathering.py` has the commands about all keys, and `coordinator.py` those that are atomic across groups.
 """
 
 from __future__ import annotations
@@ -18,12 +18,14 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import EARLIER_FAILED, LEADERSHIP_LOST, Request, Responder, innermost, part_of
-from raftkv.group.sharding.placement import Placement, unwrapped
-from raftkv.group.system.groups import OpenSession, groups_command
+from raftkv.group.sharding.placement import Placement
+from raftkv.group.system.groups import Change, OpenSession, groups_command
+from raftkv.redis.used_keys import unwrapped
 from raftkv.wire.resp_encode import encode
+from raftkv.wire.resp_values import error_in
 
 OUTDATED: Final = Error("TRYAGAIN The group has other slots by now; the command was not carried out")
-"""What a `Step` with a share gets if its member has learned of a move."""
+"""What a `Step` with a share or a placement gets if its member has learned of a move."""
 
 
 class Routes(Protocol):
@@ -31,6 +33,11 @@ class Routes(Protocol):
 
     number: int
     placement: Placement
+    fences: dict[int, int]
+
+    def ask(self, group: int, change: Change, then: Callable[[Reply], None]) -> None: ...
+
+    def try_again(self, request: Request) -> None: ...
 
     def is_down(self, number: int) -> bool: ...
 
@@ -48,9 +55,13 @@ class Step:
 
     group: the request goes to this group, whatever its commands are.
     share: the slots that this group must have (`gathering.py`).
+    placement: that by which the request has this group's keys (`coordinator.py`).
+    stands_for: the client's own request, if users' rights cannot be checked by this one.
     """
 
     remote = False
+    placement: Placement | None = None
+    stands_for: Request | None = None
 
     def __init__(
         self, client: Responder, count: int, then: Callable[[list[Reply]], None], group: int = 0, share: bytes = b""
@@ -80,10 +91,9 @@ class Step:
         self._then([error] * self._count)
 
 
-def _has_failed(reply: Reply) -> bool:
+def has_failed(reply: Reply) -> bool:
     """Whether a command was not executed for certain. Only the reply tells: a part may take several requests."""
-    data = encode(reply, resp3=False) if isinstance(reply, Error | Encoded) else b""
-    return data.startswith((b"-CLUSTERDOWN ", b"-TRYAGAIN ", b"-UNKNOWN "))
+    return (error := error_in(reply)) is not None and error.text.startswith(("CLUSTERDOWN ", "TRYAGAIN ", "UNKNOWN "))
 
 
 class InParts:
@@ -99,7 +109,7 @@ class InParts:
         """The error of an executed command ends nothing, as in Redis."""
         self._replies += replies
         request, start, stop = self._request, len(self._replies), next(self._stops, None)
-        if stop is None or (replies and _has_failed(replies[-1])):
+        if stop is None or (replies and has_failed(replies[-1])):
             give_replies(request.responder, self._replies + [EARLIER_FAILED] * (len(request.commands) - start))
         else:
             step = Step(request.responder, stop - start, self.go_on)

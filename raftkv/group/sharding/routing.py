@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 from heapq import heapify, heappop, heappush
-from itertools import count, groupby
+from itertools import count
 from typing import Final
 
 from raftkv.commands.command import WRITE, Kind
@@ -38,8 +38,11 @@ from raftkv.group.request import (
     part_of,
     share_in,
 )
+from raftkv.group.sharding.coordinator import Coordinator, watch_in_groups
 from raftkv.group.sharding.gathering import Gathering
-from raftkv.group.sharding.placement import ALL_GROUPS, ALL_OWNERS, Placement, fixed_group, unwrapped
+from raftkv.group.sharding.locking import Locking
+from raftkv.group.sharding.pipelines import joining, stops_of
+from raftkv.group.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement, fixed_group
 from raftkv.group.sharding.remote_group import RemoteGroup
 from raftkv.group.sharding.responders import OUTDATED, InParts, Step, ToAllGroups
 from raftkv.group.system.group_changes import keyspace_of
@@ -47,7 +50,10 @@ from raftkv.group.system.groups import NEVER_MOVED, Change, GroupTable, groups_c
 from raftkv.group.system.machine import PASSWORD
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.machine.internal_commands import WATCH
+from raftkv.redis.used_keys import unwrapped
 from raftkv.settings import FIRST_GROUP
+from raftkv.wire.resp_values import error_in
 
 PAUSE_MS_MIN: Final = 5
 PAUSE_MS_MAX: Final = 50
@@ -55,12 +61,18 @@ PAUSE_MS_MAX: Final = 50
 
 
 class Routing(Part):
-    def __init__(self, group: ReplicaContext, submit: Submit, waiting: WaitingClients, users: UserChanges) -> None:
+    def __init__(
+        self, group: ReplicaContext, submit: Submit, waiting: WaitingClients, users: UserChanges, locking: Locking
+    ) -> None:
         super().__init__(group)
         waiting.on_sent_back, users.requeue = self._wait_again, self.route_again
-        users.holders.append(self.take_older_than)
+        users.holders += (self.take_older_than, locking.take_older_than)
         self.number = group.settings.group
         self.remote: dict[int, RemoteGroup] = {}
+        self.fences: dict[int, int] = {}
+        """Group -> its fence, as it has last told (`group/system/transactions.py`)."""
+
+        self.locking = locking
         self._reported: Container[bytes] | None = None
         self._submit_here = submit
         self._waiting_here = waiting
@@ -189,11 +201,19 @@ class Routing(Part):
         )
         return self.route_soon(request) if group is None else self._send(group, request)
 
-    def submit_change(self, group: int, change: Change, on_end: Callable[[Error | None], None]) -> None:
-        """Submit a change of the groups to the group with this number. `on_end`: see `ErrorResponder`."""
-        command, responder = groups_command(change), ErrorResponder(on_end)
-        step = Step(responder, 1, partial(give_replies, responder), group)
+    def ask(self, group: int, change: Change, then: Callable[[Reply], None]) -> None:
+        """Submit a change of the groups to the group with this number. `then` gets the reply, or the error."""
+        command = groups_command(change)
+        step = Step(ErrorResponder(lambda _: None), 1, lambda replies: then(replies[0]), group)
         self.route_soon(Request(WRITE, [command], IN_DATABASE_0, len(command[1]), step, 0, system=True))
+
+    def submit_change(self, group: int, change: Change, on_end: Callable[[Error | None], None]) -> None:
+        """Like `ask`, if only success matters."""
+        self.ask(group, change, lambda reply: on_end(error_in(reply)))
+
+    def try_again(self, request: Request) -> None:
+        """Like `route_again`, unless the request is too old, or its user's rights have changed."""
+        self._users.try_again([request])
 
     def route_soon(self, request: Request) -> None:
         """Send a new request in the next turn. So no responder is called before `submit` has returned."""
@@ -204,7 +224,7 @@ class Routing(Part):
     def route_again(self, request: Request) -> None:
         """This request was certainly not executed."""
         for each in apart(request):
-            each.refusals, each.came_back = None, True
+            each.refusals, each.goes_alone = None, True
             heappush(self._later, (self._next_attempt_ms(each.since_ms), next(self._places), each))
         self.wake()
 
@@ -233,7 +253,7 @@ class Routing(Part):
         elif self._table is None:
             self.route_again(request)
         elif isinstance(step := innermost(request.responder), Step) and step.group:
-            if step.share and step.share != self.placement.share_of(step.group, request):
+            if self._is_outdated(step, request):
                 request.responder.on_not_done(OUTDATED)
             else:
                 self._send(step.group, request)
@@ -243,16 +263,23 @@ class Routing(Part):
             for each in apart(request):
                 self._route_for_client(each)
 
+    def _is_outdated(self, step: Step, request: Request) -> bool:
+        if step.share:
+            return step.share != self.placement.share_of(step.group, request)
+        return step.placement not in (None, self.placement) and not self.placement.is_for(step.group, request)
+
     def _route_for_client(self, request: Request) -> None:
         groups = self.placement.groups_of(request.commands, request.databases)
-        stops: list[int] = []
-        for group, run in groupby(groups):
-            start, length = stops[-1] if stops else 0, len(list(run))
-            is_one_by_one = group in (ALL_GROUPS, ALL_OWNERS) or isinstance(group, Error)
-            stops += range(start + 1, start + length + 1) if is_one_by_one else [start + length]
+        one_by_one = stops_of(groups)
+        stops = joining(one_by_one, request, groups, self.placement)
         if len(stops) > 1:
             return InParts(self, request, stops).go_on([])
+        if len(one_by_one) > 1:
+            return Coordinator(self, self.group, request, partial(InParts(self, request, one_by_one).go_on, [])).go_on()
         group = groups[0]
+        if group == SEVERAL_GROUPS:
+            is_watch = unwrapped(request.commands[0])[0] == WATCH
+            return watch_in_groups(self, request) if is_watch else Coordinator(self, self.group, request).go_on()
         if isinstance(group, Error):
             return request.responder.on_replies([group], 0, 1)
         if group == ALL_OWNERS:
@@ -310,6 +337,14 @@ class Routing(Part):
                     step = Step(request.responder, 1, lambda _: None, number)
                     keepalive = [b"RAFT.SESSION", b"KEEPALIVE", argv[1]]
                     self.route_soon(Request(WRITE, [keepalive], IN_DATABASE_0, 64, step, 0, system=True))
+
+    def check_writes(self, requests: list[Request]) -> None:
+        self.locking.hold_back_writes(requests)
+        self.send_back(requests)
+
+    def check_reads(self, requests: list[Request]) -> None:
+        self.send_back(requests)
+        self.locking.hold_back_reads(requests)
 
     def send_back(self, requests: list[Request]) -> None:
         """The owner's check: take out of `requests` what this group must not execute."""

@@ -11,12 +11,11 @@ from msgspec.structs import replace
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
 from raftkv.commands.slots import SPREAD, DatabaseOwner, ranges_of, slots_in
-from raftkv.group.system import move_changes
+from raftkv.group.system import move_changes, transaction_changes
 from raftkv.group.system.groups import (
     AddGroup,
     Arrive,
     BeginMove,
-    Change,
     CopyShared,
     Done,
     End,
@@ -33,8 +32,10 @@ from raftkv.group.system.groups import (
     Shared,
     StopMove,
     Take,
+    decode_change,
 )
 from raftkv.group.system.state import SystemState
+from raftkv.group.system.transactions import TransactionChange
 from raftkv.machine.interface import Context
 from raftkv.redis import sharing
 from raftkv.redis.engine.database import Keyspace
@@ -44,8 +45,6 @@ from raftkv.settings import FIRST_GROUP, GROUPS_MAX
 from raftkv.wording import counted
 
 MALFORMED: Final = Error("ERR malformed change of the groups; nothing was changed")
-
-_decode: Final[msgspec.msgpack.Decoder[Change]] = msgspec.msgpack.Decoder(Change)
 
 
 def keyspace_of(state: SystemState) -> Keyspace:
@@ -77,7 +76,7 @@ def note_changes(state: SystemState, index: int, before: tuple[object, object]) 
 
 
 def tell_machine(state: SystemState) -> None:
-    """Call this when the owners may have changed, or the machine has been restored."""
+    """Call this when the owners may have changed."""
     if (table := state.groups) is not None:
         keyspace = keyspace_of(state)
         owners = {number: table.owner_of(number) for number in range(len(keyspace.databases))}
@@ -88,15 +87,27 @@ def tell_machine(state: SystemState) -> None:
         keyspace.spread = {number: owner for number, owner in owners.items() if owner.is_spread}
 
 
-def execute(state: SystemState, context: Context, _position: int, argv: list[bytes]) -> Reply:
+def on_restored(state: SystemState) -> None:
+    """Tell the machine what follows from raftkv's own state."""
+    tell_machine(state)
+    for prepared in state.transactions.prepared.values():
+        transaction_changes.lock(keyspace_of(state), prepared.prepare.branch)
+
+
+def execute(state: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:
     """Execute RAFT.GROUPS."""
     if context.version < GROUPS_SINCE or not isinstance(state.machine, RedisMachine):
         return unknown_command(argv)  # as older members do
     try:
-        change = _decode.decode(b"".join(argv[1:]))
+        change = decode_change(b"".join(argv[1:]))
     except (msgspec.DecodeError, UnicodeDecodeError):
         return MALFORMED
     table = state.groups
+    if isinstance(change, TransactionChange):
+        own = context.part(position, position + 1)
+        return (
+            MALFORMED if table is None else transaction_changes.execute(state.transactions, state.machine, own, change)
+        )
     if isinstance(change, CopyShared):
         return _copy(state, change, context.time_ms)
     if isinstance(change, OpenSession):

@@ -1,7 +1,7 @@
 """The replicated state of a cluster with several groups (`GroupTable`), and the entries that change it.
 
 Each change is one internal command, ``RAFT.GROUPS <change in MessagePack>``. `group/sharding/` says who sends them, and
-`group_changes.py` and `move_changes.py` execute them.
+`group_changes.py` and `move_changes.py` execute them. `transactions.py` has those of transactions across groups.
 
 **Group 1 has what all groups share** (`Shared`): the list of groups, users, shared settings and function libraries. The
 other groups copy it into their logs.
@@ -25,12 +25,14 @@ Every change can be repeated, and one that comes late has no effect.
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from collections.abc import Callable
+from typing import Annotated, Final, cast
 
 import msgspec
 
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner, SlotRanges
 from raftkv.group.system.sessions import SessionsPart
+from raftkv.group.system.transactions import Decide, Prepare, TransactionChange
 from raftkv.redis import sharing
 from raftkv.redis.parcels import Parcel
 from raftkv.settings import FIRST_GROUP
@@ -250,7 +252,9 @@ class OpenSession(msgspec.Struct, array_like=True, tag="open"):
 
 
 InFirstGroup = AddGroup | RemoveGroup | BeginMove | StopMove | GroupReport
-Change = InFirstGroup | CopyShared | OpenSession | Give | Done | End | Arrive | Fill | Keep | Take
+Change = InFirstGroup | CopyShared | OpenSession | Give | Done | End | Arrive | Fill | Keep | Take | TransactionChange
+
+decode_change: Final[Callable[[bytes], Change]] = msgspec.msgpack.Decoder(Change).decode
 
 
 def groups_command(change: Change) -> list[bytes]:
@@ -261,3 +265,13 @@ def is_change(argv: list[bytes], kind: type[Change]) -> bool:
     """Whether a command is a change of this kind. Its tag follows the one byte with which an array begins."""
     tag = msgspec.msgpack.encode(kind.__struct_config__.tag)
     return len(argv) == 2 and argv[0] == GROUPS and argv[1].startswith(tag, 1)
+
+
+def change_with_branch(argv: list[bytes]) -> Prepare | Decide | None:
+    """Return the change in a command, if it is one of these."""
+    if argv[0] != GROUPS or not (is_change(argv, Prepare) or is_change(argv, Decide)):
+        return None
+    try:
+        return cast(Prepare | Decide, decode_change(argv[1]))
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None

@@ -59,6 +59,8 @@ def at_target(
     if table.move is None or table.arrival is None or table.arrival.attempt != change.attempt:
         raise Refused(NOT_NOW)
     if isinstance(change, Take):
+        if not change.owner.is_spread and table.move.database in keyspace.locks:
+            raise Refused(NOT_NOW)  # commands in a whole database know no locks
         moving.take_over(keyspace, table.move.database, change.watch_version)
         owners = table.owners | {table.move.database: change.owner}
         return replace(table, owners=owners, arrival=None, has_had_keys=True)

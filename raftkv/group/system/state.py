@@ -14,6 +14,7 @@ from raftkv.errors import MachineTooOld
 from raftkv.group.system.groups import GroupTable
 from raftkv.group.system.outbox import Outbox
 from raftkv.group.system.sessions import Session, SessionLimits, Sessions
+from raftkv.group.system.transactions import TransactionTable
 from raftkv.group.system.users import UserTable
 from raftkv.machine.digests import part_hash
 from raftkv.machine.interface import Effect, StateMachine
@@ -40,6 +41,7 @@ class _Head(msgspec.Struct, array_like=True):
 
 class _HeadWithGroups(_Head):
     groups: GroupTable | None = None
+    transactions: TransactionTable = msgspec.field(default_factory=TransactionTable)
 
 
 OUTBOX_SLICE: Final = 500
@@ -84,6 +86,8 @@ class SystemState:
         self.outbox = Outbox()
         self.groups: GroupTable | None = None
         """None: the cluster has never had a second group, as far as this log says."""
+
+        self.transactions = TransactionTable()
 
     @property
     def history(self) -> bytes:
@@ -135,14 +139,16 @@ class SystemState:
             users.index,
             sessions.key,
         )
-        return head if self.groups is None else _HeadWithGroups(**msgspec.structs.asdict(head), groups=self.groups)
+        if self.groups is None:
+            return head
+        return _HeadWithGroups(**msgspec.structs.asdict(head), groups=self.groups, transactions=self.transactions)
 
     def restore(self, slices: Iterator[bytes]) -> None:
         """Raises MachineTooOld if this member's state machine is older than the snapshot."""
         head = _decode_head(next(slices))
         self.require_version(head.version)
         self.version = head.version
-        self.settings, self.groups = head.settings, head.groups
+        self.settings, self.groups, self.transactions = head.settings, head.groups, head.transactions
         self.settings_time_ms = 0
         texts: dict[bytes, bytes] = {}
         while len(texts) < head.users:

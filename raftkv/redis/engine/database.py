@@ -23,10 +23,10 @@ Rules for command handlers:
 
 Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py), watched keys
 (watches.py), awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
-notifications (`Keyspace.notifier`), a move to another group (`changed`), and look-ups while keys are overdue. The flag
-`has_observers` is true if there is any of these. So a command usually tests one flag only. While a snapshot lists the
-keys, an `Overlay` takes the place of the dict of values (overlay.py). A large database has tables (tables.py), and
-needs no index and no overlay.
+notifications (`Keyspace.notifier`), a move to another group (`changed`), reads across groups (`unchanged_since`), and
+look-ups while keys are overdue. The flag `has_observers` is true if there is any of these. So a command usually tests
+one flag only. While a snapshot lists the keys, an `Overlay` takes the place of the dict of values (overlay.py). A large
+database has tables (tables.py), and needs no index and no overlay.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_later, free_some
 from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, unlimited
+from raftkv.redis.engine.locks import Locks
 from raftkv.redis.engine.notifier import NAMED_FIELDS_MAX, Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, packed, unpacked
@@ -98,6 +99,8 @@ class Keyspace:
     group, elsewhere, stream_database: with several groups, the number of this one; database -> its group, if that is
         another one; and where the stream of changes is. They follow from raftkv's own state (`group/system/groups.py`).
     spread: database -> who has its slots, if it is spread. It follows from the same state.
+    locks, write_locks: the keys of prepared transactions, and of those among them that write. They do, too.
+    read_index, asked_ms: the last applied entry, while reads are answered; and see `redis/last_change.py`.
     with_hidden: the databases, and then the hidden one, which has the keys of a move (`redis/moving.py`).
     entry: the entry that is being executed, or None while reads are answered.
     budget: how much work the commands may still do.
@@ -116,6 +119,7 @@ class Keyspace:
     __slots__ = (
         "_frozen",
         "_reading_random",
+        "asked_ms",
         "budget",
         "clock_ms",
         "databases",
@@ -129,10 +133,12 @@ class Keyspace:
         "is_merging",
         "is_packing",
         "is_scripting",
+        "locks",
         "log_time_ms",
         "meter",
         "notifier",
         "on_stream_setting",
+        "read_index",
         "reading_budget",
         "ready",
         "script_keys",
@@ -147,6 +153,7 @@ class Keyspace:
         "use",
         "watches",
         "with_hidden",
+        "write_locks",
     )
 
     def __init__(self, databases: int) -> None:
@@ -163,6 +170,8 @@ class Keyspace:
         self.group, self.stream_database = 1, 0
         self.elsewhere: Mapping[int, int] = {}
         self.spread: Mapping[int, DatabaseOwner] = {}
+        self.locks, self.write_locks = Locks(), Locks()
+        self.read_index = self.asked_ms = 0
         self.on_stream_setting: Callable[[], None] = lambda: None
         self._frozen: dict[int, Collection] = {}
         """Collections that have a frozen copy, by their ids. They may keep changes aside."""
@@ -397,6 +406,7 @@ class Database:
         "number",
         "old_contents",
         "overdue",
+        "unchanged_since",
         "unpacked_keys",
         "values",
         "watched",
@@ -440,6 +450,9 @@ class Database:
         self.changed: MutableMapping[bytes, None] | None = None
         """See `note_changes`. It is no part of the state."""
 
+        self.unchanged_since: dict[bytes, int] = {}
+        """Key -> an entry after which it has not changed (`redis/last_change.py`). It is no part of the state."""
+
         self.update_has_observers()
 
     def use_tables(self) -> None:
@@ -464,6 +477,7 @@ class Database:
     def exchange(self, other: Database) -> None:
         """Like `swap_with`, but no key counts as changed."""
         self.changed = other.changed = None
+        self.unchanged_since, other.unchanged_since = {}, {}
         for slot in (
             *("values", "expires", "deadlines", "deadline_sum_ms", "overdue", "index", "old_contents"),
             "unpacked_keys",
@@ -738,6 +752,10 @@ class Database:
         self.update_has_observers()
         return changed
 
+    def forget_unchanged(self) -> None:
+        self.unchanged_since = {}
+        self.update_has_observers()
+
     def take_out(self, key: bytes) -> tuple[Stored, int | None] | None:
         """Remove a key, overdue or not, and return its value and deadline. It does not count as changed."""
         if (value := self.values.get(key)) is None:
@@ -866,6 +884,8 @@ class Database:
         """The key may change. Preserve its old contents for a running snapshot, if this is their first change."""
         if self.changed is not None and is_change:
             self.changed[key] = None
+        if self.unchanged_since:
+            self.unchanged_since.pop(key, None)
         old_contents = self.old_contents
         if old_contents is None or key in old_contents.values or (value := self.values.get(key)) is None:
             return
@@ -888,7 +908,7 @@ class Database:
             or self.overdue
             or self.keyspace.tracked is not None
             or self.keyspace.notifier is not None
-            or bool(self.watched or self.awaited)
+            or bool(self.watched or self.awaited or self.unchanged_since)
         )
 
     # Deadlines

@@ -11,7 +11,9 @@ import msgspec
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
+from raftkv.group.system.groups import is_change
 from raftkv.group.system.machine import SystemMachine
+from raftkv.group.system.transactions import Abort, Commit, Decide
 
 _SCRIPTS: Final = "scripting"
 
@@ -20,7 +22,7 @@ class Written(msgspec.Struct, gc=False):
     """The keys that some commands may write.
 
     keys: (database, key) -> how many elements the commands may add to it, at most.
-    is_all: whether they may write further keys, whose names are not among their arguments.
+    is_all: whether they may write or unlock further keys, whose names are not among their arguments.
     """
 
     keys: Counter[tuple[int, bytes]]
@@ -53,6 +55,7 @@ class KeyFinder:
 
     def _look_closer(self, argv: list[bytes], database: int, awaited: Container[bytes], written: Written) -> None:
         if self._system_machine.is_system(argv):
+            written.is_all = written.is_all or any(is_change(argv, kind) for kind in (Decide, Commit, Abort))
             argv = self._system_machine.inner(argv) or []
         for inner in self._machine.commands_in(argv):
             spec = self._machine.commands.get(inner[0].lower()) if inner else None

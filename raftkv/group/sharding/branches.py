@@ -1,0 +1,93 @@
+"""Cuts commands into one branch for each group that has their keys, and joins the replies."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+
+import msgspec
+
+from raftkv.commands.keys import hash_slot, split_step
+from raftkv.commands.replies import Reply
+from raftkv.machine.internal_commands import WatchStamp, as_sent
+from raftkv.redis.engine.locks import KeySet
+from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of
+from raftkv.wire.resp_values import elements_of, error_in, value_of
+
+
+class Share(msgspec.Struct):
+    """What one group gets."""
+
+    used: KeySet
+    commands: list[list[bytes]] = []
+    watched: list[WatchStamp] = []
+
+
+class Branches:
+    """`by_slot`: the group of each slot of `database`. Each command has one slot, or can be split."""
+
+    def __init__(
+        self, commands: list[list[bytes]], watched: list[WatchStamp], database: int, by_slot: Sequence[int]
+    ) -> None:
+        self.of_group: defaultdict[int, Share] = defaultdict(lambda: Share(KeySet(database)))
+        self._by_slot = by_slot
+        self._database = database
+        self._places: list[int | tuple[bytes, list[int]]] = []
+        """For each command its group. If it is split: its name, and the group of each key."""
+
+        for stamp in watched:
+            share = self.of_group[by_slot[hash_slot(stamp[1])]]
+            share.watched.append(stamp)
+            share.used.keys.append(stamp[1])
+        for argv in commands:
+            if argv[0] in WITH_ONE_KEY and len(argv) > 1:  # hot
+                share = self.of_group[group := by_slot[hash_slot(argv[1])]]
+                share.commands.append(argv)
+                share.used.keys.append(argv[1])
+                self._places.append(group)
+            else:
+                self._add(argv)
+
+    def _add(self, argv: list[bytes]) -> None:
+        used = KeySet(self._database)
+        add_keys_of(as_sent(argv), used)
+        groups = [*map(self._by_slot.__getitem__, used.slots or map(hash_slot, used.keys))] or [self._by_slot[0]]
+        if len(set(groups)) == 1:
+            share = self.of_group[groups[0]]
+            share.commands.append(argv)
+            share.used.keys += used.keys
+            share.used.slots += used.slots
+            self._places.append(groups[0])
+            return
+        step = split_step(argv)
+        for group, piece in split(argv, groups).items():
+            self.of_group[group].commands.append(piece)
+            self.of_group[group].used.keys += piece[1::step]
+        self._places.append((argv[0].lower(), groups))
+
+    def joined(self, replies: Mapping[int, Reply]) -> list[Reply]:
+        """Return one reply for each command. `replies`: group -> the array with the replies to its commands."""
+        left = {group: iter(elements_of(reply)) for group, reply in replies.items()}
+        return [next(left[place]) if isinstance(place, int) else _joined(*place, left) for place in self._places]
+
+
+def split(argv: list[bytes], groups: Sequence[int]) -> dict[int, list[bytes]]:
+    """Return the same command for each group, with only its keys. `groups`: that of each key."""
+    step = split_step(argv)
+    pieces: defaultdict[int, list[bytes]] = defaultdict(lambda: argv[:1])
+    for group, start in zip(groups, range(1, len(argv), step), strict=True):
+        pieces[group] += argv[start : start + step]
+    return pieces
+
+
+def _joined(name: bytes, groups: list[int], left: Mapping[int, Iterator[Reply]]) -> Reply:
+    replies = {group: next(left[group]) for group in dict.fromkeys(groups)}
+    for reply in replies.values():
+        if (error := error_in(reply)) is not None:
+            return error
+    if name == b"mset":
+        return replies[groups[0]]
+    if name != b"mget":
+        return sum(value_of(reply) for reply in replies.values())
+    values = {group: iter(value_of(reply)) for group, reply in replies.items()}
+    return [next(values[group]) for group in groups]

@@ -1,0 +1,267 @@
+"""The client's member coordinates commands whose keys are in several groups. They take effect at one moment.
+
+**Writes** take two-phase commit (`group/system/transactions.py`). The first attempt prepares all groups at once, and
+gives up if a key is locked. The second one goes through the groups in ascending order, and waits for locks. So whoever
+waits holds locks only in lower groups, and there is no deadlock.
+
+**Reads** take two rounds and no entry (`redis/last_change.py`). After two attempts in vain, they go like writes.
+
+If a slot moves meanwhile, everything is aborted, and the request is routed anew.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Mapping
+from functools import partial
+from itertools import repeat
+from typing import Any, Final
+
+from raftkv.commands.command import READ, WRITE, Kind
+from raftkv.commands.keys import hash_slot
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import NULL_ARRAY, Error, Reply
+from raftkv.group.deferral import give_replies
+from raftkv.group.part import ReplicaContext
+from raftkv.group.request import NO_LEADER, NO_REFUSALS, Request, in_group, part_of
+from raftkv.group.sharding.branches import Branches, split
+from raftkv.group.sharding.responders import OUTDATED, Routes, Step, has_failed
+from raftkv.group.system.groups import groups_command, is_change
+from raftkv.group.system.transactions import LOCKED, Abort, Branch, Commit, Decide, Prepare
+from raftkv.machine.internal_commands import (
+    EXEC,
+    WatchStamp,
+    as_sent,
+    decode_transaction,
+    exec_command,
+    last_change_command,
+)
+from raftkv.wire.limits import command_bytes
+from raftkv.wire.resp_values import elements_of, error_in, is_array, is_null, value_of
+
+READ_ATTEMPTS: Final = 2
+
+TOO_LARGE: Final = Error(
+    "ERR the command is too large for several groups (peer.frame_bytes_max); it was not carried out. Send fewer keys"
+)
+NO_ANSWER: Final = Error("TRYAGAIN A group has not answered in time; the command was not carried out, try again")
+
+_Replies = dict[int, Reply]
+_Rounds = Generator[tuple[Kind, Mapping[int, list[bytes]]], _Replies, _Replies | None]
+"""Yields one command for each of some groups, and gets their replies. Returns the replies to the branches, or None if
+nothing was done and another attempt may follow. Raises Refused, or one of the following."""
+
+
+class _WatchFailed(Exception):
+    pass
+
+
+class _MayBeDone(Exception):
+    """Its argument is the error for the client."""
+
+
+class Coordinator:
+    """One transaction, one command that is split, or several commands of a pipeline.
+
+    one_by_one: only for a pipeline. It is called if the commands are refused as a whole, since some of them may not be.
+    """
+
+    def __init__(
+        self, routing: Routes, group: ReplicaContext, request: Request, one_by_one: Callable[[], None] | None = None
+    ) -> None:
+        self._routing, self._group, self._request, self._one_by_one = routing, group, request, one_by_one
+        self._placement = routing.placement
+        commands, database, watched = request.commands, request.databases.get(0, 0), list[WatchStamp]()
+        self._wrapper: list[bytes] = []
+        self._is_exec = False
+        if one_by_one is None:
+            argv = as_sent(commands[0])
+            self._wrapper, commands, self._is_exec = commands[0][: -len(argv)], [argv], argv[0] == EXEC
+            if self._is_exec:
+                transaction = decode_transaction(argv[1])
+                commands, watched = transaction.commands, transaction.watched
+                database = watched[0][0] if watched else transaction.databases.get(0, 0)
+        self._database = database
+        self._branches = Branches(commands, watched, database, self._placement.spread[database])
+        self._shares = dict(sorted(self._branches.of_group.items()))
+        self._rounds = self._all_rounds()
+        self._replies: _Replies = {}
+
+    def _all_rounds(self) -> _Rounds:
+        for number in filter(self._routing.is_down, self._shares):
+            raise Refused(in_group(NO_LEADER, number))
+        if self._request.kind is READ and not any(share.used.slots for share in self._shares.values()):
+            for _ in range(READ_ATTEMPTS):
+                if (replies := (yield from self._read())) is not None:
+                    return replies
+        if len(self._shares) > 2 and (replies := (yield from self._commit(may_wait=False))) is not None:
+            return replies
+        return (yield from self._commit(may_wait=True))
+
+    def _exec(self, number: int, watched: list[WatchStamp]) -> list[bytes]:
+        commands = self._shares[number].commands
+        databases = dict.fromkeys(range(len(commands)), self._database) if self._database else {}
+        return exec_command(commands, databases, watched)
+
+    # ---- reads
+
+    def _read(self) -> _Rounds:
+        shares = self._shares.items()
+        reads = {n: last_change_command(share.used.keys, self._exec(n, share.watched)) for n, share in shares}
+        self._check_size(reads.values())
+        first = yield READ, reads
+        if not _are_answers(first.values()):
+            return None
+        pairs = {number: elements_of(reply) for number, reply in first.items()}
+        if any(is_null(reply) for _, reply in pairs.values()):
+            raise _WatchFailed
+        if not _are_answers(reply for _, reply in pairs.values()):
+            return None
+        second = yield READ, {number: last_change_command(share.used.keys) for number, share in shares}
+        if not _are_answers(second.values()) or any(value_of(second[n]) > value_of(pairs[n][0]) for n in pairs):
+            return None
+        return {number: reply for number, (_, reply) in pairs.items()}
+
+    # ---- two-phase commit
+
+    def _branch(self, number: int) -> Branch:
+        share, command = self._shares[number], self._wrapper + self._exec(number, [])
+        return Branch(share.used, command, share.watched, self._request.kind is WRITE, self._one_by_one is not None)
+
+    def _commit(self, *, may_wait: bool) -> _Rounds:
+        *others, decider = self._shares
+        member, fence = self._group.node.id, self._routing.fences.get(decider, 0)
+        id_, asked = self._group.random.getrandbits(62), list[int]()
+        prepares = {n: groups_command(Prepare(id_, self._branch(n), member, decider, fence, may_wait)) for n in others}
+        decision = groups_command(Decide(id_, self._branch(decider), others, fence))
+        self._check_size([decision, *prepares.values()])
+        try:
+            for groups in [[number] for number in others] if may_wait else [others]:
+                asked += groups
+                _check_votes((yield WRITE, {number: prepares[number] for number in groups}).values())
+            decided = yield WRITE, {decider: decision}
+            self._check_decision(decider, decided[decider])
+        except (Refused, _WatchFailed) as failure:
+            for number in asked:
+                self._routing.ask(number, Abort(id_), lambda _: None)
+            if isinstance(failure, Refused) and failure.reply == LOCKED:
+                return None
+            raise
+        committed = yield WRITE, dict.fromkeys(others, groups_command(Commit(id_)))
+        for number in (number for number, reply in committed.items() if error_in(reply) is not None):
+            raise _MayBeDone(Error(f"UNKNOWN The command takes effect, but its reply from group {number} is lost"))
+        return committed | decided
+
+    def _check_size(self, commands: Iterable[list[bytes]]) -> None:
+        if max(map(command_bytes, commands)) > self._group.settings.message_bytes_max:
+            raise Refused(TOO_LARGE)
+
+    def _check_decision(self, decider: int, reply: Reply) -> None:
+        """Raises unless the transaction is committed. In doubt, the leaders finish it."""
+        if (error := error_in(reply)) is not None and error.text.startswith(NO_REFUSALS):
+            raise _MayBeDone(error)
+        _check_votes([reply])
+        if not is_array(reply):
+            self._routing.fences[decider] = value_of(reply)
+            raise Refused(OUTDATED)
+
+    # ---- sending and answering
+
+    def go_on(self) -> None:
+        request, replies, self._replies = self._request, self._replies, {}
+        try:
+            kind, commands = self._rounds.send(replies) if replies else next(self._rounds)
+        except StopIteration as stop:
+            self._answer(stop.value)
+        except _WatchFailed:
+            give_replies(request.responder, [NULL_ARRAY])
+        except Refused as refused:
+            self._refuse(refused.reply)
+        except _MayBeDone as doubt:
+            self._tell_doubt(doubt.args[0])
+        else:
+            for number, argv in commands.items():
+                self._send(kind, number, argv, len(commands))
+
+    def _send(self, kind: Kind, number: int, argv: list[bytes], count: int) -> None:
+        request, is_write = self._request, kind is WRITE
+        step = Step(request.responder, 1, partial(self._on_reply, number, count), number)
+        if is_change(argv, Commit):
+            step.account = None  # nothing may refuse it
+        else:
+            step.placement, step.stands_for = self._placement, request
+        databases = {0: self._database} if self._database and not is_write else {}
+        sent = Request(kind, [argv], databases, command_bytes(argv), step, 0, is_write, cost=request.cost)
+        sent.goes_alone = is_change(argv, Prepare)
+        self._routing.route_later_part(sent)
+
+    def _on_reply(self, number: int, count: int, replies: list[Reply]) -> None:
+        self._replies[number] = replies[0]
+        if len(self._replies) == count:
+            self.go_on()
+
+    def _answer(self, of_groups: _Replies | None) -> None:
+        if of_groups is None:
+            return self._refuse(OUTDATED)
+        replies = self._branches.joined(of_groups)
+        return give_replies(self._request.responder, [replies] if self._is_exec else replies)
+
+    def _refuse(self, error: Error) -> None:
+        request = self._request
+        if error == OUTDATED:
+            self._routing.try_again(request)
+        elif self._one_by_one is not None:
+            self._one_by_one()
+        elif has_failed(error):
+            request.responder.on_not_done(NO_ANSWER if error.text.startswith("UNKNOWN") else error)
+        else:
+            give_replies(request.responder, [error])
+
+    def _tell_doubt(self, error: Error) -> None:
+        request = self._request
+        if not has_failed(error):
+            give_replies(request.responder, [error] * len(request.commands))
+        elif request.kind is WRITE:
+            request.responder.on_unknown(error)
+        else:
+            request.responder.on_not_done(NO_ANSWER)
+
+
+def _are_answers(replies: Iterable[Reply]) -> bool:
+    """Raises Refused if a group has not answered, or lacks the keys."""
+    are_answers = True
+    for reply in replies:
+        if (error := error_in(reply)) is not None and has_failed(error):
+            raise Refused(error)
+        are_answers = are_answers and error is None and not is_null(reply)
+    return are_answers
+
+
+def _check_votes(replies: Iterable[Reply]) -> None:
+    for reply in replies:
+        if (error := error_in(reply)) is not None:
+            raise Refused(error)
+        if is_null(reply):
+            raise _WatchFailed
+
+
+def watch_in_groups(routing: Routes, request: Request) -> None:
+    """WATCH needs no common moment. Each group counts for itself, so the reply has a stamp for each key."""
+    argv, by_slot = as_sent(request.commands[0]), routing.placement.spread[request.databases.get(0, 0)]
+    groups = [by_slot[hash_slot(key)] for key in argv[1:]]
+    pieces, stamps = split(argv, groups), dict[int, Any]()
+
+    def on_reply(number: int, replies: list[Reply]) -> None:
+        stamp = error_in(replies[0]) or value_of(replies[0])  # a list, if these keys have moved apart
+        stamps[number] = iter(stamp) if isinstance(stamp, list) else repeat(stamp)
+        if len(stamps) == len(pieces):
+            found = [next(stamps[each]) for each in groups]
+            error = next((each for each in found if isinstance(each, Error)), None)
+            if error is None:
+                give_replies(request.responder, [found])
+            else:
+                request.responder.on_not_done(NO_ANSWER if error.text.startswith("UNKNOWN") else error)
+
+    for number, piece in pieces.items():
+        part = part_of(request, 0, 1, Step(request.responder, 1, partial(on_reply, number)))
+        part.commands = [piece]
+        routing.route_later_part(part)

@@ -1,0 +1,131 @@
+"""The leader finishes the transactions that their members have left, and forgets those that are over.
+
+`group/system/transactions.py` has the entries. All of them may be repeated, so the leader keeps nothing that matters.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from raftkv.commands.replies import Reply
+from raftkv.group.part import Part, ReplicaContext, Tick
+from raftkv.group.sharding.routing import Routing
+from raftkv.group.system.transactions import Abort, Commit, Forget, Inquire, Prepare, Resolve
+from raftkv.raft.state import Role
+from raftkv.wire.resp_values import error_in, value_of
+
+LOOK_INTERVAL_MS: Final = 50
+FORGET_INTERVAL_MS: Final = 1000
+INQUIRED_MAX: Final = 20_000
+"""The most transactions that one entry names."""
+
+
+class Resolver(Part):
+    def __init__(self, group: ReplicaContext, routing: Routing) -> None:
+        super().__init__(group)
+        self._routing = routing
+        self._state = group.state.system_machine
+        self._look_due_ms = self._forget_due_ms = 0
+        self._inquired: set[int] = set()
+        """The groups that have not answered yet."""
+
+        self._finished_elsewhere: dict[int, set[int]] = {}
+        """Noted transaction -> the groups that have executed it."""
+
+        self._resolving: dict[int, int | None] = {}
+        """Prepared transaction -> from when on this leader may commit it. None: it waits for an answer."""
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        if entered:
+            self._finished_elsewhere, self._resolving = {}, {}
+
+    def on_tick(self, tick: Tick) -> None:
+        if self.group.node.role is not Role.LEADER or tick.now_ms < self._look_due_ms:
+            return
+        self._look_due_ms = tick.now_ms + LOOK_INTERVAL_MS
+        self._resolve_old(tick)
+        if self._state.transactions.committed and tick.now_ms >= self._forget_due_ms:
+            self._forget_due_ms = tick.now_ms + FORGET_INTERVAL_MS
+            self._inquire()
+
+    def _is_removed(self, number: int) -> bool:
+        """A group has no locks and no notes when it is removed (`moves.py`). One that is not listed yet is new."""
+        listed = None if self._state.groups is None else self._state.groups.groups.get(number)
+        return listed is not None and not listed.addresses
+
+    # ---- locks
+
+    def _resolve_old(self, tick: Tick) -> None:
+        """A lock is old after half of `request_timeout_ms`. So those who wait for it get no error."""
+        prepared, links = self._state.transactions.prepared, self.group.links
+        self._resolving = {id_: due_ms for id_, due_ms in self._resolving.items() if id_ in prepared}
+        age_ms_max = tick.now_ms - tick.timed_out_ms - self.group.settings.request_timeout_ms // 2
+        for id_, each in prepared.items():
+            member = each.prepare.member
+            is_gone = member != self.group.node.id and member not in links.connected and member not in links.foreign
+            if id_ not in self._resolving:
+                if is_gone or self.group.state.time.now_ms - each.time_ms > age_ms_max:
+                    self._resolve(each.prepare)
+            elif (due_ms := self._resolving[id_]) is not None and (is_gone or tick.now_ms >= due_ms):
+                self._finish(Commit(id_))
+
+    def _resolve(self, prepare: Prepare) -> None:
+        self._resolving[prepare.id] = None
+        if self._is_removed(prepare.decider):
+            self._finish(Abort(prepare.id))
+        else:
+            self._routing.ask(
+                prepare.decider, Resolve(prepare.id, prepare.fence), partial(self._on_resolved, prepare.id)
+            )
+
+    def _on_resolved(self, id_: int, reply: Reply) -> None:
+        """A member that lives may have just heard the decision, too. Its own `Commit` brings the client's reply."""
+        if error_in(reply) is not None:
+            self._resolving.pop(id_, None)
+        elif value_of(reply):
+            self._resolving[id_] = self.group.node.now_ms + self.group.settings.raft.election_timeout_ms_max
+        else:
+            self._finish(Abort(id_))
+
+    def _finish(self, change: Commit | Abort) -> None:
+        def on_end(_: Reply) -> None:
+            self._resolving.pop(change.id, None)
+
+        self._resolving[change.id] = None
+        self._routing.ask(self._routing.number, change, on_end)
+
+    # ---- notes
+
+    def _inquire(self) -> None:
+        committed, by_group = self._state.transactions.committed, defaultdict[int, list[int]](list)
+        self._finished_elsewhere = {id_: self._finished_elsewhere.get(id_, set()) for id_ in committed}
+        for id_, others in committed.items():
+            for number in others:
+                if number not in self._finished_elsewhere[id_]:
+                    by_group[number].append(id_)
+        for number, all_ids in by_group.items():
+            ids = all_ids[:INQUIRED_MAX]
+            if self._is_removed(number):
+                self._on_inquired(number, ids, [])
+            elif number not in self._inquired:
+                self._inquired.add(number)
+                self._routing.ask(number, Inquire(ids), partial(self._on_inquired, number, ids))
+        self._forget(self._finished_elsewhere)
+
+    def _on_inquired(self, number: int, ids: list[int], reply: Reply) -> None:
+        self._inquired.discard(number)
+        if error_in(reply) is None:
+            finished = {*ids}.difference(value_of(reply)) & self._finished_elsewhere.keys()
+            for id_ in finished:
+                self._finished_elsewhere[id_].add(number)
+            self._forget(sorted(finished))
+
+    def _forget(self, ids: Iterable[int]) -> None:
+        committed, finished = self._state.transactions.committed, self._finished_elsewhere
+        over = (id_ for id_ in ids if id_ in committed and finished[id_].issuperset(committed[id_]))
+        if forgotten := list(islice(over, INQUIRED_MAX)):
+            self._routing.ask(self._routing.number, Forget(forgotten), lambda _: None)

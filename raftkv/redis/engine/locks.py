@@ -1,0 +1,72 @@
+"""Keys that a transaction across groups has locked (`group/system/transactions.py`). Only spread databases have any."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from raftkv.commands.keys import hash_slot
+
+
+class KeySet(msgspec.Struct, array_like=True):
+    """Some keys of a database, and all keys of some slots."""
+
+    database: int
+    keys: list[bytes] = []
+    slots: list[int] = []
+
+
+class _OfDatabase:
+    __slots__ = ("keys", "slots", "slots_of_keys")
+
+    def __init__(self) -> None:
+        self.keys: set[bytes] = set()
+        self.slots: set[int] = set()
+        self.slots_of_keys: set[int] | None = None
+        """None: nobody has asked for them."""
+
+
+class Locks:
+    """A union of key sets. It is false while it has none."""
+
+    __slots__ = ("_databases",)
+
+    def __init__(self, locked: Iterable[KeySet] = ()) -> None:
+        self._databases: dict[int, _OfDatabase] = {}
+        for each in locked:
+            self.add(each)
+
+    def __bool__(self) -> bool:
+        return bool(self._databases)
+
+    def __contains__(self, database: int) -> bool:
+        return database in self._databases
+
+    def add(self, locked: KeySet) -> None:
+        own = self._databases.get(locked.database) or self._databases.setdefault(locked.database, _OfDatabase())
+        own.keys.update(locked.keys)
+        own.slots.update(locked.slots)
+        if own.slots_of_keys is not None:
+            own.slots_of_keys.update(map(hash_slot, locked.keys))
+
+    def remove(self, locked: KeySet) -> None:
+        """Only for a set that overlaps no other."""
+        if (own := self._databases.get(locked.database)) is not None:
+            own.keys.difference_update(locked.keys)
+            own.slots.difference_update(locked.slots)
+            own.slots_of_keys = None
+            if not own.keys and not own.slots:
+                del self._databases[locked.database]
+
+    def overlap(self, used: KeySet) -> bool:
+        own = self._databases.get(used.database)
+        if own is None:
+            return False
+        if not own.keys.isdisjoint(used.keys) or (own.slots and not own.slots.isdisjoint(map(hash_slot, used.keys))):
+            return True
+        if not used.slots:
+            return False
+        if own.slots_of_keys is None:
+            own.slots_of_keys = {*map(hash_slot, own.keys)}
+        return not (own.slots.isdisjoint(used.slots) and own.slots_of_keys.isdisjoint(used.slots))

@@ -1,0 +1,78 @@
+"""Which keys of a spread database a command may use. They decide its group, and which locks it has to wait for.
+
+A command that has one key, or that can be split (`commands/keys.py`), uses the keys that it names. Any other may use
+its whole slot, as a script does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping
+from typing import Final
+
+import msgspec
+
+from raftkv.commands.keys import SLOTS, SlotFinder, split_step
+from raftkv.machine.internal_commands import EXEC, LATER_READS, as_sent, decode_transaction
+from raftkv.redis.engine.locks import KeySet
+from raftkv.redis.registry import COMMANDS
+
+_SLOTS: Final = SlotFinder(COMMANDS)
+WITH_ONE_KEY: Final = _SLOTS.with_one_key
+
+
+def unwrapped(argv: list[bytes]) -> list[bytes]:
+    """Return the command inside ONBEHALF, LIMITED and RAFT.ONCE."""
+    return as_sent(argv[3:] if len(argv) > 3 and argv[0].lower() == b"raft.once" else argv)
+
+
+def add_keys_of(argv: list[bytes], used: KeySet) -> bool:
+    """Add what a command uses. Return False if it needs several slots in one group, which a spread database refuses."""
+    if argv[0] in WITH_ONE_KEY:
+        used.keys += argv[1:2]
+    elif step := split_step(argv):
+        used.keys += argv[1::step] if (len(argv) - 1) % step == 0 else ()
+    else:
+        slots = _SLOTS.slots_of(argv[1:] if argv[0] == LATER_READS and len(argv) > 1 else argv)
+        used.slots += slots
+        return len(slots) < 2
+    return True
+
+
+def keys_used(commands: list[list[bytes]], databases: Mapping[int, int], spread: Iterable[int]) -> list[KeySet]:
+    """Return what commands for the machine use in the `spread` databases, transactions and FLUSHALL included."""
+    used = {number: KeySet(number) for number in spread}
+    _add_all(commands, databases, used, (EXEC,))
+    return [each for each in used.values() if each.keys or each.slots]
+
+
+def _add_all(
+    commands: list[list[bytes]], databases: Mapping[int, int], used: Mapping[int, KeySet], opened: Container[bytes]
+) -> None:
+    for position, command in enumerate(commands):
+        own = used.get(databases.get(position, 0))
+        if not command:
+            continue
+        if command[0] in WITH_ONE_KEY:
+            if own is not None:
+                own.keys += command[1:2]
+            continue
+        argv = unwrapped(command)
+        if argv[0] in opened and len(argv) == 2:
+            _add_transaction(argv[1], used)
+        elif (name := argv[0].lower()) in (b"flushall", b"flushdb"):
+            for each in used.values():
+                if each is own or name == b"flushall":
+                    each.slots = [*range(SLOTS)]
+        elif own is not None:
+            add_keys_of(argv, own)
+
+
+def _add_transaction(packed: bytes, used: Mapping[int, KeySet]) -> None:
+    try:
+        transaction = decode_transaction(packed)
+    except msgspec.DecodeError:
+        return
+    for database, key, _ in transaction.watched:
+        if database in used:
+            used[database].keys.append(key)
+    _add_all(transaction.commands, transaction.databases, used, ())

@@ -1,0 +1,377 @@
+"""Commands and transactions with keys in several groups of a spread database.
+
+Members 1 to 3 are group 1, 4 to 6 group 2, and member 7 is group 3. The keys b, c and a are in groups 1, 2 and 3.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from raftkv.commands.refusals import CROSS_SLOT
+from raftkv.commands.replies import NULL_ARRAY, OK
+from raftkv.group.sharding.coordinator import Coordinator
+from raftkv.group.system.groups import is_change
+from raftkv.group.system.transactions import Commit, Decide
+from raftkv.machine.internal_commands import LAST_CHANGE, evict_command
+from tests.frontend.test_groups import ask, connect, keys_at, kill, pipeline, revive, says, wait
+from tests.support.cluster import Client, Cluster
+
+pytestmark = pytest.mark.slow
+
+ANYWHERE = pytest.mark.parametrize("at", [1, 2, 4, 5, 7])
+
+
+@pytest.fixture
+def three(make_cluster) -> Cluster:
+    cluster = make_cluster(voters=3, newest=True)
+    cluster.add_group(2, [4, 5, 6])
+    cluster.add_group(3, [7])
+    assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 5000 9999") == OK
+    assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 3 SLOTS 10000 16383") == OK
+    return cluster
+
+
+class Gate:
+    """Coordinators keep back the commands for which `stops` is true."""
+
+    def __init__(self, cluster: Cluster, monkeypatch) -> None:
+        self.stops = lambda _: False
+        self._cluster, self._kept, self._send = cluster, [], Coordinator._send
+        monkeypatch.setattr(Coordinator, "_send", lambda *given: self._take(given))
+
+    def _take(self, given) -> None:
+        self._kept.append(given) if self.stops(given[3]) else self._send(*given)
+
+    def run_until(self, kind, client: Client, *lines: str) -> None:
+        """Send commands, and let them go on until a change of this kind, or the second round of a read."""
+        self.stops = lambda argv: is_change(argv, kind) if kind else argv[:2] == [LAST_CHANGE, b""]
+        client.send(*(line.encode().split() for line in lines))
+        self._cluster.advance(30)
+        assert self._kept
+        self.stops = lambda _: False
+
+    def open(self) -> None:
+        kept, self._kept = self._kept, []
+        for given in kept:
+            self._send(*given)
+
+
+@pytest.fixture
+def gate(three, monkeypatch) -> Gate:
+    return Gate(three, monkeypatch)
+
+
+def send(cluster: Cluster, at: int, line: str) -> Client:
+    client = connect(cluster, at, 0)
+    client.send(line.encode().split())
+    cluster.advance(20)
+    return client
+
+
+def entries(cluster: Cluster) -> list[int]:
+    return [cluster.replicas[member].node.log.last_index for member in (1, 4, 7)]
+
+
+def assert_all_over(cluster: Cluster) -> None:
+    cluster.advance(5000, 50)
+    for member in cluster.replicas.keys() - cluster.cut_off:
+        replica = cluster.replicas[member]
+        table, keyspace = replica.system_machine.transactions, replica.machine.keyspace
+        assert not any((table.prepared, table.committed, keyspace.locks, keyspace.write_locks)), member
+
+
+# ---- commands
+
+
+@ANYWHERE
+@pytest.mark.parametrize("resp3", [False, True])
+def test_commands_are_split(three, at, resp3) -> None:
+    client = connect(three, at, 0, resp3)
+    assert ask(client, "MSET a 1 b 2 c 3 a 4") == OK
+    assert [keys_at(three, member, 0) for member in (3, 6, 7)] == [[b"b"], [b"c"], [b"a"]]
+    assert ask(client, "mget a none b c a") == [b"4", None, b"2", b"3", b"4"]
+    assert [ask(client, f"{name} a b none b") for name in ("EXISTS", "Touch", "DEL")] == [3, 3, 2]
+    assert ask(client, "UNLINK b c") == 1
+    assert says(ask(client, "MSET a 1 b"), "wrong number of arguments")
+    assert ask(client, "DBSIZE") == 0
+    assert_all_over(three)
+
+
+@ANYWHERE
+def test_transactions(three, at) -> None:
+    client, other = connect(three, at, 0), connect(three, 3, 0)
+    replies = pipeline(client, "MULTI", "MSET a 1 b 1", "PING", "INCR c", "LPOP a", "MGET a b c", "EXEC")[-1]
+    assert (replies[0], replies[2], replies[4]) == (OK, 1, [b"1"] * 3)
+    assert says(replies[3], "WRONGTYPE")
+    for body in ("INCR {b}n", "GET b"):
+        for changed in "abc":
+            assert [ask(client, "WATCH a b c"), ask(other, f"SET {changed} 1")] == [OK, OK]
+            assert pipeline(client, "MULTI", body, "EXEC")[-1] == NULL_ARRAY
+        assert pipeline(client, "WATCH a b c", "MULTI", body, "EXEC")[-1] in ([1], [b"1"])
+    assert_all_over(three)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_random_transactions_get_the_replies_of_a_whole_database(three, seed) -> None:
+    chance, spread, whole = Random(seed), connect(three, 2, 0), connect(three, 2, 1)
+    for _ in range(60):
+        keys = [f"k{number}" for number in chance.choices(range(12), k=5)]
+        lines = [f"MSET {' '.join(f'{key} {chance.randrange(9)}' for key in keys)}", f"DEL {' '.join(keys[1:3])}"]
+        lines += [f"{name} {' '.join(keys)}" for name in ("MGET", "EXISTS")]
+        lines += [f"INCR {keys[0]}", f"HSET {keys[1]} f a\\r\\nb", f"HGETALL {keys[2]}", f"ZADD {keys[3]} 1.5 m"]
+        lines = chance.choices(lines, k=chance.randrange(1, 12))
+        lines = chance.choice([lines, ["MULTI", *lines, "EXEC"]])
+        assert pipeline(spread, *lines) == pipeline(whole, *lines), lines
+
+
+def test_a_script_in_a_transaction_locks_its_slot(three, gate) -> None:
+    client = connect(three, 2, 0)
+    gate.run_until(Commit, client, "MULTI", "EVAL return(redis.call('INCR','{b}x')) 1 b", "INCR a", "EXEC")
+    reader = send(three, 3, "GET {b}x")
+    assert reader.is_silent
+    gate.open()
+    assert [[wait(client) for _ in range(4)][-1], wait(reader)] == [[1, 1], b"1"]
+
+
+def test_a_full_group_refuses_the_whole(three) -> None:
+    client = connect(three, 2, 0)
+    for full in (1, 4, 7):
+        three.replicas[full].admission.memory_is_full = True
+        assert says(ask(client, "MSET a 1 b 1 c 1"), "OOM")
+        assert ask(client, "DEL a b c") == 0
+        three.replicas[full].admission.memory_is_full = False
+    assert_all_over(three)
+
+
+def test_rights_are_checked_by_the_commands_of_the_client(three, gate) -> None:
+    admin, client = connect(three, 1, 0), connect(three, 2, 0)
+    assert [ask(admin, "ACL SETUSER u on >p +mset +mget ~a ~b"), ask(client, "AUTH u p")] == [OK, OK]
+    gate.run_until(Commit, client, "MSET a 1 b 1")
+    assert ask(admin, "ACL SETUSER u -mset") == OK
+    gate.open()
+    assert [wait(client), ask(client, "MGET a b"), ask(admin, "ACL SETUSER u +mset")] == [OK, [b"1", b"1"], OK]
+    gate.run_until(Decide, client, "MSET a 2 b 2")
+    assert ask(admin, "ACL SETUSER u -mset") == OK
+    gate.open()
+    assert says(wait(client), "TRYAGAIN", "rights")
+    assert ask(client, "MGET a b") == [b"1", b"1"]
+
+
+# ---- reads
+
+
+@ANYWHERE
+def test_reads_add_no_entry_while_nobody_writes_their_keys(three, gate, at) -> None:
+    client = connect(three, at, 0)
+    gate.run_until(Commit, connect(three, 3, 0), "MSET {a}x 1 {b}x 1 {c}x 1")
+    before = entries(three)
+    assert [ask(client, "MGET a b c"), ask(client, "EXISTS a b"), ask(client, "GET b")] == [[None] * 3, 0, None]
+    assert pipeline(client, "MULTI", "GET a", "TTL b", "EXEC")[-1] == [None, -2]
+    assert pipeline(client, *["GET a", "GET b"] * 5) == [None] * 10
+    assert entries(three) == before
+
+
+@ANYWHERE
+def test_a_read_notices_a_change_between_its_rounds(three, gate, at) -> None:
+    client, writer = connect(three, at, 0), connect(three, 3, 0)
+    gate.run_until(None, client, "MGET a b")
+    assert ask(writer, "SET b 1") == OK
+    gate.open()
+    assert wait(client) == [None, b"1"]
+
+
+def test_a_read_that_has_to_lock_stops_no_other_read(three, gate) -> None:
+    client = connect(three, 2, 0)
+    gate.run_until(Commit, client, "MULTI", "EVAL_RO return(1) 1 b", "GET a", "EXEC")
+    before = entries(three)
+    assert [ask(connect(three, 5, 0), "MGET a b"), entries(three)] == [[None, None], before]
+
+
+# ---- locks
+
+
+@ANYWHERE
+def test_nobody_sees_half_of_a_write(three, gate, at) -> None:
+    client = connect(three, 3, 0)
+    gate.run_until(Commit, client, "MSET a 1 b 1")
+    assert ask(connect(three, at, 0), "GET a") == b"1"
+    lines = {"GET b": b"1", "MGET a b": [b"1", b"1"], "EVAL return(redis.call('GET','b')) 1 {b}x": b"1", "SETNX b 2": 0}
+    others = [send(three, at, line) for line in lines]
+    assert [other.is_silent for other in others] == [True] * 4
+    assert ask(connect(three, at, 0), "INCR {b}x") == 1
+    gate.open()
+    assert [wait(each) for each in (client, *others)] == [OK, *lines.values()]
+
+
+@pytest.mark.parametrize("at", [1, 2, 5])
+def test_clients_of_one_pass_do_not_wait_for_each_other(three, gate, at) -> None:
+    clients = [connect(three, at, 0) for _ in range(4)]
+    for client in clients:
+        ask(client, "GET b")
+    gate.run_until(Commit, connect(three, 3, 0), "MSET a 1 b 1")
+    for client, line in zip(clients, ("INCR b", "INCR {b}x", "GET b", "GET {b}y"), strict=True):
+        client.post(line.encode().split())
+    three.advance(100)
+    assert [client.is_silent for client in clients] == [True, False, True, False]
+
+
+def test_requests_get_a_key_in_the_order_of_their_arrival(three, gate) -> None:
+    gate.run_until(Commit, connect(three, 3, 0), "MSET a 0 b 0")
+    lines = ["MSET b 1 c 1", "GETSET b 2", "MSET b 3 c 3", "GET b", "FLUSHDB"]
+    clients = [send(three, at, line) for at, line in zip((2, 5, 1, 7, 2), lines, strict=True)]
+    gate.open()
+    assert [wait(client) for client in clients] == [OK, b"1", OK, b"3", OK]
+    assert keys_at(three, 1, 0) == []
+
+
+def test_a_transaction_does_not_overtake_an_older_one(three, gate) -> None:
+    gate.run_until(Commit, connect(three, 3, 0), "MSET a 0 b 0")
+    older, newer = send(three, 2, "MSET b 1 {b}x 1 c 1"), send(three, 2, "MSET {b}x 2 a 2")
+    assert newer.is_silent
+    gate.open()
+    assert [wait(older), wait(newer), ask(older, "GET {b}x")] == [OK, OK, b"2"]
+
+
+def test_fifty_clients_with_the_same_keys_all_get_on(three) -> None:
+    clients = [connect(three, 1 + number % 7, 0) for number in range(50)]
+    for number, client in enumerate(clients):
+        keys = Random(number).sample([b"a", b"b", b"c"], 3)
+        client.post([b"MULTI"], *([b"INCR", key] for key in keys), [b"EXEC"])
+    three.run()
+    assert sorted([wait(client) for _ in range(5)][-1] for client in clients) == [[n] * 3 for n in range(1, 51)]
+    assert_all_over(three)
+
+
+def test_a_waiting_client_gets_nothing_from_a_locked_key(three, gate) -> None:
+    client = connect(three, 3, 0)
+    assert ask(client, "RPUSH {b}from old") == 1
+    waiter = send(three, 2, "BLPOP b 0")
+    gate.run_until(Commit, client, "MULTI", "RPUSH b job", "DEL {b}from a", "EXEC")
+    late = send(three, 5, "BLPOP {b}from 0")
+    assert [waiter.is_silent, late.is_silent] == [True, True]
+    gate.open()
+    assert [[wait(client) for _ in range(4)][-1], wait(waiter), late.is_silent] == [[1, 1], [b"b", b"job"], True]
+
+
+def test_a_locked_key_is_not_evicted(three, gate) -> None:
+    client, leader = connect(three, 3, 0), three.replicas[1]
+    assert ask(client, "MSET b 1 {b}x 1") == OK
+    gate.run_until(Commit, client, "MULTI", "INCR b", "INCR a", "EXEC")
+    leader._proposer._append([evict_command({0: [b"b", b"{b}x"]}, only_expiring=False)], {}, [], system=False)
+    three.advance(20)
+    assert keys_at(three, 2, 0) == [b"b"]
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_watched_key_does_not_expire_while_it_is_locked(three, gate, commits) -> None:
+    client = connect(three, 3, 0)
+    assert pipeline(client, "SET b mine PX 500", "WATCH a b") == [OK, OK]
+    gate.run_until(Decide, client, "MULTI", "PEXPIRE b 9000", "EXEC")
+    three.advance(1000)
+    assert commits or ask(connect(three, 7, 0), "SET a 1") == OK
+    gate.open()
+    assert [wait(client) for _ in range(3)][-1] == ([1] if commits else NULL_ARRAY)
+    three.advance(20)
+    assert ask(client, "EXISTS b") == commits
+
+
+def test_locks_are_in_snapshots(three, gate) -> None:
+    gate.run_until(Commit, client := connect(three, 3, 0), "MSET a 1 b 1")
+    assert ask(connect(three, 2, 0), "RAFT.SNAPSHOT")
+    three.restart(2)
+    three.advance(500)
+    assert three.replicas[2].machine.keyspace.write_locks
+    gate.open()
+    assert wait(client) == OK
+    three.advance(100)
+    assert keys_at(three, 2, 0) == [b"b"]
+
+
+# ---- failures
+
+
+@pytest.mark.parametrize("is_killed", [True, False])
+@pytest.mark.parametrize(("stop", "value"), [(Decide, None), (Commit, b"1")])
+def test_leaders_finish_for_a_member_that_is_gone(three, gate, stop, value, is_killed) -> None:
+    gate.run_until(stop, connect(three, 3, 0), "MSET a 1 b 1 c 1")
+    if is_killed:
+        kill(three, 3)
+    assert ask(connect(three, 5, 0), "MGET a b c") == [value] * 3
+    assert_all_over(three)
+
+
+def test_a_late_decision_does_not_follow_an_abort(three, gate) -> None:
+    gate.run_until(Decide, client := connect(three, 3, 0), "MULTI", "INCR a", "INCR b", "EXEC")
+    assert_all_over(three)
+    gate.open()
+    assert [wait(client) for _ in range(4)][-1] == [1, 1]
+    assert ask(client, "MGET a b") == [b"1", b"1"]
+
+
+def test_a_member_that_comes_late_says_that_the_command_takes_effect(three, gate) -> None:
+    gate.run_until(Commit, client := connect(three, 3, 0), "MSET a 1 b 1")
+    assert_all_over(three)
+    gate.open()
+    assert says(wait(client), "UNKNOWN The command takes effect")
+
+
+@pytest.mark.parametrize("leader", [1, 4])
+@pytest.mark.parametrize("stop", [Decide, Commit])
+def test_nobody_notices_a_failover(three, gate, stop, leader) -> None:
+    gate.run_until(stop, client := connect(three, 7, 0), "MSET b 1 c 1")
+    waiter = send(three, 7, "INCR b")
+    kill(three, leader)
+    gate.open()
+    assert [wait(client), wait(waiter), ask(client, "MGET b c")] == [OK, 2, [b"2", b"1"]]
+    assert_all_over(three)
+
+
+def test_a_group_without_a_majority(three, gate) -> None:
+    gate.run_until(Decide, client := connect(three, 3, 0), "MSET b 1 c 1")
+    kill(three, 4, 5, 3)
+    for at in (1, 2, 7):
+        for line in ("GET b", "SET b 2"):
+            assert says(ask(connect(three, at, 0), line), "TRYAGAIN A key is locked", "group 2", "not carried out")
+    client = connect(three, 2, 0)
+    assert says(ask(client, "MSET {b}x 1 c 1"), "CLUSTERDOWN", "not carried out", "(group 2)")
+    assert ask(client, "MSET {b}x 1 a 1") == OK
+    revive(three, 4, 5)
+    assert ask(client, "MGET b c") == [None, None]
+    assert_all_over(three)
+
+
+# ---- pipelines and moves
+
+
+def test_a_long_pipeline_takes_three_commits(three) -> None:
+    client, before = connect(three, 2, 0), entries(three)
+    assert pipeline(client, *["INCR a", "INCR b", "INCR c"] * 100) == [n for n in range(1, 101) for _ in range(3)]
+    assert [after - each for each, after in zip(before, entries(three), strict=True)] == [2, 2, 1]
+
+
+def test_a_pipeline_is_cut_at_what_cannot_join_a_transaction(three) -> None:
+    run = ["INCR a", "INCR b"] * 3
+    lines = [*run, "EVAL return(redis.call('INCR','a')) 1 a", *run, "RENAME a b", "SELECT 1", *run, "SELECT 0", *run]
+    replies = pipeline(connect(three, 2, 0), *lines)
+    assert replies[:14] == [1, 1, 2, 2, 3, 3, 4, 5, 4, 6, 5, 7, 6, CROSS_SLOT]
+    assert replies[14:] == [OK, 1, 1, 2, 2, 3, 3, OK, 8, 7, 9, 8, 10, 9]
+
+
+def test_a_pipeline_that_is_refused_as_a_whole_goes_one_by_one(three) -> None:
+    three.replicas[7].admission.memory_is_full = True
+    replies = pipeline(connect(three, 2, 0), *["INCR a", "INCR b"] * 3)
+    assert (replies[1::2], [says(each, "OOM") for each in replies[::2]]) == ([1, 2, 3], [True] * 3)
+
+
+@pytest.mark.parametrize("stop", [Decide, Commit])
+@pytest.mark.parametrize("move", ["2 SLOTS 0 4999", "1", "3", "1 SLOTS 10000 16383"])
+def test_a_transaction_outlasts_a_move(three, gate, stop, move) -> None:
+    gate.run_until(stop, client := connect(three, 2, 0), "MULTI", "INCR a", "INCR b", "EXEC")
+    mover = send(three, 3, f"RAFT.GROUP MOVE 0 {move}")
+    three.advance(300)
+    assert keys_at(three, 1, 0) in ([], [b"a"])
+    gate.open()
+    assert [[wait(client) for _ in range(4)][-1], wait(mover), ask(client, "MGET a b")] == [[1, 1], OK, [b"1"] * 2]
+    assert_all_over(three)
