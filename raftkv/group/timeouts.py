@@ -47,7 +47,7 @@ class Timeouts(Part):
         self._reads = reads
         self._follower_reads = follower_reads
         self._ticked_ms = self._excused_until_ms = now_ms
-        self._uncounted_ms = self._busy_until_ms = 0
+        self._uncounted_ms = self._busy_until_ms = self._held_ms = 0
 
     @property
     def patience_ms(self) -> int:
@@ -101,12 +101,16 @@ class Timeouts(Part):
 
     def hold_long(self, now_ms: int) -> None:
         """A member that was busy leaves as much time to short requests, if there are any. A short write needs five
-        turns of several members. Otherwise each of these turns could wait for another long command."""
+        turns of several members. Otherwise each of these turns could wait for another long command. The
+        followers often execute a long entry after their leader, so its time for short requests begins after theirs."""
         meter = self.group.state.meter
         busy_ns, meter.longest_ns = meter.longest_ns, 0
         busy_ms = busy_ns // 1_000_000
         if busy_ns >= BUSY_NS_MIN and now_ms - busy_ms - self.short_ms < SHORT_LATELY_MS:
-            self.held_until_ms = now_ms + min(busy_ms, HELD_MS_MAX)
+            self._held_ms = min(busy_ms, HELD_MS_MAX)
+            self.held_until_ms = now_ms + self._held_ms
+        elif self.held_until_ms and self._is_voter_busy(now_ms):
+            self.held_until_ms = now_ms + self._held_ms
         elif now_ms >= self.held_until_ms:
             self.held_until_ms = 0
         for batch in (self.group.pending.writes, self.group.pending.reads, self._follower_reads.waiting):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.command import Kind
+from raftkv.group.request import LONG_WEIGHT
 from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import Role
@@ -13,6 +14,7 @@ from raftkv.testing.simulator.linearizability import check_history
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.network import Network
 from raftkv.testing.simulator.simulation import Simulation
+from tests.group.alone import Catch
 from tests.simulation.directing import IMPATIENT, PATIENT, directed, elect, leader_of, separate
 from tests.simulation.mutants import answers_on_any_link
 
@@ -281,6 +283,26 @@ def test_clients_wait_while_the_leader_is_busy_and_then_its_followers() -> None:
     wait(simulation, *asked)
     assert {operation.outcome for operation in asked} == {Outcome.OK}
     assert len(simulation.observed.leaders) == 1
+
+
+@pytest.mark.slow
+def test_a_short_write_waits_for_no_second_script_when_the_followers_have_run_the_first() -> None:
+    simulation = directed(3, IMPATIENT)
+    leader = leader_of(simulation)
+    simulation.ask_until_done(leader, Kind.WRITE, APPEND, 1000)
+    assert leader.replica is not None
+    leader.replica.meter.longest_ns = 5_000_000_000
+    followers = [member for member in simulation.members.values() if member is not leader]
+    for member in followers:
+        member.compute(5_000_000)
+    simulation.run_for(100)
+    long = Catch()
+    leader.replica.submit(Kind.WRITE, GET, {}, LONG_WEIGHT + 1, long)
+    short = ask(simulation, followers[0], Kind.WRITE, APPEND)
+    wait(simulation, short)
+    assert (short.outcome, long.replies) == (Outcome.OK, None)
+    simulation.run_for(1500)
+    assert long.replies is not None
 
 
 def test_a_leader_that_has_died_while_it_was_busy_is_no_excuse() -> None:
