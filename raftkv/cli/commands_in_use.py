@@ -20,7 +20,7 @@ from raftkv.cli.archive import shown_args
 from raftkv.cli.member_asking import REACH_S
 from raftkv.cli.options import explained
 from raftkv.client.blocking import BlockingConnection
-from raftkv.commands.keys import ALL_KEYS_COMMANDS, SlotFinder, hash_slot, slots_of_keys
+from raftkv.commands.keys import ALL_KEYS_COMMANDS, SlotFinder, hash_slot, slots_of_keys, split_step
 from raftkv.commands.numbers import parse_integer
 from raftkv.errors import RaftkvError
 from raftkv.migration.layout import databases_named
@@ -34,6 +34,7 @@ TRANSACTIONS_MAX: Final = 10_000
 """How many open transactions of one member are remembered. MONITOR does not tell that a client has gone."""
 
 SEVERAL_SLOTS: Final = "keys in several slots"
+NUMBERED: Final = "keys in several slots, inside RAFT.ONCE"
 TWO_DATABASES: Final = "uses two databases"
 PATTERNS: Final = "a pattern reaches other slots"
 NOT_IN_TRANSACTION: Final = "asks all groups, inside MULTI"
@@ -41,9 +42,6 @@ SCRIPT: Final = "may use only the slot of its declared keys"
 
 _SCRIPTS: Final = frozenset({b"eval", b"eval_ro", b"evalsha", b"evalsha_ro", b"fcall", b"fcall_ro"})
 _FINDER: Final = SlotFinder(COMMANDS)
-_ELSEWHERE: Final = -1
-"""Stands for the slot of a key in another database."""
-
 _ARG: Final = re.compile(rb'"([^"\\]*(?:\\.[^"\\]*)*)"')
 _LEFT_OUT: Final = re.compile(rb"\.\.\. \(\d+ more arguments\)")
 
@@ -81,11 +79,11 @@ class Findings:
 class _Transaction:
     """From WATCH or MULTI to EXEC.
 
-    slots: the first slots that it uses -> the command that does so.
+    examples: whether a key is in the watched database -> the first command with such a key.
     selected: the database after a SELECT inside it. MONITOR shows all its commands with the database of MULTI.
     """
 
-    slots: dict[int, str] = field(default_factory=dict)
+    examples: dict[bool, str] = field(default_factory=dict)
     is_queuing: bool = False
     selected: int | None = None
 
@@ -103,7 +101,7 @@ class MonitorReader:
         head, _, quoted = line.partition(b'] "')
         _, number, client = head.split(b" ", 2)
         argv, database = _unquoted(quoted), int(number[1:])
-        if argv[0].lower() == b"raft.once" and len(argv) > 3:
+        if is_numbered := argv[0].lower() == b"raft.once" and len(argv) > 3:
             del argv[:3]
         name, transaction = argv[0].lower(), self._transactions.get(client)
         if transaction is None and name in (b"watch", b"multi"):
@@ -112,11 +110,11 @@ class MonitorReader:
         if transaction is not None and transaction.selected is not None:
             database = transaction.selected
         slots = slots_of_keys(argv[1:]) if name == b"watch" else _FINDER.slots_of(argv)
+        why = self._refusal(database, name, argv, is_queued=is_queued)
         if slots and database == self._database:
             self.findings.commands += 1
-        elif slots:
-            slots = {_ELSEWHERE}
-        if why := self._refusal(database, name, argv, len(slots), is_queued=is_queued):
+            why = why or _refusal_by_slots(argv, len(slots), is_numbered=is_numbered)
+        if why:
             self.findings.add(name.decode(errors="replace").upper(), why, argv)
         elif name in _SCRIPTS and database == self._database:
             self.findings.add(_name_of_script(name, argv), SCRIPT, argv)
@@ -128,21 +126,18 @@ class MonitorReader:
             transaction.is_queuing = True
         elif name == b"select" and is_queued:
             transaction.selected = parse_integer(argv[-1])
-        elif (is_queued or name == b"watch") and len(slots) == 1 and len(transaction.slots) < 2:
-            transaction.slots.setdefault(slots.pop(), shown_args(argv))
+        elif (is_queued or name == b"watch") and slots and (database == self._database) not in transaction.examples:
+            transaction.examples[database == self._database] = shown_args(argv)
 
-    def _refusal(self, database: int, name: bytes, argv: list[bytes], slots: int, *, is_queued: bool) -> str:
-        """Why the command would be refused by itself, or empty."""
+    def _refusal(self, database: int, name: bytes, argv: list[bytes], *, is_queued: bool) -> str:
+        """Why the command would be refused whatever its slots are, or empty."""
         named = databases_named(database, argv)
         if self._database in named and named[0] != named[1]:
             return TWO_DATABASES
-        if database != self._database:
-            return ""
-        if name in (b"sort", b"sort_ro") and _sorts_by_other_slots(argv):
-            return PATTERNS
-        if is_queued and (name in ALL_KEYS_COMMANDS or name == b"flushall"):
+        is_own = database == self._database
+        if is_queued and (name == b"flushall" or (is_own and name in ALL_KEYS_COMMANDS)):
             return NOT_IN_TRANSACTION
-        return SEVERAL_SLOTS if slots > 1 else ""
+        return PATTERNS if is_own and name in (b"sort", b"sort_ro") and _sorts_by_other_slots(argv) else ""
 
     def _begin(self, client: bytes) -> _Transaction:
         if len(self._transactions) >= TRANSACTIONS_MAX:
@@ -150,9 +145,16 @@ class MonitorReader:
         return self._transactions.setdefault(client, _Transaction())
 
     def _end(self, transaction: _Transaction, *, is_executed: bool) -> None:
-        if is_executed and len(transaction.slots) > 1:
-            why = TWO_DATABASES if _ELSEWHERE in transaction.slots else SEVERAL_SLOTS
-            self.findings.add("MULTI", why, "; ".join(transaction.slots.values()))
+        if is_executed and len(transaction.examples) > 1:
+            self.findings.add("MULTI", TWO_DATABASES, "; ".join(transaction.examples.values()))
+
+
+def _refusal_by_slots(argv: list[bytes], slots: int, *, is_numbered: bool) -> str:
+    if slots < 2:
+        return ""
+    if not split_step(argv):
+        return SEVERAL_SLOTS
+    return NUMBERED if is_numbered else ""
 
 
 def _unquoted(text: bytes) -> list[bytes]:

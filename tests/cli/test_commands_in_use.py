@@ -9,6 +9,7 @@ import pytest
 from raftkv.cli import commands_in_use
 from raftkv.cli.commands_in_use import (
     NOT_IN_TRANSACTION,
+    NUMBERED,
     PATTERNS,
     SCRIPT,
     SCRIPTS_MAX,
@@ -16,6 +17,8 @@ from raftkv.cli.commands_in_use import (
     TWO_DATABASES,
     MonitorReader,
 )
+from raftkv.commands.replies import OK, Error
+from tests.frontend.test_groups import ask
 from tests.support.cluster import Cluster
 
 
@@ -46,18 +49,19 @@ def counts(cluster, *commands):
 CASES = {
     "SET a 1|MGET {a}1 {a}2 a|MSET {a}1 x {a}2 y|DEL a a|KEYS *|DBSIZE|PING|SPUBLISH a b|OBJECT ENCODING a": None,
     "COPY {a}1 {a}2 DB 0|SORT l BY nosort GET # STORE {l}2|SORT l GET {l}*": None,
-    "SELECT 1|MGET a b|EVAL return 0|MOVE a 2|MULTI|SET a 1|KEYS *|SET b 1|EXEC": None,
+    "SELECT 1|SUNION a b|EVAL return 0|MOVE a 2|MULTI|SET a 1|KEYS *|SET b 1|EXEC": None,
     "WATCH {a}1|GET b|MULTI|SET {a}2 1|PING|EXEC|MULTI|SET b 1|EXEC": None,
-    "WATCH a|UNWATCH|MULTI|SET b 1|EXEC": None,
-    "WATCH a|MULTI|DISCARD|MULTI|SET b 1|EXEC": None,
-    "WATCH a|B MULTI|B SET b 1|B EXEC": None,
-    "mget a b": ("MGET", SEVERAL_SLOTS),
+    "mget a b|MSET a 1 b 2|EXISTS a b|Touch a b|DEL a b|UNLINK a b": None,
+    "WATCH a b|MULTI|SET a 1|MSET b 1 c 1|EXEC": None,
+    "WATCH a|UNWATCH|SELECT 1|MULTI|SET b 1|EXEC": None,
+    "WATCH a|MULTI|DISCARD|SELECT 1|MULTI|SET b 1|EXEC": None,
+    "WATCH a|B SELECT 1|B MULTI|B SET b 1|B EXEC": None,
+    "msetnx a 1 b 2": ("MSETNX", SEVERAL_SLOTS),
     "BLPOP a b 0.001": ("BLPOP", SEVERAL_SLOTS),
     "SORT a STORE b": ("SORT", SEVERAL_SLOTS),
-    "WATCH a b": ("WATCH", SEVERAL_SLOTS),
     "EVAL return 2 a b": ("EVAL", SEVERAL_SLOTS),
-    "MULTI|SET a 1|SET b 1|SET c 1|EXEC": ("MULTI", SEVERAL_SLOTS),
-    "WATCH a|MULTI|SET b 1|EXEC": ("MULTI", SEVERAL_SLOTS),
+    "MULTI|SET a 1|RENAME a b|EXEC": ("RENAME", SEVERAL_SLOTS),
+    "WATCH a b|SELECT 1|MULTI|MSET a 1 b 1|EXEC": ("MULTI", TWO_DATABASES),
     "MULTI|SET a 1|SELECT 1|SET a 1|EXEC": ("MULTI", TWO_DATABASES),
     "SELECT 1|MULTI|SET a 1|SELECT 0|SET a 1|EXEC": ("MULTI", TWO_DATABASES),
     "MOVE a 1": ("MOVE", TWO_DATABASES),
@@ -65,6 +69,7 @@ CASES = {
     "SELECT 2|SWAPDB 1 0": ("SWAPDB", TWO_DATABASES),
     "SORT a BY w_*": ("SORT", PATTERNS),
     "MULTI|DBSIZE|EXEC": ("DBSIZE", NOT_IN_TRANSACTION),
+    "SELECT 1|MULTI|FLUSHALL|EXEC": ("FLUSHALL", NOT_IN_TRANSACTION),
     "FCALL f 1 a": ("function f", SCRIPT),
 }
 
@@ -74,9 +79,25 @@ def test_what_is_named(cluster, commands, found):
     assert counts(cluster, *commands.split("|")) == ({found: 1} if found else {})
 
 
-def test_a_numbered_command_is_judged_like_any_other(cluster):
+@pytest.mark.slow
+def test_a_spread_database_refuses_what_is_named_and_nothing_else():
+    with closing(Cluster(voters=3, newest=True)) as cluster:
+        cluster.add_group(2, [4])
+        assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
+        for commands, found in CASES.items():
+            first, second = cluster.connect(), cluster.connect()
+            assert ask(first, "FLUSHALL") == OK
+            replies = [ask(second, line[2:]) if line[:2] == "B " else ask(first, line) for line in commands.split("|")]
+            errors = [each.text for each in replies if isinstance(each, Error)]
+            is_refused = any(word in text for text in errors for word in ("CROSSSLOT", "spread", "group"))
+            assert is_refused == (found is not None and found[1] != SCRIPT), (commands, errors)
+
+
+def test_a_numbered_command_needs_one_slot(cluster):
     session = cluster.connect().ask("RAFT.SESSION OPEN")
-    assert counts(cluster, f"RAFT.ONCE {session} 1 MSET a 1 b 2") == {("MSET", SEVERAL_SLOTS): 1}
+    lines = ("MSET a 1 b 2", "DEL {a}1 {a}2", "RENAME a b")
+    found = counts(cluster, *(f"RAFT.ONCE {session} {number} {line}" for number, line in enumerate(lines, 1)))
+    assert found == {("MSET", NUMBERED): 1, ("RENAME", SEVERAL_SLOTS): 1}
 
 
 def test_a_script_is_one_with_its_hash(cluster):
@@ -87,18 +108,18 @@ def test_a_script_is_one_with_its_hash(cluster):
 
 def test_keys_are_read_byte_for_byte(cluster):
     tags = [b'" "', b"\\", b"\xff\x00\n", b"\a\b", b"] ", b"\\x41", b" "]
-    assert not counts(cluster, *([b"MGET", tag, b'{%b}"' % tag, b"{%b}\\" % tag] for tag in tags))
-    assert counts(cluster, [b"MGET", b'a" "a', b"a"], [b"MGET", b"", b" "]) == {("MGET", SEVERAL_SLOTS): 2}
+    assert not counts(cluster, *([b"SUNION", tag, b'{%b}"' % tag, b"{%b}\\" % tag] for tag in tags))
+    assert counts(cluster, [b"SUNION", b'a" "a', b"a"], [b"SUNION", b"", b" "]) == {("SUNION", SEVERAL_SLOTS): 2}
 
 
 def test_the_mark_of_a_long_command_is_no_key(cluster):
-    assert not counts(cluster, [b"DEL", *[b"{a}"] * 1500])
+    assert not counts(cluster, [b"SUNION", *[b"{a}"] * 1500])
 
 
 def test_examples_are_short_and_of_the_first_use(cluster):
-    findings = reader_of(cluster, [b"MSET", b"a", b"x" * 5000, b"b", b"\n"], "MSET c 1 d 2", "GET a", "PING").findings
+    findings = reader_of(cluster, [b"SDIFF", b"a", b"x" * 5000, b"b", b"\n"], "SDIFF c d", "GET a", "PING").findings
     [finding] = findings.found.values()
-    assert (findings.commands, finding.count, finding.example) == (3, 2, f"MSET a {'x' * 40}... b '\\n'")
+    assert (findings.commands, finding.count, finding.example) == (3, 2, f"SDIFF a {'x' * 40}... b '\\n'")
 
 
 def test_memory_is_bounded(monkeypatch):
