@@ -51,6 +51,15 @@ groups:
           summary: "The move of {{ $labels.db }} from group {{ $labels.from }} to group {{ $labels.to }} makes no progress"
           description: "It goes on by itself when these groups and group 1 have leaders. See raftkv status. Other moves wait for it."
 
+      - alert: RaftkvOldLock
+        # Only the leader counts: a follower that is cut off keeps locks that are long gone.
+        expr: raftkv_lock_age_seconds > 5 and on (job, instance) raftkv_is_leader == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "A lock in group {{ $labels.group }} has waited for group {{ $labels.other_group }} for {{ $value | humanizeDuration }}"
+          description: "Commands for its keys fail. See docs/troubleshooting.md, \"Keys stay locked\"."
+
       - alert: RaftkvFollowerBehind
         expr: raftkv_follower_lag_entries > 10000
         for: 5m

@@ -222,6 +222,24 @@ tests:
           - exp_labels: {severity: warning, job: raftkv, db: db0, from: "1", to: "2"}
             exp_annotations: {summary: "The move of db0 from group 1 to group 2 makes no progress", description: *stuck}
 
+  - name: locks are short, though a follower that is cut off keeps one. Then one waits for group 2
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_is_leader{job="raftkv", instance="a", group="1"}', values: "1x20"}
+      - {series: 'raftkv_is_leader{job="raftkv", instance="b", group="1"}', values: "0x20"}
+      - {series: 'raftkv_lock_age_seconds{job="raftkv", instance="a", group="1", other_group="2"}', values: "0.01x9 60+60x4 stale"}
+      - {series: 'raftkv_lock_age_seconds{job="raftkv", instance="b", group="1", other_group="2"}', values: "0+60x20"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: RaftkvOldLock}
+      - eval_time: 12m
+        alertname: RaftkvOldLock
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, instance: a, group: "1", other_group: "2"}
+            exp_annotations:
+              summary: "A lock in group 1 has waited for group 2 for 3m 0s"
+              description: "Commands for its keys fail. See docs/troubleshooting.md, \"Keys stay locked\"."
+      - {eval_time: 16m, alertname: RaftkvOldLock}
+
   - name: one member does not reach group 2, whose leaders change often, and whose archive is gone
     interval: 1m
     input_series:

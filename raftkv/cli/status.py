@@ -4,7 +4,8 @@ The first table shows each member as it sees itself. The second shows the follow
 that the user has not named are found through the others. Each member is asked in a thread of its own, so several
 members that do not answer cost no more time than one.
 
-With several groups, each group gets these tables, below a line with its databases and slots.
+With several groups, each group gets these tables, below a line with its databases and slots, and a warning if it has
+an old lock.
 """
 
 from __future__ import annotations
@@ -33,6 +34,9 @@ from raftkv.wording import counted
 ROLE_STYLES = {"leader": "bold green", "follower": "cyan", "candidate": "yellow", "pre-candidate": "yellow"}
 OLD_ARCHIVE_S = 300
 """An archive that lacks the writes of a longer time is behind. web/page.js has the same number."""
+
+OLD_LOCK_MS = 5000
+"""Healthy groups end a lock sooner, even if its member hangs. web/page.js and the alerts have the same number."""
 
 Status = Mapping[str, Any]
 Groups = Mapping[int, Status]
@@ -115,11 +119,20 @@ def _show_groups(answers: Mapping[str, Status | RaftkvError], knowing: Sequence[
         print_line(title if group is newest["groups"][0] else f"\n{title}", "bold" if is_led else "bold red")
         if own := {at: rest.pop(at) for at in answers if numbers.get(at) == number}:
             _show_group(own)
+            _show_old_lock(leader_of(own.values()) or {})
     if rest:
         print_line("\nin no group", "bold")
         _show_members(rest)
     if moving := newest["moving"]:
         print_line(f"\n{describe_move(move_in(knowing, moving), groups_of(newest))}", "yellow")
+
+
+def _show_old_lock(leader: Status) -> None:
+    """Only the leader counts: a follower that is cut off keeps locks that are long gone."""
+    if leader.get("lock_age_ms", 0) > OLD_LOCK_MS:
+        age, transactions = _duration(leader["lock_age_ms"]), counted(leader["prepared_transactions"], "transaction")
+        facts = f"{transactions} with locks, {counted(leader['lock_requests_waiting'], 'request')} waiting"
+        print_line(f"old lock: it has waited for group {leader['lock_waits_for_group']} for {age}; {facts}", "yellow")
 
 
 def _what_it_has(group: Status) -> str:

@@ -87,6 +87,20 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     backups: BackupPlan | None = None
 
 
+class LockStatus(msgspec.Struct, frozen=True, gc=False):
+    """The locks that transactions across groups have in this member's group.
+
+    transactions: how many are prepared here.
+    age_ms, decider: the age of the oldest, and the group that decides it. 0 and None without any.
+    requests_waiting: how many requests wait for a lock. They do so at the leader.
+    """
+
+    transactions: int = 0
+    age_ms: int = 0
+    decider: int | None = None
+    requests_waiting: int = 0
+
+
 class GroupSummary(msgspec.Struct, frozen=True):
     """One of several groups, as this member knows it.
 

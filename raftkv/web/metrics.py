@@ -82,6 +82,8 @@ _GAUGES: Final = """
     raft_commit log_commit_index  The last entry that a majority has, as far as this member knows
     raft_applied log_applied_index  The last entry that this member has carried out
     raft_quorum quorum  How many voters have to agree
+    raft_prepared_transactions prepared_transactions  Transactions across groups that have locks in this group
+    raft_lock_requests_waiting lock_requests_waiting  Requests that wait for a lock. Only the leader has any
 """
 _COUNTERS: Final = """
     total_commands_processed commands_received_total  Commands of this member's clients
@@ -182,6 +184,9 @@ def _several_groups(frontend: Frontend) -> Iterator[Lines]:
     yield _metric("database_moving", "gauge", "The database that moves to another group", [(labels, 1)] * bool(move))
     for field, about in _OF_A_MOVE.items():
         yield _metric(f"move_{field.decode()}", "gauge", about, [(labels, move[field])] if field in move else [])
+    locks = groups.locks()
+    oldest = [({"other_group": locks.decider}, locks.age_ms / 1000)] if locks.transactions else []
+    yield _metric("lock_age_seconds", "gauge", "The age of the oldest lock, which waits for the other group", oldest)
 
 
 def _commands(frontend: Frontend) -> Iterator[Lines]:

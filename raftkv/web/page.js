@@ -10,6 +10,7 @@ const WRONG_CLOCK_MS = 1000;
 const FAR_BEHIND = 1000;
 const SLOTS = 16384;
 const OLD_ARCHIVE_S = 300; // as in cli/status.py
+const OLD_LOCK_MS = 5000; // the same
 const EVENTS_SHOWN = 10;
 const SAME_EVENT_MS = 5000;
 const EVENT_KINDS = {
@@ -204,6 +205,8 @@ function judge(members, alive, groups) {
     full.length && `disk full: ${ids(full)}`,
     dead.length && `${ids(dead)} ${dead.length === 1 ? "does" : "do"} not answer`,
     wrong.length && `wrong clock: ${ids(wrong)}`,
+    ...groups.filter(({ leader }) => leader?.status.lock_age_ms > OLD_LOCK_MS).map(({ leader: { status }, where }) =>
+      `old lock${where}: it has waited for group ${status.lock_waits_for_group} for ${age(status.lock_age_ms / 1000)}`),
     ...groups.filter(({ source }) => source && backupTrouble(source.info)).map(({ source: { info }, where }) =>
       `${backupTrouble(info)}${where}${info.backup_problem ? `: ${info.backup_problem}` : ""}`),
   ].filter(Boolean);

@@ -33,7 +33,7 @@ class Cluster:
     def __init__(self, stack):
         self.owners = dict.fromkeys(range(3), DatabaseOwner(1, 0))
         self.voters, self.stream, self.moving = {1: 3, 2: 3, 3: 3}, "", None
-        self.replies, self.asked, self.dead = deque(), [], set()
+        self.replies, self.asked, self.dead, self.locks = deque(), [], set(), {}
         self.addresses = {number: stack.enter_context(member(self._commands_of(number))) for number in GROUP_OF}
 
     def _commands_of(self, number):
@@ -50,7 +50,7 @@ class Cluster:
         others = [each for each in GROUP_OF if GROUP_OF[each] == group and each != number]
         peers = [peer(each, connected=True, heard_ms=1, client_address=self.addresses[each]) for each in others]
         more = {"group": group, "groups": self._groups(), "moving": self.moving, "voters": [0] * self.voters[group]}
-        return status(number, leader=number, peers=peers, **more)
+        return status(number, leader=number, peers=peers, **more) | self.locks.get(number, {})
 
     def _groups(self):
         return [
@@ -127,6 +127,15 @@ def test_a_database_is_spread_shown_and_made_whole(cluster):
         "MOVE 0 1 SLOTS 0 9 20 20 5462 16383",
         "MOVE 1 3 FORCE",
     ]
+
+
+def test_status_warns_of_an_old_lock_that_a_leader_has(cluster):
+    lock = {"prepared_transactions": 1, "lock_waits_for_group": 3, "lock_requests_waiting": 2}
+    cluster.locks = {1: lock | {"lock_age_ms": 5000}, 2: lock | {"lock_age_ms": 9000, "role": "follower"}}
+    assert "lock" not in cluster.run("status")
+    cluster.locks[1]["lock_age_ms"] = 72_000
+    warning = "old lock: it has waited for group 3 for 1m12s; 1 transaction with locks, 2 requests waiting"
+    assert f"{warning}\n\ngroup 2" in cluster.run("status")
 
 
 def test_many_ranges_go_in_several_commands(cluster):

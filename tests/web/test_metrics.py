@@ -16,6 +16,7 @@ from raftkv.frontend.handlers.info import fields_of
 from raftkv.storage.disk_space import DiskSpace
 from raftkv.web.metrics import metrics_of
 from raftkv.wire.peer import BackupOffer
+from tests.frontend.test_groups import ask, kill, revive
 from tests.support.certificates import CertificateAuthority
 from tests.support.cluster import Cluster
 
@@ -56,12 +57,21 @@ def begin_move_to_a_dead_group(cluster: Cluster) -> None:
     cluster.advance(100)
 
 
+def leave_a_lock(cluster: Cluster) -> None:
+    """Group 1 locks the key b for a transaction, which group 2 does not hear of."""
+    assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
+    cluster.cut_off.add(4)
+    cluster.connect().send(b"MSET a 1 b 2".split())
+    cluster.advance(20)
+
+
 def all_series(cluster: Cluster) -> set[str]:
     """Also those that only trouble brings, first with one group, and then with two."""
     cluster.replicas[1].consistency.check.alarms = {3: 2}
     cluster.replicas[1].backups.offer(BackupOffer())
     alone = samples_of(cluster)
     cluster.add_group(2, [4])
+    leave_a_lock(cluster)
     begin_move_to_a_dead_group(cluster)
     return {*alone, *samples_of(cluster)}
 
@@ -69,6 +79,7 @@ def all_series(cluster: Cluster) -> set[str]:
 def test_metrics_and_info_name_groups_only_if_there_are_several(cluster: Cluster) -> None:
     assert "group" not in metrics_of(cluster.frontend)
     assert "raft_group" not in fields_of(cluster.frontend, "raft")
+    assert "lock_age" not in f"{fields_of(cluster.frontend, 'raft')} {cluster.connect().ask('RAFT.STATUS')}"
     cluster.add_group(2, [4])
     cluster.connect().send(b"RAFT.GROUP MOVE 1 2".split())
     cluster.advance(500)
@@ -94,6 +105,31 @@ def test_metrics_have_the_slots_of_the_own_group_and_the_progress_of_a_move(clus
     assert 'raftkv_database_owned{group="1",db="db0"}' not in samples
     figures = [samples[f"raftkv_move_{name}{move}"] for name in ("slots", "slots_moved", "keys", "keys_copied")]
     assert figures == ["16384", "0", "2", "0"]
+
+
+def test_status_info_and_metrics_show_a_lock_until_it_ends(cluster: Cluster) -> None:
+    def shown() -> list[object]:
+        names = ("prepared_transactions", "lock_age_ms", "lock_waits_for_group", "lock_requests_waiting")
+        status, info = cluster.connect(resp3=True).ask("RAFT.STATUS"), fields_of(cluster.frontend, "raft")
+        values = [status[name.encode()] for name in names]
+        assert [info[f"raft_{name}"] for name in names] == ["" if each is None else each for each in values]
+        return values
+
+    cluster.add_group(2, [4])
+    leave_a_lock(cluster)
+    kill(cluster, 4)
+    cluster.advance(6000, 50)
+    cluster.connect().send(b"GET b".split())
+    cluster.advance(20)
+    assert shown() == [1, pytest.approx(6040, abs=50), 2, 1]
+    samples = samples_of(cluster)
+    assert float(samples['raftkv_lock_age_seconds{group="1",other_group="2"}']) == pytest.approx(6.04, abs=0.05)
+    assert (
+        samples['raftkv_prepared_transactions{group="1"}'] == samples['raftkv_lock_requests_waiting{group="1"}'] == "1"
+    )
+    revive(cluster, 4)
+    assert shown() == [0, 0, None, 0]
+    assert not [series for series in samples_of(cluster) if "lock_age" in series]
 
 
 def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:

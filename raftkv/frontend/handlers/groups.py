@@ -59,6 +59,18 @@ def fields_of_groups(frontend: Frontend) -> dict[bytes, Reply]:
         b"groups": _described(frontend),
         b"moving": None if (move := present_move(frontend)) is None else {**move},
         b"stream_db": None if table is None else table.stream_database,
+        **{name.encode(): value for name, value in fields_of_locks(frontend).items()},
+    }
+
+
+def fields_of_locks(frontend: Frontend) -> dict[str, int | None]:
+    """For RAFT.STATUS and INFO."""
+    locks = frontend.replica.groups.locks()
+    return {
+        "prepared_transactions": locks.transactions,
+        "lock_age_ms": locks.age_ms,
+        "lock_waits_for_group": locks.decider,
+        "lock_requests_waiting": locks.requests_waiting,
     }
 
 

@@ -28,6 +28,7 @@ from raftkv.frontend.cluster_view import (
     redis_version,
 )
 from raftkv.frontend.frontend import ClientState, Frontend
+from raftkv.frontend.handlers.groups import fields_of_locks
 from raftkv.frontend.handlers.snapshots import last_save
 from raftkv.frontend.handlers.unused_names import PERCENTILES, ZONE, value_of
 from raftkv.frontend.parts.blocking.clients import WaitingClient
@@ -450,11 +451,16 @@ def _raft(frontend: Frontend) -> Fields:
         "raft_cluster_id": frontend.cluster_id,
         "raft_proposals_waiting": status.proposals_waiting,
         "raft_forwards_waiting": status.forwards_waiting,
+        **(_locks(frontend) if groups.are_several else {}),
         **_verified(status),
         "raft_follower_reads": status.follower_reads,
         "raft_clock_offset_ms": offsets_ms[status.member_id],
         "raft_clock_offsets_ms": ",".join(f"{member}={offset_ms}" for member, offset_ms in offsets_ms.items()),
     }
+
+
+def _locks(frontend: Frontend) -> Fields:
+    return {f"raft_{name}": "" if value is None else value for name, value in fields_of_locks(frontend).items()}
 
 
 def _verified(status: GroupStatus) -> Fields:

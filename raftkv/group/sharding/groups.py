@@ -29,7 +29,7 @@ from raftkv.group.sharding.outcomes import Outcomes
 from raftkv.group.sharding.resolver import Resolver
 from raftkv.group.sharding.routing import Routing
 from raftkv.group.sharding.sharing import Sharing
-from raftkv.group.status import GroupSummary
+from raftkv.group.status import GroupSummary, LockStatus
 from raftkv.group.system.groups import NEVER_MOVED, Change, GroupTable, groups_command
 from raftkv.machine.interface import IN_DATABASE_0, Batch, Context, changes_of
 from raftkv.settings import FIRST_GROUP
@@ -133,6 +133,13 @@ class Groups(Part):
         """At the leader of a move's source: about how many keys it has to move, and how many it has sent."""
         driver = None if self.routing is None else self._moves.driver
         return None if driver is None else (driver.keys, driver.keys_copied)
+
+    def locks(self) -> LockStatus:
+        state, waiting = self.group.state, 0 if self.routing is None else self.routing.locking.waiting_count
+        prepared = state.system_machine.transactions.prepared
+        if (oldest := next(iter(prepared.values()), None)) is None:
+            return LockStatus(requests_waiting=waiting)
+        return LockStatus(len(prepared), state.time.now_ms - oldest.time_ms, oldest.prepare.decider, waiting)
 
     def change(self, change: Change, responder: Responder) -> None:
         """Submit a change to group 1. It is answered when all members have it."""
