@@ -9,13 +9,17 @@ from random import Random
 
 import pytest
 
+from raftkv.commands.command import WRITE
 from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import NULL_ARRAY, OK
+from raftkv.group.request import Request
 from raftkv.group.sharding.coordinator import Coordinator
-from raftkv.group.system.groups import is_change
-from raftkv.group.system.transactions import Commit, Decide
-from raftkv.machine.internal_commands import LAST_CHANGE, evict_command
+from raftkv.group.system.groups import groups_command, is_change
+from raftkv.group.system.transactions import Branch, Commit, Decide, Prepare
+from raftkv.machine.internal_commands import LAST_CHANGE, evict_command, exec_command
+from raftkv.redis.engine.locks import KeySet
 from tests.frontend.test_groups import ask, connect, keys_at, kill, pipeline, revive, says, wait
+from tests.group.alone import Catch
 from tests.support.cluster import Client, Cluster
 
 pytestmark = pytest.mark.slow
@@ -262,6 +266,16 @@ def test_a_locked_key_is_not_evicted(three, gate) -> None:
     leader._proposer._append([evict_command({0: [b"b", b"{b}x"]}, only_expiring=False)], {}, [], system=False)
     three.advance(20)
     assert keys_at(three, 2, 0) == [b"b"]
+
+
+def test_a_lock_in_flight_counts_also_behind_an_entry_of_deletions(three, monkeypatch) -> None:
+    leader, used = three.replicas[1], KeySet(0, [b"b"])
+    locking, proposer = leader.groups.routing.locking, leader._proposer
+    prepare = Prepare(1, Branch(used, exec_command([], {}, []), [], True, False), 1, 3, 0, True)
+    locking.hold_back_writes([Request(WRITE, [groups_command(prepare)], {}, 1, Catch(), 0, system=True)])
+    deletions, _ = proposer.propose_system([]), proposer.propose_system([groups_command(prepare)])
+    monkeypatch.setattr(leader.state, "applied", deletions)
+    assert locking.is_locked(used)
 
 
 @pytest.mark.parametrize("commits", [True, False])

@@ -53,9 +53,14 @@ class Locking(Part):
 
         self._leaving = Locks()
         self._proposed: deque[tuple[int, KeySet]] = deque()
-        """(entry, what it will lock)"""
+        """(an entry, what it or one before it will lock)"""
+
+        self._let_in: list[KeySet] = []
+        """The same for the entry that is being made. Deletions may get an entry before it."""
 
         self._coming = Locks()
+        """All of these."""
+
         self._is_due = False
 
     @property
@@ -88,7 +93,7 @@ class Locking(Part):
             if not is_mixed and not any(each.overlap(keys) for each in in_way for keys in used):
                 requests.append(request)
                 for prepare in prepares:
-                    self._proposed.append((self.group.node.log.last_index + 1, prepare.branch.used))
+                    self._let_in.append(prepare.branch.used)
                     self._coming.add(prepare.branch.used)
             elif request.clients > 1:
                 left.extendleft(reversed(apart(request)))
@@ -135,7 +140,9 @@ class Locking(Part):
     def _drop_applied(self) -> None:
         """The state has these locks by now. Or they never come, because the entry was not made."""
         applied, last_index = self.group.state.applied, self.group.node.log.last_index
-        while self._proposed and applied >= min(self._proposed[0][0], last_index):
+        while self._let_in:
+            self._proposed.append((last_index, self._let_in.pop()))
+        while self._proposed and applied >= self._proposed[0][0]:
             self._coming.remove(self._proposed.popleft()[1])
             self._is_due = True
 
@@ -170,7 +177,7 @@ class Locking(Part):
     def on_role(self, entered: Sequence[Role]) -> None:
         if entered:
             self.group.pending.requeue(self._take(list(self._waiting)))
-            self._proposed, self._coming = deque(), Locks()
+            self._proposed, self._let_in, self._coming = deque(), [], Locks()
 
     def on_tick(self, tick: Tick) -> None:
         early_ms = int(self.group.settings.request_timeout_ms * (1 - WAITED_SHARE_MAX))

@@ -44,6 +44,8 @@ class Locks:
         return database in self._databases
 
     def add(self, locked: KeySet) -> None:
+        if not locked.keys and not locked.slots:
+            return
         own = self._databases.get(locked.database) or self._databases.setdefault(locked.database, _OfDatabase())
         own.keys.update(locked.keys)
         own.slots.update(locked.slots)
