@@ -58,7 +58,7 @@ GROUP_MODULES = {
     "cli": "snapshots.slices system.commands system.groups",
     "migration": "snapshots.slices",
     "replay": "callbacks log_time moments state snapshots.slices system.commands system.groups system.machine"
-    " system.state",
+    " system.state system.group_changes system.transactions system.transaction_changes",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
     " system.sessions timeouts system.groups system.group_changes",
 }

@@ -44,7 +44,7 @@ from raftkv.client.protocol import Unreachable
 from raftkv.datadir.backup import Backup, OnBytes, examine
 from raftkv.errors import CommandError, NotDone, StorageCorrupt, YourFault
 from raftkv.raft.membership import decode_membership
-from raftkv.replay.merging import DoNotFit, GroupSnapshot, is_whole, merge, snapshot_at
+from raftkv.replay.merging import DoNotFit, GroupSnapshot, in_transactions, is_whole, merge, snapshot_at
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import snapshot_bytes
 from raftkv.storage.encryption import encrypt, public_keys
@@ -165,14 +165,25 @@ def _make(address: str, password: str, path: str) -> Backup:
             if number not in addresses:
                 reason = absent.get(number, f"the member at {address} has not heard of group {number} yet")
                 raise NotDone(f"{reason}. No backup was made")
-            if number in leaderless:
-                warn(f"Group {number} has no leader, so its data may be of another moment than the rest")
             index = indexes.get(number) or _take_snapshot(addresses[number], password, "NOW")
-            return snapshot_at(Files(), _copy(addresses[number], password, index, f"{directory}/{number}").path)
+            snapshot = snapshot_at(Files(), _copy(addresses[number], password, index, f"{directory}/{number}").path)
+            if number in leaderless:
+                _check_other_moment(number, snapshot)
+            return snapshot
 
         meta, slices = merge(fetch_group(FIRST_GROUP), fetch_group)
         with spinner("merging the groups"):
             return _write(snapshot_bytes(meta, slices), path)
+
+
+def _check_other_moment(number: int, snapshot: GroupSnapshot) -> None:
+    """Warn that a group without a leader is copied as it is. Raises NotDone if that could cut a transaction."""
+    if snapshot.table is not None and number in in_transactions(snapshot.table):
+        raise NotDone(
+            f"group {number} has no leader, and a backup could have half of a transaction in its spread database. No"
+            " backup was made. Try again when `raftkv status` shows a leader for each group"
+        )
+    warn(f"Group {number} has no leader, so its data may be of another moment than the rest")
 
 
 def _members_of_groups(address: str, own: Status, password: str) -> tuple[dict[int, str], dict[int, str], set[int]]:

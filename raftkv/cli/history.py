@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from operator import itemgetter
-from typing import Final
 
 import typer
 
@@ -30,7 +29,7 @@ from raftkv.cli.tables import print_above_bar, print_line, warn
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.system.groups import GroupTable
 from raftkv.redis.machine import RedisMachine
-from raftkv.replay.archives import ClusterArchives
+from raftkv.replay.archives import BEHIND_MS_MAX, ClusterArchives
 from raftkv.replay.history import PastChange, changes_of_keys, removals
 from raftkv.replay.merging import check_whole
 from raftkv.replay.replay import NEVER, ArchivedEntry, Gap, MachineFor, Moment, Replay, entries_to
@@ -38,9 +37,6 @@ from raftkv.replay.search import what_is_at
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import Archive
 from raftkv.storage.files import Files
-
-BEHIND_MS_MAX: Final = 60_000
-"""The archives of the groups always end a little apart."""
 
 
 def show_history(source: Source, keys: Sequence[str], since: str, until: str, machine_for: MachineFor) -> bool:

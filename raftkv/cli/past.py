@@ -2,12 +2,12 @@
 
 The groups have no common log, so they are cut at one moment (`group/moments.py`). An entry or a command gives the exact
 place in its own group, and the moment for the others. FLUSHALL, and FLUSHDB of a spread database, have an entry in each
-group. The first of them counts.
+group. The first of them counts. A transaction across groups counts at its `Decide`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -33,16 +33,28 @@ from raftkv.cli.archive import (
 from raftkv.cli.backup import progress_bar
 from raftkv.cli.moments import described, entry_name, is_moment, shown_date
 from raftkv.cli.source import Source
-from raftkv.cli.tables import print_line, warn
+from raftkv.cli.tables import print_line, spinner, warn
 from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.group.snapshots.slices import Slices
 from raftkv.group.system.groups import GroupTable
-from raftkv.replay.archives import ClusterArchives
-from raftkv.replay.merging import DoNotFit, GroupSnapshot, check_whole, has_taken, merge
+from raftkv.replay.archives import BEHIND_MS_MAX, ClusterArchives
+from raftkv.replay.merging import (
+    DoNotFit,
+    Fetch,
+    GroupSnapshot,
+    check_whole,
+    has_taken,
+    in_transactions,
+    merge,
+    merge_alone,
+)
 from raftkv.replay.replay import NEVER, Gap, MachineFor, Moment, Replay, entries_to
-from raftkv.replay.search import Sent, first_part, flushed_by, last_command, what_is_at
+from raftkv.replay.search import Sent, command_matcher, first_part, flushed_by, last_command, what_is_at
+from raftkv.replay.transactions import committed_between, has_changes_after, oldest_executed_at
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import Archive
 from raftkv.storage.files import Files
+from raftkv.storage.interface import SnapshotMeta
 
 Wait = Callable[[Sequence[Archive]], None]
 """Returns when these archives have the present."""
@@ -83,7 +95,7 @@ def state_at(
         replay = loaded(source.files, source.path, machine_for)
         check_group(source.path, replay.table, group)
         trim(replay)
-        return replay if replay.table is None else replay.replaced(*merge(replay.snapshot()))
+        return replay if replay.table is None else replay.replaced(*alone(replay.snapshot()))
     archives, cut = _find_cut(source, until, before, machine_for, wait, group)
 
     def replayed(number: int, cluster_id: str = "") -> Replay:
@@ -114,9 +126,14 @@ def state_at(
     if table is None:
         return replay
     if archives.others and not group and not cut.exact and cut.date_ms == NEVER:
-        warn("Each group is restored to the end of its own archive. For one moment in all groups, add --until")
+        cut = _last_cut(source.files, archives, table)
+        if cut.exact:
+            del replay  # its memory is needed
+            replay = replayed(FIRST_GROUP)
+            if replay.table is None:
+                return replay
     try:
-        return replay.replaced(*merge(replay.snapshot(), None if group else fetch))
+        return replay.replaced(*(alone if group else merge)(replay.snapshot(), fetch))
     except DoNotFit as error:
         ends_ms = [each.complete_ms for n, each in archives.all_at(cut.date_ms).items() if n in table.present]
         to_do = f"All archives reach --until {shown_date(min(ends_ms))!r}"
@@ -124,6 +141,42 @@ def state_at(
             f"{error}. Nothing was restored. {to_do if min(ends_ms) < cut.date_ms else 'Name another moment'}."
             f" {_ONE_BY_ONE}"
         ) from None
+
+
+def alone(snapshot: GroupSnapshot, fetch: Fetch | None = None) -> tuple[SnapshotMeta, Slices]:
+    """Return one group as a cluster of its own. `fetch` is asked for the deciders of its open transactions."""
+    committed: set[int] = set()
+    for number, cluster_id in snapshot.deciders(snapshot.table.groups if snapshot.table else {}).items():
+        with suppress(YourFault, StorageCorrupt):
+            if fetch is not None:
+                committed.update(fetch(number, cluster_id).transactions.committed)
+                continue
+        warn(
+            f"Some transactions across groups were open, and only group {number} knows whether they took effect. Its"
+            " data of this moment are missing, so they are left out"
+        )
+    return merge_alone(snapshot, committed)
+
+
+def _last_cut(files: Files, archives: ClusterArchives, table: GroupTable) -> _Cut:
+    """Return the ends of the archives, or the first of them if a transaction across groups lies between. `table`: the
+    last one of group 1. Raises YourFault if that would cost much."""
+    read = archives.all_at(NEVER)
+    newest_ms, needed = max(each.complete_ms for each in read.values()), {FIRST_GROUP, *in_transactions(table)}
+    counted = (each for n, each in read.items() if n in needed or each.complete_ms >= newest_ms - BEHIND_MS_MAX)
+    shortest = min(counted, key=lambda each: each.complete_ms)
+    end = Moment(date_ms=shortest.complete_ms)
+    if not any(has_changes_after(files, each, end.last_us) for each in read.values()):
+        warn("Each group is restored to the end of its own archive. For one moment in all groups, add --until")
+        return _Cut({}, Moment())
+    ends = f"archive of group {shortest.group} ends at {described(end.date_ms)}"
+    if end.date_ms < newest_ms - BEHIND_MS_MAX:
+        raise YourFault(
+            f"the {ends}, and the others have later transactions across groups. Nothing was restored. --until"
+            f" {shown_date(end.date_ms)!r} leaves out all later writes. {_ONE_BY_ONE}"
+        )
+    warn(f"The {ends}. All groups are restored to this moment, so that no transaction across groups is cut")
+    return _Cut({number: (each, end) for number, each in archives.all_at(end.date_ms).items()}, end)
 
 
 def check_group(path: str, table: GroupTable | None, group: int) -> None:
@@ -151,7 +204,7 @@ def _find_cut(
         named = read_moment("--before", before)
         moment = Moment(named.index - 1) if named.index < NEVER else Moment(date_ms=named.date_ms - 1)
     archives = find_archives(source.path, moment.date_ms, moment.date_ms)
-    cut, writes = _Cut({}, Moment(date_ms=moment.date_ms)), list[Sent]()
+    cut, writes, entry = _Cut({}, Moment(date_ms=moment.date_ms)), list[Sent](), None
     if named.index < NEVER:
         archive = archives.with_entry(named)
         if moment.index > archive.newest.last:
@@ -160,17 +213,19 @@ def _find_cut(
         if archives.others:
             index = min(named.index, archive.newest.last)
             rest, writes = what_is_at(files, archive, index, machine_of(files, archive, machine_for))
+            entry = (archive, rest.last_us) if is_moment(before) and index == named.index else None
             rest = Moment.at(rest.last_us - 1) if is_moment(before) and writes else rest
             cut, writes = cut._replace(rest=rest), writes if index == named.index else []
-    used = {number: (each, cut.rest) for number, each in archives.all_at(cut.date_ms).items()}
-    used = {number: each for number, each in (used | cut.exact).items() if group in (0, number)}
+    places = {number: (each, cut.rest) for number, each in archives.all_at(cut.date_ms).items()} | cut.exact
+    used = {number: each for number, each in places.items() if group in (0, number)}
+    across = {number: archive for number, (archive, _) in places.items() if archives.others}
     may_wait = is_command or (archives.others and cut.date_ms < NEVER)
     if may_wait and wait is not None and (behind := [each for each, end in used.values() if end.includes(each.newest)]):
         wait(behind)
     for archive, _ in used.values():
         print_line(f"{title_of(archive)} reaches {extent_of(archive)}")
     if is_command and used:
-        archive, sent = _search(files, list(used.values()), before, machine_for)
+        archive, sent = _search(files, list(used.values()), across, cut.rest, before, machine_for)
         cut, writes = _just_before(archive, sent), [sent]
     if before and archives.others and (flush := next(filter(flushed_by, writes), None)):
         searched = [each for number, each in archives.all_at(cut.date_ms).items() if number in used]
@@ -178,6 +233,10 @@ def _find_cut(
         earlier = [(archive, part) for archive, part in found if part and part.moment_us < flush.moment_us]
         if earlier:
             cut = _just_before(*min(earlier, key=lambda each: each[1].moment_us))
+    if entry and (transaction := oldest_executed_at(files, across, *entry)):
+        archive = transaction.archive
+        for sent in transaction.writes(machine_of(files, archive, machine_for))[:1]:
+            cut = _just_before(archive, sent) if sent.moment_us <= cut.rest.last_us else cut
     return archives, cut
 
 
@@ -219,15 +278,22 @@ def _replayed(files: Files, archive: Archive, moment: Moment, machine_for: Machi
 
 
 def _search(
-    files: Files, places: Sequence[tuple[Archive, Moment]], command: str, machine_for: MachineFor
+    files: Files,
+    places: Sequence[tuple[Archive, Moment]],
+    across: Mapping[int, Archive],
+    end: Moment,
+    command: str,
+    machine_for: MachineFor,
 ) -> tuple[Archive, Sent]:
-    """Return the last such command in any of the archives, each up to its moment."""
+    """Return the last such command in any of the `places`, each up to its moment. Their transactions across groups are
+    read from the archives `across`, up to `end`."""
     args, machine = args_of(command), machine_of(files, places[0][0], machine_for)
+    matches = command_matcher(args, machine)
 
     def last_in(archive: Archive, until: Moment, since_ms: int) -> tuple[Sent | None, Gap | None]:
         gap = None
         with progress_bar("searching", len(archive.logs), in_bytes=False) as advance:
-            for found in last_command(files, archive, args, until, machine, since_ms):
+            for found in last_command(files, archive, matches, until, machine, since_ms):
                 if isinstance(found, Sent):
                     return found, gap
                 gap = gap or found
@@ -241,6 +307,13 @@ def _search(
         if sent is not None and (last is None or sent.moment_us > last[1].moment_us):
             last = archive, sent
         gaps += [(archive, until, gap)] if gap else []
+    with spinner("searching transactions across groups"):
+        for each in committed_between(files, across, last[1].moment_us if last else 0, end.last_us):
+            is_here = any(archive.group in each.branches for archive, _ in places)
+            if is_here and (sent := each.last_match(matches, machine)):
+                if last is None or (sent.moment_us, sent.position) > (last[1].moment_us, last[1].position):
+                    last = each.archive, sent
+                break
     if last is None:
         for _, _, gap in gaps:
             warn(f"{gap}. Not all entries were searched")
@@ -250,7 +323,7 @@ def _search(
         )
     entry, date_ms = entry_name(last[0].group, last[1].index), last[1].date_ms
     for archive, until, gap in gaps:
-        if archive is last[0] or last_in(archive, until, date_ms)[1]:  # a gap before the command does no harm
+        if last_in(archive, until, date_ms)[1]:  # a gap before the command does no harm
             raise StorageCorrupt(
                 f"{gap}, so a later {command!r} may be hidden. Nothing was restored. The last one that can be read is"
                 f" in entry {entry}, {described(date_ms)}. To take it, add --until {entry}"

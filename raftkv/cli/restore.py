@@ -13,14 +13,14 @@ import typer
 from raftkv.cli.archive import settings_for
 from raftkv.cli.backup import examined, progress_bar
 from raftkv.cli.moments import described
-from raftkv.cli.past import check_group
+from raftkv.cli.past import alone, check_group
 from raftkv.cli.source import Source
 from raftkv.cli.tables import spinner
 from raftkv.config import with_home
 from raftkv.datadir.backup import check_empty, new_cluster_id, restore_backup, restore_state
 from raftkv.datadir.origin import ClusterOrigin, cluster_id
 from raftkv.errors import StorageCorrupt
-from raftkv.replay.merging import merge, snapshot_at
+from raftkv.replay.merging import snapshot_at
 from raftkv.replay.replay import Replay
 from raftkv.settings import NAME_PATTERN, Settings, split_address
 from raftkv.storage.files import Files
@@ -57,7 +57,7 @@ def restore_file(source: Source, member: NewMember, flags: list[str], group: int
         if snapshot.table is None:
             restore_backup(backup, str(member.data), member.id, cluster, on_bytes, source.files)
         else:
-            restore_state(*merge(snapshot), str(member.data), member.id, cluster, source.files)
+            restore_state(*alone(snapshot), str(member.data), member.id, cluster, source.files)
     _finish(member, cluster, backup.meta, flags or _machine_flags(source.files, backup.path))
 
 

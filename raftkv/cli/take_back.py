@@ -25,6 +25,7 @@ from raftkv.migration.exporting import export
 from raftkv.migration.own_keys import STREAM, check_replacing, left_by_import, own_keys
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.values import type_name
 from raftkv.redis.machine import RedisMachine
@@ -54,13 +55,15 @@ class Wanted:
         self.streams: set[tuple[int, bytes]] = set()
 
     def trim(self, replay: Replay) -> None:
-        """Remove the other keys from the state of one group. STATE_KEY is still needed."""
+        """Remove the other keys from the state of one group. STATE_KEY is still needed, and so are the keys of open
+        transactions."""
         if isinstance(replay.machine, RedisMachine):
             keyspace = replay.machine.keyspace
             self.streams |= stream_keys(keyspace)
             for db in keyspace.with_hidden:
                 for key in [key for key in db.values if key != STATE_KEY and not self.fits(key)]:
-                    db.take_out(key)
+                    if not (keyspace.locks and keyspace.locks.overlap(KeySet(db.number, [key]))):
+                        db.take_out(key)
 
 
 def take_back(replay: Replay, wanted: Wanted, address: str, password: str, *, replace: bool, dry_run: bool) -> bool:

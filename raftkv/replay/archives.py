@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from raftkv.errors import YourFault
 from raftkv.replay.replay import Moment
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import Archive, archives_of_other_groups
+
+BEHIND_MS_MAX: Final = 60_000
+"""The archives of the groups always end a little apart."""
 
 
 class ClusterArchives:

@@ -2,6 +2,8 @@
 
 The machine tells which keys an entry has changed, but not by which command. So the commands of this entry that name the
 key are shown. A machine that does not tell its changes gets all commands that name the key.
+
+Of a transaction across groups, each group shows its own branch, at the entry that executes it.
 """
 
 from __future__ import annotations
@@ -13,11 +15,13 @@ from typing import Final
 import msgspec
 
 from raftkv.group.moments import US_PER_MS
+from raftkv.group.system.transactions import Commit, Decide
 from raftkv.machine.interface import Context, StateMachine, changes_of
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
 from raftkv.replay.replay import ArchivedEntry, Replay
 from raftkv.replay.search import Sent, moves_keys, writes_in
+from raftkv.replay.transactions import changes_in
 from raftkv.wording import counted
 
 MANY_KEYS: Final = 100
@@ -64,19 +68,34 @@ def changes_of_keys(
     if changes.reports_changes:
         changes.report_changes(_Keys(fits))
     for archived in entries:
-        context = replay.apply(archived)
+        context, writes = _apply(replay, archived)
         if not changes.reports_changes:
-            named = (sent for sent in writes_in(archived, replay.machine) if any(map(fits, sent.argv[1:] or [b" "])))
+            named = (sent for sent in writes if any(map(fits, sent.argv[1:] or [b" "])))
             yield from (PastChange(sent.index, sent.moment_us, [], "", sent) for sent in named)
         elif context.changed:
-            yield from _explained(archived, context, replay.machine)
+            yield from _explained(archived, context, list(writes), replay.machine)
 
 
-def _explained(archived: ArchivedEntry, context: Context, machine: StateMachine) -> Iterator[PastChange]:
+def _apply(replay: Replay, archived: ArchivedEntry) -> tuple[Context, Iterator[Sent]]:
+    """Apply an entry. Also return its writes, with those of the branches that it has executed."""
+    table, waiting, decided = replay.state.system_machine.transactions, {}, {}
+    for position, change in changes_in(archived):
+        if isinstance(change, Commit) and change.id in table.prepared:
+            waiting[change.id] = position, table.prepared[change.id].prepare.branch
+        elif isinstance(change, Decide):
+            decided[change.id] = position, change.branch
+    context = replay.apply(archived)
+    executed = [each for id_, each in waiting.items() if id_ not in table.prepared]
+    executed += [each for id_, each in decided.items() if id_ in table.committed]
+    return context, writes_in(archived, replay.machine, dict(executed))
+
+
+def _explained(
+    archived: ArchivedEntry, context: Context, writes: list[Sent], machine: StateMachine
+) -> Iterator[PastChange]:
     """Yield the changes of one entry, in the order of its commands. Entries of `notify-stream` are left out."""
     change = partial(PastChange, context.index, archived.moment_us)
     keys = dict.fromkeys(key for key, _ in context.changed)
-    writes = list(writes_in(archived, machine))
     explained = {key for _, key in stream_keys(machine.keyspace)} if isinstance(machine, RedisMachine) else set()
     if removed := [key for key in dict.fromkeys(context.removed) if key in keys and key not in explained]:
         yield change(removed, "expired (the key or fields) or evicted", None)
@@ -100,7 +119,7 @@ def removals(replay: Replay, entries: Iterable[ArchivedEntry], machine: RedisMac
     event: _Removal | None = None
     keys, expired = sum(len(db.values) for db in databases), meter.expired_keys
     for archived in entries:
-        context, before, expired_before = replay.apply(archived), keys, expired
+        (context, writes), before, expired_before = _apply(replay, archived), keys, expired
         keys, expired = sum(len(db.values) for db in databases), meter.expired_keys
         removed = before - keys - (expired - expired_before)
         if moves_keys(archived) and not context.changed:
@@ -112,7 +131,7 @@ def removals(replay: Replay, entries: Iterable[ArchivedEntry], machine: RedisMac
             yield from event.ended()  # an ordinary DEL just before a large removal is not its beginning
             event = None
         if event is None and (removed > 0 or is_large):
-            cause = _first_of(list(writes_in(archived, machine)), _REMOVING)
+            cause = _first_of(list(writes), _REMOVING)
             event = _Removal(PastChange(context.index, archived.moment_us, [], "", cause), before, is_large=is_large)
         if event is not None:
             event.note(removed, archived.date_ms)

@@ -3,6 +3,8 @@
 Each slot comes from the group that owns it in the highest version. A portion that the source of a move has given and
 the target has not taken comes from the source's hidden database. The target's one is incomplete, and never used.
 
+Transactions across groups that are open are finished first (`settling.py`).
+
 Users, settings and libraries come from the first snapshot. The list of groups is left out, so a restored cluster knows
 no address of the old one. So are the sessions: each group knows only the numbers that it has applied itself.
 
@@ -11,7 +13,7 @@ Each group has a running time of its own. So the times in keys are shifted, and 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
@@ -24,8 +26,9 @@ from raftkv.commands.slots import DatabaseOwner, slots_in
 from raftkv.datadir.backup import TAKE_ANOTHER
 from raftkv.errors import YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
-from raftkv.group.system.groups import GroupTable
-from raftkv.group.system.state import SystemState, groups_in
+from raftkv.group.system.groups import GroupMembers, GroupTable
+from raftkv.group.system.state import SystemState, groups_in, transactions_in
+from raftkv.group.system.transactions import TransactionTable
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.parcels import later, shift_fields, shift_stream
 from raftkv.redis.snapshot import (
@@ -39,6 +42,7 @@ from raftkv.redis.snapshot import (
     records_in,
 )
 from raftkv.redis.types.stream import Stream
+from raftkv.replay.settling import settled
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
@@ -58,11 +62,22 @@ class GroupSnapshot(NamedTuple):
 
     meta: SnapshotMeta
     table: GroupTable | None
+    transactions: TransactionTable
     slices: Callable[[], Slices]
 
     @property
     def date_ahead_ms(self) -> int:
         return self.meta.taken_ms - self.meta.time_ms
+
+    def deciders(self, listed: Mapping[int, GroupMembers]) -> dict[int, str]:
+        """The groups whose notes say what becomes of the prepared writes, each with its `cluster_id` if it is listed. A
+        group that was removed has no notes."""
+        numbers = {each.prepare.decider for each in self.transactions.prepared.values() if each.prepare.branch.writes}
+        return {
+            number: listed[number].cluster_id if number in listed else ""
+            for number in sorted(numbers)
+            if number not in listed or listed[number].addresses
+        }
 
 
 Fetch = Callable[[int, str], GroupSnapshot]
@@ -76,10 +91,11 @@ def snapshot_at(files: Files, path: str) -> GroupSnapshot:
         with closing(SnapshotFile(files, path, TAKE_ANOTHER)) as file:
             yield from file.slices()
 
-    table = None
+    table, transactions = None, TransactionTable()
     with closing(SnapshotFile(files, path, TAKE_ANOTHER)) as file, suppress(msgspec.DecodeError):
-        table = groups_in(next(file.slices(), (0, b""))[1])
-    return GroupSnapshot(file.meta, table, slices)
+        _, head = next(file.slices(), (0, b""))
+        table, transactions = groups_in(head), transactions_in(head)
+    return GroupSnapshot(file.meta, table, transactions, slices)
 
 
 def is_whole(table: GroupTable | None) -> bool:
@@ -93,6 +109,12 @@ def check_whole(path: str, table: GroupTable | None, to_do: str) -> None:
         raise YourFault(f"{path} has only group {table.number} of a cluster with several groups. {to_do}")
 
 
+def in_transactions(table: GroupTable) -> set[int]:
+    """The groups that may take part in transactions across groups. A move may have made a database spread by now."""
+    moving = () if table.move is None else (table.move.source, table.move.target)
+    return {*moving, *(group for owner in table.owners.values() if owner.is_spread for group in owner.groups)}
+
+
 def has_taken(target: GroupTable | None, source: GroupTable) -> bool:
     """Whether the target of a move has the portion that the source has given last."""
     assert source.move is not None
@@ -100,11 +122,28 @@ def has_taken(target: GroupTable | None, source: GroupTable) -> bool:
     return target is not None and target.owner_of(database).version >= source.owner_of(database).version
 
 
-def merge(first: GroupSnapshot, fetch: Fetch | None = None) -> tuple[SnapshotMeta, Slices]:
-    """`fetch` is asked for the other groups that have keys. Without it, their keys are left out. Raises DoNotFit."""
+def merge(first: GroupSnapshot, fetch: Fetch) -> tuple[SnapshotMeta, Slices]:
+    """`fetch` is asked for the other groups that have keys, or have to tell their notes. Raises DoNotFit."""
+    found, owners, listed = _all_groups(first, fetch)
+    deciders = {number: id_ for each in found.values() for number, id_ in each.deciders(listed).items()}
+    tables = ((found.get(number) or fetch(number, id_)).transactions for number, id_ in deciders.items())
+    return _merged(first, found, owners, {id_ for table in tables for id_ in table.committed})
+
+
+def merge_alone(snapshot: GroupSnapshot, committed: Container[int]) -> tuple[SnapshotMeta, Slices]:
+    """The same without the keys of other groups. `committed`: the notes of its `deciders`."""
+    assert snapshot.table is not None
+    return _merged(snapshot, {snapshot.table.number: snapshot}, snapshot.table.owners, committed)
+
+
+def _merged(
+    first: GroupSnapshot,
+    found: Mapping[int, GroupSnapshot],
+    owners: Mapping[int, DatabaseOwner],
+    committed: Container[int],
+) -> tuple[SnapshotMeta, Slices]:
     table = first.table
     assert table is not None
-    found, owners = ({table.number: first}, table.owners) if fetch is None else _all_groups(first, table, fetch)
     shares = _shares({group: each.table for group, each in found.items()}, owners)
     system = SystemState(RedisMachine(1))
     system.restore(data for _, data in takewhile(lambda each: each[0] == SYSTEM_MACHINE, first.slices()))
@@ -126,7 +165,8 @@ def merge(first: GroupSnapshot, fetch: Fetch | None = None) -> tuple[SnapshotMet
         for group, snapshot in found.items():
             own = shares[group]
             shifter = _Shifter(snapshot.date_ahead_ms - first.date_ahead_ms)
-            for kind, data in snapshot.slices():
+            is_open = bool(snapshot.transactions.prepared)
+            for kind, data in settled(snapshot.meta, snapshot.slices, committed) if is_open else snapshot.slices():
                 kept: list[Record] = []
                 for record in records_in(data) if kind == MACHINE else ():
                     if isinstance(record, SnapshotHead):
@@ -159,9 +199,11 @@ def merge(first: GroupSnapshot, fetch: Fetch | None = None) -> tuple[SnapshotMet
 
 
 def _all_groups(
-    first: GroupSnapshot, table: GroupTable, fetch: Fetch
-) -> tuple[dict[int, GroupSnapshot], dict[int, DatabaseOwner]]:
-    """Return the groups that have keys, and the owners in their highest versions. `table`: that of `first`."""
+    first: GroupSnapshot, fetch: Fetch
+) -> tuple[dict[int, GroupSnapshot], dict[int, DatabaseOwner], dict[int, GroupMembers]]:
+    """Return the groups that have keys, the owners in their highest versions, and the list of all groups."""
+    table = first.table
+    assert table is not None
     found, owners, listed = {table.number: first}, dict(table.owners), dict(table.groups)
     while missing := {group for owner in owners.values() for group in owner.groups} - found.keys():
         other = found[min(missing)] = fetch(min(missing), listed[min(missing)].cluster_id)
@@ -170,7 +212,7 @@ def _all_groups(
             for number, owner in other.table.owners.items():
                 if number not in owners or owner.version > owners[number].version:
                     owners[number] = owner
-    return found, owners
+    return found, owners, listed
 
 
 class _Share(NamedTuple):

@@ -159,7 +159,9 @@ class Replay:
 
     def snapshot(self) -> GroupSnapshot:
         """The same in memory, where it takes less room than the state."""
-        return GroupSnapshot(self.meta, self.table, list(self.slices()).__iter__)
+        return GroupSnapshot(
+            self.meta, self.table, self.state.system_machine.transactions, list(self.slices()).__iter__
+        )
 
     def replaced(self, meta: SnapshotMeta, slices: Slices) -> Self:
         """Take the state of another snapshot."""

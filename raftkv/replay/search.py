@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -15,6 +15,7 @@ from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.system.commands import inner_of
 from raftkv.group.system.groups import Give, Take, is_change
+from raftkv.group.system.transactions import Branch
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.replay.replay import ArchivedEntry, Gap, Moment, entries_in, entries_to
@@ -26,6 +27,8 @@ FLUSH_APART_MS_MAX: Final = 30_000
 
 FLUSH_AGAIN_MS_MAX: Final = 2000
 """A group whose slots change meanwhile is flushed again. Its two entries count as one command if they are so near."""
+
+Matcher = Callable[[list[bytes]], bool]
 
 
 class Sent(msgspec.Struct, frozen=True):
@@ -42,33 +45,52 @@ class Sent(msgspec.Struct, frozen=True):
         return self.moment_us // US_PER_MS
 
 
-def writes_in(archived: ArchivedEntry, machine: StateMachine) -> Iterator[Sent]:
-    """Yield the commands of an entry that may change data. raftkv's own commands are left out: they have passwords."""
-    if archived.batch is None:
-        return
-    for position, whole in enumerate(archived.batch.commands):
-        inner = inner_of(whole) if whole and whole[0].lower() == b"raft.once" else whole
-        if inner and inner[0] == ADD_LIBRARIES:
-            inner = [b"FUNCTION", b"RESTORE", *reversed(inner[1:])]
-        for argv in machine.commands_in(inner) if inner else ():
-            spec = machine.commands.get(argv[0].lower()) if argv else None
-            if spec is not None and spec.kind is Kind.WRITE:
-                yield Sent(
-                    archived.entry.index, archived.moment_us, position, archived.batch.databases.get(position, 0), argv
-                )
+def writes_in(
+    archived: ArchivedEntry, machine: StateMachine, branches: Mapping[int, Branch] | None = None
+) -> Iterator[Sent]:
+    """Yield the commands of an entry that may change data. raftkv's own commands are left out: they have passwords.
+
+    branches: position -> the branch of a transaction across groups that was executed there.
+    """
+    for position in range(len(archived.batch.commands) if archived.batch else 0):
+        yield from writes_of(archived, position, machine, branches.get(position) if branches else None)
 
 
-def last_command(
-    files: Files, archive: Archive, args: list[bytes], until: Moment, machine: StateMachine, since_ms: int = 0
-) -> Iterator[Sent | Gap | None]:
-    """Search backwards for a command with the name `args[0]`. The other arguments are patterns, and each must match one
-    of its arguments. Yields None after each file without such a command, and a Gap for entries that cannot be searched.
-    Files that end before `since_ms` are not read. Raises YourFault if it is no write."""
+def writes_of(archived: ArchivedEntry, position: int, machine: StateMachine, branch: Branch | None) -> Iterator[Sent]:
+    """The same for one position."""
+    assert archived.batch is not None
+    whole = branch.command if branch else archived.batch.commands[position]
+    database = branch.used.database if branch else archived.batch.databases.get(position, 0)
+    inner = inner_of(whole) if whole and whole[0].lower() == b"raft.once" else whole
+    if inner and inner[0] == ADD_LIBRARIES:
+        inner = [b"FUNCTION", b"RESTORE", *reversed(inner[1:])]
+    for argv in machine.commands_in(inner) if inner else ():
+        spec = machine.commands.get(argv[0].lower()) if argv else None
+        if spec is not None and spec.kind is Kind.WRITE:
+            yield Sent(archived.entry.index, archived.moment_us, position, database, argv)
+
+
+def command_matcher(args: list[bytes], machine: StateMachine) -> Matcher:
+    """Return the test for a command with the name `args[0]`. The other arguments are patterns, and each must match one
+    of its arguments. Raises YourFault if it is no write."""
     spec = machine.commands.get(args[0].lower())
     if spec is None or spec.kind is not Kind.WRITE:
         raise YourFault(f"{printable(args[0])} is no command that changes data. Name one such as FLUSHALL or DEL")
     names = spec.meant(args).name.encode().split(b"|")  # with its subcommand
     patterns = [glob_matcher(arg) for arg in args[len(names) :]]
+
+    def matches(argv: list[bytes]) -> bool:
+        has_name = [arg.lower() for arg in argv[: len(names)]] == names
+        return has_name and all(any(map(fits, argv[len(names) :])) for fits in patterns)
+
+    return matches
+
+
+def last_command(
+    files: Files, archive: Archive, matches: Matcher, until: Moment, machine: StateMachine, since_ms: int = 0
+) -> Iterator[Sent | Gap | None]:
+    """Search backwards for a command within one group. Yields None after each file without such a command, and a Gap
+    for entries that cannot be searched. Files that end before `since_ms` are not read."""
     ends = [file.last for file in (*archive.logs, *archive.backups) if file.date_ms > until.date_ms]
     unsearched = min(archive.newest.last, until.index, *ends)  # the newest such entry
     logs = sorted((file for file in archive.logs if file.first <= unsearched), key=lambda file: -file.last)
@@ -90,8 +112,7 @@ def last_command(
             for archived in entries_in(part)
             if archived.entry.index <= unsearched and archived.moment_us <= until.last_us
             for sent in writes_in(archived, machine)
-            if [arg.lower() for arg in sent.argv[: len(names)]] == names
-            and all(any(map(fits, sent.argv[len(names) :])) for fits in patterns)
+            if matches(sent.argv)
         ]
         unsearched, damage = file.first - 1, ""
         yield found[-1] if found else None

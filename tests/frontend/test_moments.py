@@ -56,17 +56,15 @@ def skewed(make_cluster, behind: int) -> Cluster:
 
 
 class Recording:
-    """Makes archives of the logs of members 2 and 5, from now on."""
+    """Makes archives of the logs of one member of each group, from now on."""
 
-    def __init__(self, cluster: Cluster, directory: Path) -> None:
+    def __init__(self, cluster: Cluster, directory: Path, members: tuple[int, ...] = (2, 5)) -> None:
         self.cluster, self.directory, self.archives = cluster, directory, {}
         cluster.advance(100)
-        table = cluster.replicas[2].groups.table
-        first_id = table.groups[1].cluster_id
-        for member, folder in (
-            (2, f"{directory}/{first_id}-1"),
-            (5, f"{folder_of_group(str(directory), first_id, 2)}/id2-1"),
-        ):
+        first_id = cluster.replicas[2].groups.table.groups[1].cluster_id
+        for group, member in enumerate(members, 1):
+            beside = f"{folder_of_group(str(directory), first_id, group)}/id{group}-1"
+            folder = f"{directory}/{first_id}-1" if group == 1 else beside
             Path(folder).mkdir(parents=True)
             held = cluster.replicas[member].state
             meta, slices = held.meta(1, "old"), all_slices(held.system_machine.snapshot(), held.machine.snapshot())
@@ -75,17 +73,22 @@ class Recording:
             self.archives[member] = Archive(Directory(Files()), folder)
         cluster.advance(100)
 
-    def finish(self) -> list[str]:
-        """Write the logs. Return the names of all their entries with commands."""
+    def write(self, *members: int, safe_ms: int = 0) -> list[str]:
+        """Write the logs of these members so far. Return the names of their new entries with commands."""
         self.cluster.advance(100)
         names = []
-        for group, (member, archive) in enumerate(self.archives.items(), 1):
-            last = self.cluster.replicas[member].applied
-            entries = self.cluster.stores[member].read(archive.backups[0].last + 1, last, bytes_max=1 << 40)
-            archive.add_log(entries, [], max(map(date_of, entries)), 1, member)
-            archive.mark_safe(last, 2 * DATE_MS, member)
-            names += [f"g{group}:{entry.index}" for entry in entries if date_of(entry)]
+        for member in members:
+            archive, replica = self.archives[member], self.cluster.replicas[member]
+            entries = self.cluster.stores[member].read(1, replica.applied, bytes_max=1 << 40)[archive.newest.last :]
+            if entries:
+                archive.logs.append(archive.add_log(entries, [], max(map(date_of, entries)), 1, member))
+            archive.mark_safe(replica.applied, safe_ms or replica.moment_snapshots.now_us // 1000 - 1, member)
+            names += [f"g{replica.groups.table.number}:{entry.index}" for entry in entries if date_of(entry)]
         return names
+
+    def finish(self) -> list[str]:
+        """Write all logs, and call them complete for ever."""
+        return self.write(*self.archives, safe_ms=2 * DATE_MS)
 
 
 def counters(replay) -> tuple[int, int]:

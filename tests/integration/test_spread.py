@@ -1,4 +1,4 @@
-"""A spread database with real members: small runs of `spread.py`, and clients of Redis Cluster while slots move."""
+"""A spread database with real members: small runs of `spread.py` and `transfers.py`, and clients of Redis Cluster."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from redis.cluster import RedisCluster
 
 from raftkv.commands.keys import SLOTS
-from tests.integration import spread
+from tests.integration import spread, transfers
 from tests.integration.groups import PATIENCE_S, GroupedCluster
 from tests.integration.test_node_client import SCRIPTS
 from tests.support.node import install
@@ -29,6 +29,12 @@ def test_each_of_four_groups_gets_its_part_of_the_keys(tmp_path):
 @pytest.mark.deep
 def test_leaders_are_killed_at_each_step_of_a_move(tmp_path):
     spread.run(tmp_path, 5000, kills=True)
+
+
+@pytest.mark.long
+@pytest.mark.deep
+def test_transfers_keep_their_sum_in_reads_backups_and_restores(tmp_path):
+    transfers.run(tmp_path, 15)
 
 
 # ---- clients of Redis Cluster

@@ -67,6 +67,11 @@ def groups_in(first_slice: bytes) -> GroupTable | None:
     return _decode_head(first_slice).groups
 
 
+def transactions_in(first_slice: bytes) -> TransactionTable:
+    """Return the `SystemState.transactions` of a snapshot."""
+    return _decode_head(first_slice).transactions
+
+
 class SystemState:
     def __init__(self, machine: StateMachine) -> None:
         self.machine = machine

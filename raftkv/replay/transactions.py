@@ -1,0 +1,131 @@
+"""Finds transactions across groups in the archives (`group/system/transactions.py`). Nothing is executed here.
+
+All logs are read backwards, in the order of their moments. So a transaction shows its `Commit` or `Abort` first, then
+its `Decide`, and last the branches of the other groups. If the archives end before it is aborted, it counts.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Container, Iterator, Mapping
+from contextlib import suppress
+from heapq import merge
+from typing import Final, NamedTuple
+
+import msgspec
+
+from raftkv.commands.keys import split_step
+from raftkv.errors import StorageCorrupt
+from raftkv.group.moments import US_PER_MS
+from raftkv.group.system.groups import GROUPS, decode_change
+from raftkv.group.system.transactions import Abort, Branch, Commit, Decide, Prepare, TransactionChange
+from raftkv.machine.interface import StateMachine
+from raftkv.replay.replay import NEVER, ArchivedEntry, entries_in
+from raftkv.replay.search import Matcher, Sent, writes_of
+from raftkv.storage.archive import Archive, read_logs
+from raftkv.storage.files import Files
+
+ABORT_LATER_MS_MAX: Final = 30_000
+"""How long after the end of a search an `Abort` is looked for. An election may lie between them."""
+
+
+class PastTransaction(NamedTuple):
+    """decision: its `Decide`, or a `Prepare` if no archive has that. archive, archived, position: where this stands.
+    branches: by group."""
+
+    decision: Decide | Prepare
+    archive: Archive
+    archived: ArchivedEntry
+    position: int
+    branches: dict[int, Branch]
+
+    def is_complete(self, groups: Container[int]) -> bool:
+        """Whether it has all its branches in these groups."""
+        others = self.decision.others if isinstance(self.decision, Decide) else ()
+        return all(group in self.branches for group in others if group in groups)
+
+    def writes(self, machine: StateMachine) -> list[Sent]:
+        """The writes of all groups, as if they stood at the decision."""
+        branches = (branch for _, branch in sorted(self.branches.items()))
+        return [sent for branch in branches for sent in writes_of(self.archived, self.position, machine, branch)]
+
+    def last_match(self, matches: Matcher, machine: StateMachine) -> Sent | None:
+        """A DEL or MSET may have been cut into one for each group. So their pieces are also tried together."""
+        writes, keys = self.writes(machine), defaultdict[bytes, list[bytes]](list)
+        for sent in (each for each in writes if split_step(each.argv)):
+            keys[sent.argv[0].upper()] += sent.argv[1:]
+        joined = [msgspec.structs.replace(writes[0], argv=[name, *args]) for name, args in keys.items()]
+        return next((sent for sent in reversed(joined + writes) if matches(sent.argv)), None)
+
+
+def changes_in(archived: ArchivedEntry) -> list[tuple[int, TransactionChange]]:
+    """Return the changes of transactions in an entry, each with its position."""
+    changes = []
+    for position, argv in enumerate(archived.batch.commands if archived.batch and archived.batch.system else ()):
+        with suppress(msgspec.DecodeError, UnicodeDecodeError):
+            if len(argv) == 2 and argv[0] == GROUPS and isinstance(change := decode_change(argv[1]), TransactionChange):
+                changes.append((position, change))
+    return changes
+
+
+def _backwards(files: Files, archive: Archive, first_us: int, last_us: int) -> Iterator[tuple[ArchivedEntry, Archive]]:
+    """Yield the entries between two moments, the newest first. Damage is left to those who search or replay."""
+    first_ms, last_ms = first_us // US_PER_MS, last_us // US_PER_MS
+    unread = min((file.last for file in archive.logs if file.date_ms > last_ms), default=NEVER)  # the newest such entry
+    logs = [file for file in archive.logs if file.date_ms >= first_ms and file.first <= unread]
+    for file, read in read_logs(files, sorted(logs, key=lambda file: -file.last)):
+        with suppress(StorageCorrupt):
+            for archived in reversed([*entries_in(read())]):
+                if archived.batch and archived.entry.index <= unread and first_us <= archived.moment_us <= last_us:
+                    yield archived, archive
+            unread = min(unread, file.first - 1)
+
+
+def has_changes_after(files: Files, archive: Archive, moment_us: int) -> bool:
+    return any(changes_in(archived) for archived, _ in _backwards(files, archive, moment_us + 1, NEVER))
+
+
+def committed_between(
+    files: Files, archives: Mapping[int, Archive], first_us: int, last_us: int
+) -> Iterator[PastTransaction]:
+    """Yield the transactions that have taken effect between two moments, the newest first."""
+    logs = (_backwards(files, each, 0, last_us + ABORT_LATER_MS_MAX * US_PER_MS) for each in archives.values())
+    aborted, found = set[int](), dict[int, PastTransaction]()
+    executed_in = defaultdict[int, set[int]](set)
+    for archived, archive in merge(*logs, key=lambda each: each[0].moment_us, reverse=True):
+        if archived.moment_us < first_us and not found:
+            return
+        for position, change in reversed(changes_in(archived)):
+            if isinstance(change, Commit):
+                executed_in[change.id].add(archive.group)
+                aborted.discard(change.id)  # a late Abort has no effect
+            elif isinstance(change, Abort):
+                aborted.add(change.id)
+                found.pop(change.id, None)
+            elif isinstance(change, Prepare | Decide):
+                is_decision = isinstance(change, Decide) or archive.group in executed_in.get(change.id, ())
+                if is_decision and change.id not in aborted and first_us <= archived.moment_us <= last_us:
+                    found[change.id] = PastTransaction(change, archive, archived, position, {})
+                if isinstance(change, Decide):
+                    executed_in.pop(change.id, None)
+                if change.id in found:
+                    found[change.id].branches[archive.group] = change.branch
+        while found and (newest := next(iter(found.values()))).is_complete(archives):
+            yield found.pop(newest.decision.id)
+    yield from found.values()
+
+
+def oldest_executed_at(
+    files: Files, archives: Mapping[int, Archive], archive: Archive, moment_us: int
+) -> PastTransaction | None:
+    """Of the transactions that write and have a `Commit` in the entry of this moment, return the oldest."""
+    changes = (
+        each for archived, _ in _backwards(files, archive, moment_us, moment_us) for each in changes_in(archived)
+    )
+    ids, oldest = {change.id for _, change in changes if isinstance(change, Commit)}, None
+    transactions = committed_between(files, archives, 0, moment_us)
+    while ids and (each := next(transactions, None)):
+        if each.decision.id in ids and each.decision.branch.writes:
+            oldest = each
+        ids.discard(each.decision.id)
+    return oldest
