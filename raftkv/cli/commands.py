@@ -663,11 +663,11 @@ def history(
 
 @app.command("import")
 def import_(
-    source: Annotated[
-        str,
+    sources: Annotated[
+        list[str],
         typer.Argument(
-            metavar="SOURCE",
-            help="A file such as dump.rdb, a folder appendonlydir, or a running Redis: redis://[USER:PASSWORD@]HOST:PORT",
+            metavar="SOURCE...",
+            help="Files such as dump.rdb, a folder appendonlydir, or a running Redis: redis://[USER:PASSWORD@]HOST:PORT",
         ),
     ],
     at: At = HERE,
@@ -695,6 +695,8 @@ def import_(
     A running Redis is followed until Ctrl-C: the cluster gets everything that applications write there. So they can go
     on, until you let them use the cluster.
 
+    Of a Redis Cluster, name any node and add --until-synced, or name an RDB file of each master. It is not followed.
+
     If the command is interrupted, start it again.
 
     Exit code 1: something could not be imported. The output says what and why.
@@ -707,10 +709,7 @@ def import_(
     """
     from raftkv.cli import migration
 
-    if "://" in source:
-        is_complete = migration.follow_redis(source, at, password, replace, until_synced, finish)
-    else:
-        is_complete = migration.import_file(Path(source), at, password, replace)
+    is_complete = migration.import_from(sources, at, password, replace, until_synced, finish)
     raise typer.Exit(0 if is_complete else 1)
 
 

@@ -7,7 +7,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Container, Iterator, Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -20,6 +20,7 @@ from raftkv.cli.backup import check_new, fetch_backup, progress_bar
 from raftkv.cli.options import full_address
 from raftkv.cli.tables import escape, print_line
 from raftkv.client.connection import background_tasks
+from raftkv.commands.keys import SLOTS
 from raftkv.errors import NotDone, YourFault
 from raftkv.migration.append_only import AppendOnlyFiles, check, files_at
 from raftkv.migration.applying import ImportWriter, count_keys, position_to_apply
@@ -29,6 +30,7 @@ from raftkv.migration.following import Follower
 from raftkv.migration.loading import Loader, Report, delete_half
 from raftkv.migration.own_keys import check_replacing
 from raftkv.migration.rdb_file import BESIDE, Key, RdbFile
+from raftkv.migration.redis_cluster import Master, fetch_copies, gap_in, masters_of
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
 from raftkv.replay.merging import check_whole, snapshot_at
 from raftkv.storage.files import Files
@@ -39,57 +41,92 @@ PROGRESS = Console(stderr=True, soft_wrap=True, highlight=False)
 """For everything that is said while the import goes on. Another console would write into the line with the progress."""
 
 GO_ON = "Repeat the same command to go on: keys that are there already stay as they are"
+BEGIN_ANEW = "Repeat the same command: it begins anew"
 
 
-def import_file(path: Path, at: str, password: str, replace: bool) -> bool:
-    """Load the files of a Redis into the cluster. Return whether the cluster now has everything that they have. Raises
-    YourFault and NotDone."""
-    paths = files_at(path)
-    with progress_bar("checking", sum(map(os.path.getsize, paths))) as on_bytes:
-        files = check(paths, on_bytes)
+def import_files(named: Sequence[Path], at: str, password: str, replace: bool) -> Report:
+    """Load the files of a Redis into the cluster, or the RDB files of several. Raises YourFault and NotDone."""
+    sets = [files_at(path) for path in named]
+    with progress_bar("checking", sum(os.path.getsize(path) for paths in sets for path in paths)) as on_bytes:
+        checked = [check(paths, on_bytes) for paths in sets]
+    files, copies = checked[0], [each.copy for each in checked if each.copy is not None and not each.commands]
+    if len(named) > max(1, len(copies)):
+        raise YourFault("append-only files replace all data, so they must be imported alone. Name RDB files")
     address, began_s, newer = full_address(at), time.monotonic(), ""
-    go_on = "Repeat the same command: it begins anew" if files.commands else GO_ON
-    try:
-        if files.copy is not None and not files.commands:
-            report = trio.run(_load, files.copy, address, password, replace)
+    with _incomplete(GO_ON if copies else BEGIN_ANEW):
+        if copies:
+            report = trio.run(_load, copies, address, password, replace)
         else:
-            report, newer = trio.run(_execute, files, str(path.absolute()), address, password, replace)
-    except NotDone as error:
-        raise NotDone(f"{error}. The import is incomplete. {go_on}") from error
-    except KeyboardInterrupt:
-        raise NotDone(f"the import was interrupted, and is incomplete. {go_on}") from None
+            report, newer = trio.run(_execute, files, str(named[0].absolute()), address, password, replace)
     _show(report, time.monotonic() - began_s)
     if newer:
         print_line(newer)
     if files.left_bytes:
-        _warn(f"The last command of {paths[-1]} is incomplete, and was left out ({counted(files.left_bytes, 'byte')})")
-    if len(paths) == 1 and not files.commands and files.copy is not None and files.copy.newer == BESIDE:
         _warn(
-            f"{path} has only the beginning of an append-only file. Newer changes are in the .incr.aof file that was"
-            " beside it. To get them, copy the whole folder, and import the folder with --replace"
+            f"The last command of {sets[0][-1]} is incomplete, and was left out ({counted(files.left_bytes, 'byte')})"
         )
+    for copy in (copy for copy in copies if copy.newer == BESIDE and [Path(copy.path)] in sets):
+        _warn(
+            f"{copy.path} has only the beginning of an append-only file. Newer changes are in the .incr.aof file that"
+            " was beside it. To get them, copy the whole folder, and import the folder with --replace"
+        )
+    return report
+
+
+def import_from(sources: list[str], at: str, password: str, replace: bool, until_synced: bool, finish: bool) -> bool:
+    """Return whether the cluster now has everything that the sources have. Raises YourFault and NotDone."""
+    if not any("://" in each for each in sources):
+        report = import_files([*map(Path, sources)], at, password, replace)
+    elif len(sources) > 1:
+        raise YourFault("name only one running Redis, and no file beside it. Of a Redis Cluster, name any node")
+    else:
+        source = SourceAddress.parse(sources[0])
+        with TemporaryDirectory(prefix="raftkv-import-") as directory:
+            report = trio.run(_follow, source, full_address(at), password, replace, until_synced, finish, directory)
+    if gap := gap_in(report.slots):
+        _warn(f"No key is in the hash slots {gap}. If these data are of a Redis Cluster, those of a master are missing")
     return report.is_complete
 
 
-async def _load(file: RdbFile, address: str, password: str, replace: bool) -> Report:
+@contextlib.contextmanager
+def _incomplete(advice: str) -> Iterator[None]:
+    try:
+        yield
+    except NotDone as error:
+        raise NotDone(f"{error}. The import is incomplete. {advice}") from error
+    except KeyboardInterrupt:
+        raise NotDone(f"the import was interrupted, and is incomplete. {advice}") from None
+
+
+async def _load(files: list[RdbFile], address: str, password: str, replace: bool) -> Report:
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery)
-        state = await carrier.open(key.database for key in _keys_in(file.path))
+        state = await carrier.open()
         if state is not None and state.position.source:
             raise YourFault(
                 f"this cluster follows {state.position.source}. Complete that first: raftkv import"
                 f" {state.position.source} --until-synced"
             )
         if replace:
-            homes = carrier.layout.homes
-            await check_replacing(carrier, (key.name for key in _keys_in(file.path) if key.database in homes))
+            keys = (key for file in files for key in _keys_in(file.path))
+            await check_replacing(carrier, (key.name for key in keys if key.database in carrier.layout.streams))
         if state is not None:
             await delete_half(carrier, state.position)
-        with progress_bar("importing", file.size_bytes) as on_bytes:
-            loader = Loader(file, carrier, replace=replace, deadline_of=_if_not_over, position=Position())
-            report = await loader.load(on_bytes)
-        await carrier.finish()
-        return report
+        return await _load_all(dict.fromkeys(files, range(SLOTS)), carrier, Position(), replace)
+
+
+async def _load_all(
+    files: Mapping[RdbFile, Container[int]], carrier: Carrier, position: Position, replace: bool
+) -> Report:
+    """Load these slots of each file, and end the import."""
+    report = Report()
+    with progress_bar("importing", sum(file.size_bytes for file in files)) as on_bytes:
+        for file, slots in files.items():
+            await Loader(
+                file, carrier, replace=replace, deadline_of=_if_not_over, position=position, slots=slots, report=report
+            ).load(on_bytes)
+    await carrier.finish()
+    return report
 
 
 def _keys_in(path: str) -> Iterator[Key]:
@@ -116,27 +153,6 @@ async def _execute(
     return applier.report, told
 
 
-def follow_redis(url: str, at: str, password: str, replace: bool, until_synced: bool, finish: bool) -> bool:
-    """Follow a running Redis until Ctrl-C, or until the cluster has everything. Return whether nothing was left out.
-
-    finish: end an earlier import with what the cluster has, without asking the Redis.
-
-    Raises YourFault and NotDone.
-    """
-    source = SourceAddress.parse(url)
-    with TemporaryDirectory(prefix="raftkv-import-") as directory:
-        follower = trio.run(_follow, source, full_address(at), password, replace, until_synced, finish, directory)
-    if follower.report.loaded or follower.report.skipped:  # an import that goes on from an earlier one loads no keys
-        _show(follower.report, None)
-    if follower.copied_again:
-        print_line(f"Copied {counted(follower.copied_again, 'key')} again, because the cluster has refused commands")
-    print_line(
-        f"The import is complete, with {counted(follower.commands, 'command')} that came after the copy. Your"
-        " applications can use the cluster now"
-    )
-    return follower.report.is_complete
-
-
 async def _follow(
     source: SourceAddress,
     address: str,
@@ -145,7 +161,11 @@ async def _follow(
     until_synced: bool,
     finish: bool,
     directory: str,
-) -> Follower:
+) -> Report:
+    """Follow a running Redis until Ctrl-C, or until the cluster has everything.
+
+    finish: end an earlier import with what the cluster has, without asking the Redis.
+    """
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery)
         position = await position_to_apply(carrier, str(source), replace=replace or finish)
@@ -154,6 +174,14 @@ async def _follow(
         link = ReplicaLink(source, directory, position.history, position.offset)
         follower = Follower(link, carrier, position, replace=replace, warn=_warn)
         if not finish and not position.is_ending:
+            masters = await masters_of(source)
+            if any(len(master.slots) < SLOTS for master in masters):
+                if not until_synced:
+                    raise YourFault(
+                        f"{source} is a node of a Redis Cluster, which cannot be followed. Nothing was changed. Stop"
+                        " your applications, and add --until-synced: that copies the keys of all masters"
+                    )
+                return await _copy_masters(masters, carrier, Position(source=position.source), directory)
             nursery.start_soon(link.run)
             nursery.start_soon(_show_progress, link, follower, until_synced)
             nursery.start_soon(_end_on_signal, nursery, link, follower)
@@ -161,7 +189,27 @@ async def _follow(
                 nursery.start_soon(_end_when_synced, link, follower)
             await follower.run()
         await follower.finish()
-        return follower
+    if follower.report.loaded or follower.report.skipped:  # an import that goes on from an earlier one loads no keys
+        _show(follower.report, None)
+    if follower.copied_again:
+        print_line(f"Copied {counted(follower.copied_again, 'key')} again, because the cluster has refused commands")
+    print_line(
+        f"The import is complete, with {counted(follower.commands, 'command')} that came after the copy. Your"
+        " applications can use the cluster now"
+    )
+    return follower.report
+
+
+async def _copy_masters(masters: list[Master], carrier: Carrier, position: Position, directory: str) -> Report:
+    """Replace all data of the cluster by those of a Redis Cluster."""
+    PROGRESS.print(f"waiting for the copies of {counted(len(masters), 'master')}")
+    files = await fetch_copies(masters, directory)
+    with _incomplete(BEGIN_ANEW):
+        await ImportWriter(carrier, position, _warn).clear()
+        report = await _load_all(files, carrier, position, replace=True)
+    _show(report, None)
+    print_line(f"The import of {counted(len(masters), 'master')} is complete. Writes since its start may be missing")
+    return report
 
 
 async def _end_when_synced(link: ReplicaLink, follower: Follower) -> None:

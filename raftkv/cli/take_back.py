@@ -16,7 +16,7 @@ from typing import Final
 import trio
 
 from raftkv.cli.archive import reached, shown_args
-from raftkv.cli.migration import import_file
+from raftkv.cli.migration import import_files
 from raftkv.cli.tables import print_line, print_table, warn
 from raftkv.client.connection import background_tasks
 from raftkv.errors import YourFault
@@ -95,7 +95,7 @@ def take_back(replay: Replay, wanted: Wanted, address: str, password: str, *, re
             output.writelines(snapshot_bytes(replay.meta, replay.slices()))
         with rdb.open("wb") as output:
             export(str(backup), output, lambda _count: None)
-        return import_file(rdb, address, password, replace)
+        return import_files([rdb], address, password, replace).is_complete
 
 
 def _keep_only(keyspace: Keyspace, fits: Callable[[bytes], bool], temporary: set[tuple[int, bytes]]) -> None:
@@ -115,10 +115,9 @@ async def _spare_own_keys(keyspace: Keyspace, wanted: Wanted, address: str, pass
     databases = keyspace.databases
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery)
-        await carrier.open(db.number for db in databases if db.values)
-        homes = [databases[number] for number in carrier.layout.homes if number < len(databases)]
-        own = own_keys(carrier)
-        titles = {(db.number, name): own[name].title for db in homes for name in own if name in db.values}
+        await carrier.open()
+        owns = ((db, name, own) for db in databases for name, own in own_keys(carrier, db.number).items())
+        titles = {(db.number, name): own.title for db, name, own in owns if name in db.values}
         for number, name in sorted(wanted.streams - titles.keys()):
             if name in databases[number].values and (carrier.stream is None or await _exists(carrier, number, name)):
                 titles[number, name] = f"{STREAM.title} at that moment"
@@ -126,7 +125,8 @@ async def _spare_own_keys(keyspace: Keyspace, wanted: Wanted, address: str, pass
             databases[number].remove(name)
             print_line(f"{shown_args([name])}{f' in database {number}' if number else ''} stays as it is: {title}")
         if replace:
-            await check_replacing(carrier, (name for db in homes for name in db.values))
+            streams = carrier.layout.streams
+            await check_replacing(carrier, (name for db in databases if db.number in streams for name in db.values))
     return bool(titles)
 
 

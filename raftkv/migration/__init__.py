@@ -1,19 +1,19 @@
 """Move data from Redis to raftkv and back.
 
-    source_file  open a file of Redis, or say what it is instead
-    rdb_file     read the keys of an RDB file
-    values       a key of such a file as commands
-    carrier      carry commands to a cluster: in order, and each exactly once
-    layout       which group of the cluster gets a command
-    own_keys     the keys of the cluster itself, which stay as they are
-    loading      load a whole RDB file into a cluster
-    applying     load a copy, and execute the commands that came after it
-    append_only  read copy and commands from the append-only files of a Redis
-    source       the connection to a running Redis, as its replica
-    following    apply what this Redis does, until applications switch over
-    deadlines    keep keys from expiring in the cluster meanwhile
-    exporting    write a backup as an RDB file
-    wording      numbers in messages
+    source_file    open a file of Redis, or say what it is instead
+    rdb_file       read the keys of an RDB file
+    values         a key of such a file as commands
+    carrier        carry commands to a cluster: in order, and each exactly once
+    layout         which commands can be one transaction, with several groups
+    own_keys       the keys of the cluster itself, which stay as they are
+    loading        load a whole RDB file into a cluster
+    applying       load a copy, and execute the commands that came after it
+    append_only    read copy and commands from the append-only files of a Redis
+    source         the connection to a running Redis, as its replica
+    redis_cluster  a copy of each master of a Redis Cluster
+    following      apply what this Redis does, until applications switch over
+    deadlines      keep keys from expiring in the cluster meanwhile
+    exporting      write a backup as an RDB file
 
 Everything that goes into a cluster goes through ordinary commands. So it works from any machine, with any member.
 """

@@ -16,21 +16,21 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import suppress
-from itertools import product
+from itertools import groupby
 from typing import Final
 
 import hiredis
 import msgspec
 
 from raftkv.client.protocol import Command
-from raftkv.commands.keys import keys_of
+from raftkv.commands.keys import hash_slot, keys_of
 from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, ask_in
 from raftkv.migration.deadlines import WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, Sleep, with_sleeping_deadlines
-from raftkv.migration.layout import databases_named
+from raftkv.migration.layout import databases_named, is_out_of_reach
 from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Loader, Report
 from raftkv.migration.newer_commands import as_known
-from raftkv.migration.own_keys import find_stream, own_keys, spared, streams_in_doubt
+from raftkv.migration.own_keys import STATE, STREAM, find_stream, own_keys, spared, streams_in_doubt
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import key_counts
 from raftkv.redis.registry import COMMANDS
@@ -63,11 +63,12 @@ async def key_counts_in(carrier: Carrier) -> dict[int, int]:
 
 async def count_keys(carrier: Carrier) -> int:
     """Return how many keys the cluster has, without its own. Raises NotDone."""
-    count = sum((await key_counts_in(carrier)).values())
-    for home, (name, own) in product(carrier.layout.homes, own_keys(carrier).items()):
-        with suppress(CommandError):  # the user may have no right for the stream of changes
-            count -= await ask_in(carrier, home, [("TYPE", name)]) == [own.type_name.encode()]
-    return count
+    counts = await key_counts_in(carrier)
+    for number in counts:
+        for name, own in own_keys(carrier, number).items():
+            with suppress(CommandError):  # the user may have no right for the stream of changes
+                counts[number] -= await ask_in(carrier, number, [("TYPE", name)]) == [own.type_name.encode()]
+    return sum(counts.values())
 
 
 async def position_to_apply(carrier: Carrier, source: str, *, replace: bool) -> Position:
@@ -112,8 +113,9 @@ class ImportWriter:
             self._warn(f"deleting all data of the cluster first: {counted(keys, 'key')}")
         self._position = Position(source=self._position.source)
         self._begin_reading()
-        batch = [ImportCommand(0, args, self._position) for args in ([b"FUNCTION", b"FLUSH"], [b"FLUSHALL"])]
-        outcome = (await self._carrier.carry(batch))[-1]  # FLUSHALL is last: no group is emptied under the old position
+        # The position is stored first: with several groups, these commands are not one transaction.
+        commands = ([b"EXISTS", STATE_KEY], [b"FUNCTION", b"FLUSH"], [b"FLUSHALL"])
+        outcome = (await self._carrier.carry([ImportCommand(0, args, self._position) for args in commands]))[-1]
         if keys and isinstance(outcome, CommandError):
             raise YourFault(f"the data of the cluster cannot be deleted: {outcome}")
         await find_stream(self._carrier)
@@ -189,26 +191,22 @@ class ImportWriter:
     def _prepare_swap(self, args: list[bytes], before: Position) -> None:
         """SWAPDB would move our own key, too. Raises YourFault if the cluster cannot follow."""
         layout, (first, second) = self._carrier.layout, databases_named(0, args)
-        if layout.spans_groups(0, args):
-            raise YourFault(
-                f"the source has swapped the databases {first} and {second}, which are in two groups. So the import"
-                " cannot go on. Delete the data of the cluster with FLUSHALL. Then import a new copy, or move both"
-                " databases into one group first"
-            )
-        self._pending += [
-            ImportCommand(home, [b"DEL", STATE_KEY], before) for home in layout.homes if home in (first, second)
-        ]
+        if (home := layout.home_of(first)) != layout.home_of(second):
+            raise _cannot_go_on(f"the source has swapped the databases {first} and {second}, which are or were apart")
+        if home in (first, second):
+            self._pending.append(ImportCommand(home, [b"DEL", STATE_KEY], before))
 
     def _translated(self, database: int, args: list[bytes], again: dict[bytes, None]) -> Iterator[list[bytes]]:
         """Yield what the cluster executes for a command of the source. Add keys that become wrong to `again`."""
-        own, layout, date_ms = own_keys(self._carrier), self._carrier.layout, int(time.time() * 1000)
+        layout, date_ms = self._carrier.layout, int(time.time() * 1000)
         for each in as_known(args):
-            kept = spared(own, layout.homes, database, each)
+            kept = spared(self._carrier, database, each)
             if kept.own is not None:
-                self.report.skip(f"command for a key with the name of {own[kept.own].title}", kept.own)
+                own = STREAM if kept.own == self._carrier.stream else STATE
+                self.report.skip(f"command for a key with the name of {own.title}", kept.own)
             if kept.wrong:
                 self._note_wrong(again, kept.wrong, _NOT_AGAIN)
-            if kept.args and layout.groups and layout.spans_groups(database, kept.args):
+            if kept.args and layout.firsts and layout.spans_groups(database, kept.args):
                 self._note_wrong(again, _keys(kept.args), _NOT_AGAIN)
             elif kept.args:
                 yield with_sleeping_deadlines(kept.args, date_ms, self._sleep)
@@ -232,6 +230,8 @@ class ImportWriter:
         again: dict[bytes, None] = dict.fromkeys(self._read.again)
         for command, outcome in zip(batch, await self._carrier.carry(batch), strict=True):
             if isinstance(outcome, CommandError):
+                if is_out_of_reach(outcome):  # a script may have missed keys that it does not name
+                    raise _cannot_go_on(f"the cluster has {_reason(command.args, outcome)}")
                 self._note_wrong(again, _keys(command.args), _reason(command.args, outcome))
             elif again and (keys := _keys(command.args, read_from=again)):
                 self._note_wrong(again, keys, _NOT_AGAIN)
@@ -268,7 +268,7 @@ class ImportWriter:
         self, database: int, wake: Callable[[int, list[bytes]], Awaitable[None]], *options: str | int
     ) -> None:
         """Call `wake` with all keys of a database, some at a time."""
-        cursor, own = b"0", own_keys(self._carrier) if database in self._carrier.layout.homes else {}
+        cursor, own = b"0", own_keys(self._carrier, database)
         while True:
             [(cursor, keys)] = await ask_in(self._carrier, database, [("SCAN", cursor, *options)])
             await wake(database, [key for key in keys if key not in own])
@@ -277,8 +277,9 @@ class ImportWriter:
 
     async def _wake_keys(self, database: int, keys: list[bytes]) -> None:
         deadlines = await ask_in(self._carrier, database, [("PEXPIRETIME", key) for key in keys])
-        if sleeping := self._sleeping(keys, deadlines):
-            await self._correct(database, [[b"EVAL", WAKE_SCRIPT, b"%d" % len(sleeping), *sleeping]])
+        slot_of = hash_slot if self._carrier.layout.firsts else bool  # a script in a spread database has one slot
+        runs = (list(run) for _, run in groupby(self._sleeping(keys, deadlines), slot_of))
+        await self._correct(database, [[b"EVAL", WAKE_SCRIPT, b"%d" % len(run), *run] for run in runs])
 
     async def _wake_fields(self, database: int, keys: list[bytes]) -> None:
         cursors = dict.fromkeys(keys, b"0")
@@ -305,6 +306,13 @@ class ImportWriter:
 
     def _sleeping(self, names: list[bytes], deadlines: list[int]) -> list[bytes]:
         return [name for name, deadline_ms in zip(names, deadlines, strict=True) if self._sleep.is_asleep(deadline_ms)]
+
+
+def _cannot_go_on(problem: str) -> YourFault:
+    return YourFault(
+        f"{problem}. So the cluster has other data than the source, and the import cannot go on. Delete the data of the"
+        " cluster with FLUSHALL. Then import a new copy, or first make the databases whole in one group"
+    )
 
 
 def _keys(args: list[bytes], read_from: Container[bytes] | None = None) -> list[bytes]:

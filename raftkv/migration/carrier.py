@@ -13,16 +13,20 @@ repeated would be executed after commands that should follow it.
 
 The key also survives this process. So the next one knows where to go on.
 
-**With several groups**, a transaction stays in one of them. So each group has a STATE_KEY of its own, and a batch is
-cut where the group changes. The parts go one after the other, and the state with the highest number counts. Before its
-first batch, an import writes to all these keys. So nothing that an earlier one has sent can be executed later.
+**With several groups**, a batch is cut where the home changes (`layout.py`). Each home has a STATE_KEY of its own,
+which moves with its database. The parts go one after the other, and the state with the highest number counts. The state
+in database 0 names each home before it is used. Before its first batch, an import writes to all these keys. So nothing
+that an earlier one has sent can be executed later.
+
+If databases have moved apart, their transaction is refused, and each becomes a home. A few commands fit into no
+transaction (`_carry_alone`). They may be executed twice.
 """
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Sequence
-from itertools import groupby
+from collections.abc import Sequence
+from itertools import groupby, islice, takewhile
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -31,10 +35,8 @@ import trio
 from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, complete_address, hello, reply_error, user_of_variables
 from raftkv.client.tls import context_from_variables
-from raftkv.commands.refusals import ACROSS_GROUPS, IS_SPREAD
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
-from raftkv.migration.layout import Layout
-from raftkv.settings import FIRST_GROUP
+from raftkv.migration.layout import Layout, is_out_of_reach, layout_of
 
 STATE_KEY: Final = b"raftkv:import"
 """In each of `Layout.homes`. It is deleted when the import is complete."""
@@ -46,6 +48,9 @@ PATIENCE_S: Final = 60.0
 
 FIRST_PATIENCE_S: Final = 3.0
 """The same for the first connection: perhaps the address is wrong."""
+
+_DELETED_KEYS: Final = 500
+"""A spread database is emptied by about so many keys of each group at a time."""
 
 _CONCERN_ALL_WRITES: Final = frozenset({"OOM", "MISCONF"})
 """The codes of refusals that say nothing about the refused command."""
@@ -118,35 +123,26 @@ class Carrier:
 
         self.layout = Layout()
         self._password, self._nursery = password, nursery
-        self._groups = {FIRST_GROUP: _GroupCarrier(addresses, password, nursery)}
-        """Those that have databases. The one with the newest state is the last."""
-
+        self._homes = {0: _Home(addresses, password, nursery)}
         self._importer = secrets.token_hex(8)
         self._batch = 0
-        self._newest: State | None = None
+        self._newest = State("", 0, Position())
         self._databases = {0}
         """Databases that the cluster certainly has."""
 
-    async def open(self, databases: Iterable[int] | None = None) -> State | None:
-        """Connect. Return what an earlier import has left, if it was not completed. Raises NotDone and YourFault.
-
-        databases: those that get keys, or None for any. They are only read if the cluster has a spread database."""
-        await self._find_groups(databases)
-        name, states = STATE_KEY.decode(), {}
-        for number, group in self._groups.items():
-            if (text := group.begin()) is not None:
-                if (state := state_of(text)) is None:
-                    raise YourFault(f"the cluster has a key {name} that no import has written. Rename or delete it")
-                states[number] = state
-        for number in sorted(states, key=lambda each: states[each].batch):
-            self._note(number, states[number])
-        state = self._newest
-        self._batch = 0 if state is None else state.batch
-        if state is not None and not {*state.homes} <= {*self.layout.homes}:
-            raise YourFault(
-                "an import was not complete, and cannot go on, because the cluster has other groups now. Delete the key"
-                f" {name} in the databases {', '.join(map(str, state.homes))}, and import again with --replace"
-            )
+    async def open(self) -> State | None:
+        """Connect. Return what an earlier import has left, if it was not completed. Raises NotDone and YourFault."""
+        status = await self._status()
+        statuses = await self._ask_groups(status, ("RAFT.STATUS",)) if b"groups" in status else [status]
+        streams = tuple(number for each in statuses if (number := each.get(b"stream_db", 0)) is not None)
+        state = await self._homes[0].begin()
+        homes = (state.homes if state else ()) or (0,)
+        self.layout = layout_of(status.get(b"groups", ()))._replace(streams=streams, homes=homes)
+        for number in homes[1:]:
+            if (other := await self._connect(number)) and state and other.batch > state.batch:
+                state = other
+        if state is not None:
+            self._newest, self._batch = state, state.batch
         try:
             [settings] = await self.ask(("CONFIG", "GET", "notify-stream"))
             self.stream = settings.get(b"notify-stream", b"").partition(b" ")[0]
@@ -154,100 +150,169 @@ class Carrier:
             self.stream = state.stream if state is not None and state.position.history else None
         return state
 
-    async def _find_groups(self, databases: Iterable[int] | None) -> None:
-        asked = self._groups[FIRST_GROUP]
-        await asked.ask(("PING",))
-        _check_whole(asked.status, databases)
-        listed = [group for group in asked.status.get(b"groups", ()) if group[b"databases"]]
-        if b"groups" in asked.status:
-            asked.disconnect("is not used any more")
-            self._groups = {}
-        for group in listed:
-            number = group[b"group"]
-            addresses = [each[b"client_address"].decode() for each in group[b"members"] if each[b"client_address"]]
-            if not addresses:
-                raise NotDone(f"no member of group {number} is connected")
-            self._groups[number] = _GroupCarrier(addresses, self._password, self._nursery, number)
-            await self._groups[number].ask(("PING",))
-        if FIRST_GROUP not in self._groups:
-            raise YourFault(
-                "group 1 needs a whole database for this, to note its progress. Give it one with raftkv move"
-            )
-        groups = {database: group[b"group"] for group in listed for database in group[b"databases"]}
-        self.layout = Layout(groups, tuple(group.home for _, group in sorted(self._groups.items())))
+    async def _connect(self, home: int) -> State | None:
+        self._homes[home] = _Home(self._homes[0].addresses, self._password, self._nursery, home)
+        return await self._homes[home].begin()
 
     async def ask(self, *commands: Command) -> list[Any]:
         """Return the replies to commands that may be repeated. They begin and end in database 0. Raises NotDone, and
         CommandError if one is refused."""
-        return await self._groups[FIRST_GROUP].ask(*commands)
+        return await self._homes[0].ask(*commands)
+
+    async def _status(self) -> dict[bytes, Any]:
+        """Empty if the user may not ask for it."""
+        try:
+            [status] = await self.ask(("RAFT.STATUS",))
+        except CommandError:
+            return {}
+        return dict(status)
+
+    async def _ask_groups(self, status: dict[bytes, Any], command: Command) -> list[Any]:
+        """Return the reply of each group that has keys."""
+        if b"groups" not in status:
+            return await self.ask(command)
+        replies = []
+        for group in (group for group in status[b"groups"] if group[b"databases"] or group[b"slots"]):
+            addresses = [each[b"client_address"].decode() for each in group[b"members"] if each[b"client_address"]]
+            if not addresses:
+                raise NotDone(f"no member of group {group[b'group']} is connected")
+            asked = _Home(addresses, self._password, self._nursery)
+            replies += await asked.ask(command)
+            asked.disconnect("is not used any more")
+        return replies
 
     async def keyspace(self) -> str:
-        """Return INFO keyspace of all groups. Raises as `ask`."""
-        texts = [(await group.ask(("INFO", "keyspace")))[0] for group in self._groups.values()]
+        """Return INFO keyspace of all groups. That may miss keys that move. Then they are counted in another way, and
+        any of them may have fields that expire. Raises as `ask`."""
+        before = await self._status()
+        texts = await self._ask_groups(before, ("INFO", "keyspace"))
+        after = await self._status()
+        if after.get(b"moving") or before.get(b"groups") != after.get(b"groups"):
+            numbers = layout_of(after.get(b"groups", ())).firsts or self.layout.firsts
+            sizes = {number: (await ask_in(self, number, [("DBSIZE",)]))[0] for number in numbers}
+            texts = [f"db{number}:keys={size},subexpiry={size}" for number, size in sizes.items() if size]
         return "\n".join(text if isinstance(text, str) else text.decode() for text in texts)
 
     async def carry(self, batch: Sequence[ImportCommand]) -> list[Outcome]:
         """Execute commands, and return the outcome of each. Raises NotDone if the cluster takes no commands, and
-        YourFault if another import has begun."""
+        YourFault if another import has begun, or if a spread database cannot take a command."""
         if not batch:
             return []
         await self._check_databases({command.database for command in batch})
-        if not self.layout.groups:
-            return await self._carry_to(FIRST_GROUP, batch)
-        before = self._newest or State("", 0, Position(source=batch[0].position.source))
-        if before.importer != self._importer:
-            for number in list(self._groups):
-                await self._write_state(number, self._state(before.batch, before.position))
+        if not self._newest.importer:
+            self._newest = State("", 0, Position(source=batch[0].position.source))
+        if self._newest.importer != self._importer and len(self._homes) > 1:
+            for home in self._homes:
+                await self._write_state(home)
+        if not self.layout.firsts:
+            return await self._carry(batch)
         placed: list[tuple[int, ImportCommand]] = []
-        position = before.position
+        position = self._newest.position
         for at, command in enumerate(batch):
             *others, last = self.layout.places(command.database, command.args)
             placed += [(at, ImportCommand(*each, position)) for each in others]  # these may be repeated
             position = command.position
             placed.append((at, ImportCommand(*last, position)))
+        places, commands = zip(*placed, strict=True)
         outcomes: dict[int, Outcome] = {}
-        for number, run in groupby(placed, key=lambda each: self.layout.groups[each[1].database]):
-            places, commands = zip(*run, strict=True)
-            for at, outcome in zip(places, await self._carry_to(number, commands), strict=True):
-                if not isinstance(outcomes.get(at), CommandError):
-                    outcomes[at] = outcome
+        for at, outcome in zip(places, await self._carry(commands), strict=True):
+            if not isinstance(outcomes.get(at), CommandError):
+                outcomes[at] = outcome
         return list(outcomes.values())
 
-    async def _carry_to(self, group: int, batch: Sequence[ImportCommand]) -> list[Outcome]:
-        if not batch:
-            return []
+    async def _carry(self, batch: Sequence[ImportCommand]) -> list[Outcome]:
+        outcomes: list[Outcome] = []
+        while (done := len(outcomes)) < len(batch):
+            if (home := self._home_of(batch[done])) is None:
+                outcomes.append(await self._carry_alone(batch[done]))
+            else:
+                run = takewhile(lambda each: self._home_of(each) == home, islice(batch, done, None))
+                outcomes += await self._carry_to(home, list(run))
+        return outcomes
+
+    def _home_of(self, command: ImportCommand) -> int | None:
+        """None: in a transaction, SCRIPT would reach only one group."""
+        is_for_all = self.layout.firsts and command.args[0].upper() == b"SCRIPT"
+        return None if is_for_all else self.layout.home_of(command.database)
+
+    async def _carry_to(self, home: int, batch: Sequence[ImportCommand]) -> list[Outcome]:
+        await self._add_home(home)
         self._batch += 1
         state = self._state(self._batch, batch[-1].position)
-        outcomes = await self._groups[group].commit(batch, msgspec.json.encode(state))
+        outcomes = await self._homes[home].commit(batch, msgspec.json.encode(state))
         if not isinstance(outcomes, _Refusal):
-            self._note(group, state)
+            self._newest = state
             return outcomes
         if any(outcomes.errors):  # some commands are wrong in themselves
             good = [command for command, error in zip(batch, outcomes.errors, strict=True) if error is None]
-            others = iter(await self._carry_to(group, good))
+            others = iter(await self._carry(good))
             return [next(others) if error is None else error for error in outcomes.errors]
+        if is_out_of_reach(outcomes.whole):
+            if not self.layout.firsts:
+                raise YourFault(
+                    "the cluster has several groups, and the import has not learned them. If they are new, repeat the"
+                    " command. Otherwise give the user the rule +raft.status"
+                )
+            if guests := {command.database for command in batch} - {home}:
+                for number in sorted(guests):
+                    await self._add_home(number)
+                return await self._carry(batch)
         if len(batch) == 1:
-            return [outcomes.whole]
-        half = len(batch) // 2  # too much for one transaction
-        return await self._carry_to(group, batch[:half]) + await self._carry_to(group, batch[half:])
+            return [await self._carry_alone(batch[0]) if is_out_of_reach(outcomes.whole) else outcomes.whole]
+        half = len(batch) // 2  # too much for one transaction, or one command is out of its reach
+        return await self._carry(batch[:half]) + await self._carry(batch[half:])
+
+    async def _carry_alone(self, command: ImportCommand) -> Outcome:
+        """Execute a command that fits into no transaction, and then store its position."""
+        database, args, name = command.database, command.args, command.args[0].upper().decode()
+        if name not in ("FLUSHDB", "FUNCTION", "SCRIPT"):
+            raise YourFault(
+                f"database {database} is spread, so it cannot take the source's {name} with keys of several slots."
+                " Everything before this command is imported, and nothing from it on. Make the database whole with"
+                f" `raftkv move --db {database} --to GROUP`, and repeat the import"
+            )
+        try:
+            [outcome] = await (self._empty(database) if name == "FLUSHDB" else self.ask(args))
+        except CommandError as error:
+            return error
+        await self._carry([command._replace(args=[b"EXISTS", STATE_KEY])])
+        return outcome
+
+    async def _empty(self, database: int) -> list[Outcome]:
+        """Empty a spread database by transactions. FLUSHDB would lose the state, and could come late."""
+        cursor = b"0"
+        while True:
+            [(cursor, keys)] = await ask_in(self, database, [("SCAN", cursor, "COUNT", _DELETED_KEYS)])
+            args = [b"UNLINK", STATE_KEY, *keys]  # a page may be empty. The transaction writes the state anew
+            [outcome] = await self._carry([ImportCommand(database, args, self._newest.position)])
+            if cursor == b"0" or isinstance(outcome, CommandError):
+                return [outcome]
 
     async def finish(self) -> None:
         """Delete STATE_KEY: the import is complete. Raises as `carry`."""
-        for group in self._groups.values():
-            await group.commit([], None)
+        if len(self._homes) > 1:
+            await self._write_state(0)  # if we are interrupted, no older state must count
+        for home in reversed(self._homes.values()):
+            await home.commit([], None)
 
     def _state(self, batch: int, position: Position) -> State:
         homes = () if self.layout.homes == (0,) else self.layout.homes
         return State(self._importer, batch, position, self.stream, homes)
 
-    async def _write_state(self, group: int, state: State) -> None:
-        outcome = await self._groups[group].commit([], msgspec.json.encode(state))
+    async def _write_state(self, home: int) -> None:
+        """Write the newest state as ours. It keeps its number: a late batch of an earlier import must count more."""
+        state = self._state(self._newest.batch, self._newest.position)
+        outcome = await self._homes[home].commit([], msgspec.json.encode(state))
         if isinstance(outcome, _Refusal):
             raise outcome.whole
-        self._note(group, state)
+        self._newest = state
 
-    def _note(self, group: int, state: State) -> None:
-        self._newest, self._groups[group] = state, self._groups.pop(group)
+    async def _add_home(self, database: int) -> None:
+        if database not in self._homes:
+            if await self._connect(database) is not None:
+                raise _foreign_key(database)
+            self.layout = self.layout._replace(homes=tuple(self._homes))
+            await self._write_state(0)
 
     async def _check_databases(self, numbers: set[int]) -> None:
         """Raise YourFault if the cluster lacks a database. Within a transaction, a SELECT that fails would let the
@@ -263,20 +328,11 @@ class Carrier:
             self._databases.add(number)
 
 
-def _check_whole(status: dict[bytes, Any], databases: Iterable[int] | None) -> None:
-    """A batch and its state are one transaction, which cannot have several slots of a spread database. Raises NotDone
-    and YourFault."""
-    if moving := status.get(b"moving"):
-        raise NotDone(f"database {moving[b'db']} is moving. Nothing was changed. Try again when the move has ended")
-    spread = {each[b"db"] for group in status.get(b"groups", ()) for each in group[b"slots"]}
-    if spread and databases is not None:
-        spread.intersection_update(databases)
-    if spread:
-        number = min(spread)
-        raise YourFault(
-            f"database {number} is spread over several groups, and keys cannot be imported there. Nothing was changed."
-            f" Make it whole with `raftkv move --db {number} --to GROUP`, repeat this command, and spread it again"
-        )
+def _foreign_key(database: int) -> YourFault:
+    return YourFault(
+        f"database {database} has a key {STATE_KEY.decode()} that is not of this import. Unless another import runs,"
+        " rename or delete it"
+    )
 
 
 async def ask_in(carrier: Carrier, database: int, questions: Sequence[Command]) -> list[Any]:
@@ -286,18 +342,13 @@ async def ask_in(carrier: Carrier, database: int, questions: Sequence[Command]) 
     return (await carrier.ask(("SELECT", database), *questions, ("SELECT", 0)))[1:-1]
 
 
-class _GroupCarrier:
-    """The connection to one group. number: of this group, or 0 if it may be any."""
+class _Home:
+    """A connection to the group of `addresses`, which forwards what is for others. It has selected `database`, and
+    watches STATE_KEY there."""
 
-    def __init__(self, addresses: Sequence[str], password: str, nursery: trio.Nursery, number: int = 0) -> None:
-        self.status: dict[bytes, Any] = {}
-        """RAFT.STATUS when the connection began. Empty if the user may not ask for it."""
-
-        self.home = 0
-        """The database with the group's STATE_KEY. The connection has it selected."""
-
-        self._number = number
-        self._addresses = [complete_address(address) for address in addresses]
+    def __init__(self, addresses: Sequence[str], password: str, nursery: trio.Nursery, database: int = 0) -> None:
+        self.addresses = [complete_address(address) for address in addresses]
+        self._database = database
         self._password = password
         self._tls = context_from_variables()
         self._nursery = nursery
@@ -309,26 +360,26 @@ class _GroupCarrier:
         self._left: bytes | None = None
         """What our newest batch has left there."""
 
-    def begin(self) -> bytes | None:
+    async def begin(self) -> State | None:
         """Return what STATE_KEY contains. From now on, nobody else may change it."""
+        await self.ask(("PING",))
         self._left = self._found
-        return self._found
+        if (state := state_of(self._left or b"")) is None and self._left is not None:
+            raise _foreign_key(self._database)
+        return state
 
     async def ask(self, *commands: Command) -> list[Any]:
         """See `Carrier.ask`."""
         until_s = self._patience()
         while True:
             try:
-                connection = await self._connected()
-                if not self.home:
-                    return await connection.call_all(commands)
-                return (await connection.call_all([("SELECT", 0), *commands, ("SELECT", self.home)]))[1:-1]
+                return await (await self._connected()).call_all(commands)
             except (NotDone, OutcomeUnknown) as error:
                 await self._pause(error, until_s)
 
     async def commit(self, batch: Sequence[ImportCommand], state: bytes | None) -> list[Outcome] | _Refusal:
         """Execute a transaction that leaves `state` in STATE_KEY."""
-        transaction, places = _transaction(batch, state, self.home)
+        transaction, places = _transaction(batch, state, self._database)
         until_s, refusal = self._patience(), None
         while True:
             try:
@@ -359,21 +410,21 @@ class _GroupCarrier:
         """Return a connection that watches STATE_KEY, to the leader if possible."""
         if self._connection is not None and not self._connection.is_closed:
             return self._connection
-        connection = await self._open(self._addresses[0])
+        connection = await self._open(self.addresses[0])
         [status] = await connection.ask([("RAFT.STATUS",)])
         if isinstance(status, dict):
+            if status.get(b"groups") == []:
+                connection.close("is of no use")
+                raise NotDone("this member has not heard of the other groups yet")
             leader = (status[b"leader_address"] or b"").decode()
             known = [(peer[b"client_address"] or b"").decode() for peer in status[b"peers"]]
-            self._addresses += [each for each in known if each and each not in self._addresses]
+            self.addresses += [each for each in known if each and each not in self.addresses]
             if leader and leader != connection.address:
                 connection.close("another member leads")
                 connection = await self._open(leader)
-                if b"stream_db" in status:  # a follower may not have heard of the last move
-                    [status] = await connection.ask([("RAFT.STATUS",)])
         try:
-            self._learn(status if isinstance(status, dict) else {})
-            if self.home:
-                await connection.call_all([("SELECT", self.home)])
+            if self._database:
+                await connection.call_all([("SELECT", self._database)])
             _, self._found = await connection.call_all([("WATCH", STATE_KEY), ("GET", STATE_KEY)])
         except BaseException as error:
             connection.close("cannot watch a key")
@@ -381,15 +432,6 @@ class _GroupCarrier:
             raise
         self._connection, self._has_connected = connection, True
         return connection
-
-    def _learn(self, status: dict[bytes, Any]) -> None:
-        """Raises NotDone if this member is of no use."""
-        if status.get(b"groups") == []:
-            raise NotDone("this member has not heard of the other groups yet")
-        if self._number and (status.get(b"group") != self._number or status[b"stream_db"] is None):
-            raise NotDone(f"this member has no database of group {self._number}")
-        if not self._has_connected:
-            self.status, self.home = status, status.get(b"stream_db") or 0
 
     async def _open(self, address: str) -> Connection:
         connection = await open_connection(address, tls=self._tls, silence_ms_max=SILENCE_MS_MAX, calls_max=10)
@@ -410,7 +452,7 @@ class _GroupCarrier:
         self.disconnect("is not used any more")
         if trio.current_time() > until_s:
             raise NotDone(f"the cluster takes no commands: {error}") from error
-        self._addresses.append(self._addresses.pop(0))
+        self.addresses.append(self.addresses.pop(0))
         await trio.sleep(PAUSE_S)
 
 
@@ -457,9 +499,4 @@ def _refusal(reply: Any, queued: list[Any]) -> _Refusal | None:
             raise NotDone(str(error))
         if isinstance(error, NotDone | OutcomeUnknown):
             raise error
-    if ACROSS_GROUPS in str(reply) or IS_SPREAD in str(reply) or str(reply).startswith("CROSSSLOT"):
-        raise YourFault(
-            "a database is in another group than the import has learned. If it has just moved, repeat the"
-            " command. Otherwise give the user the rule +raft.status"
-        )
     return _Refusal([error if isinstance(error, CommandError) else None for error in queued], reply)

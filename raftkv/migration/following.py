@@ -21,7 +21,7 @@ from raftkv.errors import YourFault
 from raftkv.migration.applying import ImportWriter, key_counts_in
 from raftkv.migration.carrier import Carrier, ImportCommand, Position
 from raftkv.migration.loading import Loader
-from raftkv.migration.own_keys import own_keys, spared
+from raftkv.migration.own_keys import spared
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import CONNECTION_ERRORS, Copy, ReplicaLink, copy_keys
 
@@ -104,8 +104,7 @@ class Follower(ImportWriter):
                 return
             file.flush()
             for number in await key_counts_in(self._carrier):
-                own, homes = own_keys(self._carrier), self._carrier.layout.homes
-                if args := spared(own, homes, number, [b"UNLINK", *names]).args:
+                if args := spared(self._carrier, number, [b"UNLINK", *names]).args:
                     await self._carrier.carry([ImportCommand(number, args, position)])
             with RdbFile(file.name) as copy:
                 loader = Loader(copy, self._carrier, replace=True, deadline_of=self._sleep.asleep, position=position)

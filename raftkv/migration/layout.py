@@ -1,35 +1,65 @@
-"""Which group of a cluster gets a command of a Redis. In a transaction, the selected database decides that."""
+"""Which commands of a Redis can be one transaction in a cluster with several groups.
+
+A transaction has whole databases of one group, or one spread database. One of them is its *home*, in which the import
+notes how far it is (`carrier.py`).
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
 
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import ACROSS_GROUPS, IS_SPREAD
+from raftkv.errors import CommandError
+from raftkv.settings import FIRST_GROUP
 
 
 class Layout(NamedTuple):
-    """groups: database -> its group. Empty: the cluster has one group.
-    homes: for each group with databases, the one that has its own keys (`own_keys.py`). That of group 1 is the first.
+    """The cluster when the import began. Databases may have moved since.
+
+    firsts: database -> the first one that a transaction may have together with it. Empty: the cluster has one group.
+    for_functions: a whole database of group 1, if there is one.
+    streams: the databases in which groups have their streams of changes.
+    homes: the databases that have been homes so far.
     """
 
-    groups: Mapping[int, int] = {}
+    firsts: Mapping[int, int] = {}
+    for_functions: int = 0
+    streams: tuple[int, ...] = (0,)
     homes: tuple[int, ...] = (0,)
+
+    def home_of(self, database: int) -> int:
+        """A home stays its own home. In the transaction of another one, FLUSHDB would delete its state for good."""
+        return database if database in self.homes else self.firsts.get(database, 0)
 
     def places(self, database: int, args: list[bytes]) -> list[tuple[int, list[bytes]]]:
         """Return the commands, with their databases, that have the effect of this one in a cluster with several groups.
         If there are several, it does no harm to repeat them."""
         name = args[0].upper()
         if name == b"FLUSHALL":
-            return [(each, [b"FLUSHDB", *args[1:]]) for each in sorted(self.groups, key=self.groups.__getitem__)]
-        if name in (b"FUNCTION", b"SCRIPT"):
-            return [(home, args) for home in (self.homes if name == b"SCRIPT" else self.homes[:1])]
+            return [(each, [b"FLUSHDB", *args[1:]]) for each in sorted(self.firsts, key=self.home_of)]
+        if name == b"FUNCTION":
+            return [(self.for_functions, args)]
         first = databases_named(database, args)[0]
-        return [(first if first in self.groups else database, args)]
+        return [(first if first in self.firsts else database, args)]
 
     def spans_groups(self, database: int, args: list[bytes]) -> bool:
         """Whether the cluster would refuse a command for this reason."""
-        return len({self.groups[each] for each in databases_named(database, args) if each in self.groups}) > 1
+        return len({self.firsts[each] for each in databases_named(database, args) if each in self.firsts}) > 1
+
+
+def layout_of(groups: Sequence[dict[bytes, Any]]) -> Layout:
+    """`groups`: as RAFT.STATUS lists them."""
+    whole = {group[b"group"]: group[b"databases"] for group in groups}
+    firsts = {each: databases[0] for databases in whole.values() for each in databases}
+    spread = {each[b"db"]: each[b"db"] for group in groups for each in group[b"slots"]}
+    return Layout(firsts | spread, min(whole.get(FIRST_GROUP, ()), default=0))
+
+
+def is_out_of_reach(error: CommandError) -> bool:
+    """Whether something was refused because its keys are in other groups or slots."""
+    return error.code == "CROSSSLOT" or ACROSS_GROUPS in str(error) or IS_SPREAD in str(error)
 
 
 def databases_named(database: int, args: list[bytes]) -> tuple[int, int]:

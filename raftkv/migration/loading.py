@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Final
 
 import msgspec
 
+from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.errors import CommandError
 from raftkv.migration import values
 from raftkv.migration.carrier import Carrier, ImportCommand, Position
@@ -41,11 +42,13 @@ class Report(msgspec.Struct):
     loaded: type -> how many keys have this type.
     skipped: reason -> how many keys were left out.
     samples: reason -> the names of some of these keys.
+    slots: the hash slots of all keys.
     """
 
     loaded: Counter[str] = msgspec.field(default_factory=Counter)
     skipped: Counter[str] = msgspec.field(default_factory=Counter)
     samples: dict[str, list[bytes]] = msgspec.field(default_factory=dict)
+    slots: set[int] = msgspec.field(default_factory=set)
 
     @property
     def is_complete(self) -> bool:
@@ -64,6 +67,8 @@ class Loader:
 
     replace: whether keys of the file replace those of the cluster. Otherwise keys that exist stay as they are.
     position: what the state of the import says meanwhile.
+    slots: those that the file's server has. A node of Redis Cluster may have kept keys of others, which nobody sees.
+    report: that of earlier files, to which this one adds.
     """
 
     def __init__(
@@ -74,8 +79,10 @@ class Loader:
         replace: bool,
         deadline_of: values.DeadlineOf,
         position: Position,
+        slots: Container[int] = range(SLOTS),
+        report: Report | None = None,
     ) -> None:
-        self.report = Report()
+        self.report, self._slots = report or Report(), slots
         self._file, self._carrier, self._replace = file, carrier, replace
         self._deadline_of, self._position = deadline_of, position
         self._pending: list[ImportCommand] = []
@@ -83,7 +90,6 @@ class Loader:
         """(type, name) for each command."""
 
         self._bytes = 0
-        self._own = own_keys(carrier)
 
     async def load(self, on_bytes: Callable[[int], object]) -> Report:
         """Load everything. `on_bytes` is called with the number of bytes that were done since the last call. Raises
@@ -113,9 +119,12 @@ class Loader:
 
     async def _load_key(self, key: Key) -> None:
         deadline_ms = None if key.deadline_ms is None else self._deadline_of(key.deadline_ms)
-        if key.value.reason:
+        self.report.slots.add(slot := hash_slot(key.name))
+        if slot not in self._slots:
+            self.report.skip("is in the slot of another master", key.name)
+        elif key.value.reason:
             self.report.skip(key.value.reason, key.name)
-        elif key.database in self._carrier.layout.homes and (own := self._own.get(key.name)):
+        elif own := own_keys(self._carrier, key.database).get(key.name):
             is_exported = values.TYPE_NAMES[key.value.type_number] == own.type_name and not self._position.source
             self.report.skip(own.title if is_exported else f"has the name of {own.title}", key.name)
         elif key.deadline_ms is not None and deadline_ms is None:

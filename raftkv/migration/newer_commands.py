@@ -32,6 +32,8 @@ def as_known(args: Arguments) -> list[Arguments]:
     match [args[0].upper(), *args[1:]]:
         case [b"SET", key, value, *options]:
             return [[b"SET", key, value, *_unconditional(options)]]
+        case [b"MSETNX", *pairs]:  # a spread database takes only MSET for several slots
+            return [[b"MSET", *pairs]]
         case [b"MSETEX", count, *rest]:
             end = 2 * (parse_integer(count) or 0)
             options = _unconditional(rest[end:])

@@ -1,8 +1,8 @@
 """The keys that belong to the cluster itself. No import and no restore writes or deletes them.
 
-They are the stream of changes that `notify-stream` names, and STATE_KEY. Both are in database 0, or in one database of
-each group (`Layout.homes`). An older copy of the stream would make its consumers miss some changes, and get others
-twice.
+They are the stream of changes that `notify-stream` names, and STATE_KEY. Both are in database 0. With several groups,
+each has a stream (`Layout.streams`), and STATE_KEY may come into any database. An older copy of the stream would make
+its consumers miss some changes, and get others twice.
 
 `Carrier.open` asks for the name of the stream. A user who may not call CONFIG GET does not learn it. Then `find_stream`
 finds it after FLUSHALL, and `check_replacing` refuses to replace any stream.
@@ -10,7 +10,7 @@ finds it after FLUSHALL, and `check_replacing` refuses to replace any stream.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from raftkv.commands.keys import keys_of
@@ -35,9 +35,11 @@ STREAM: Final = OwnKey("the cluster's stream of changes", "stream")
 STATE: Final = OwnKey("the state of an import", "string")
 
 
-def own_keys(carrier: Carrier) -> dict[bytes, OwnKey]:
-    """Return the own keys of the cluster by their names."""
-    return {STATE_KEY: STATE} | ({carrier.stream: STREAM} if carrier.stream else {})
+def own_keys(carrier: Carrier, database: int) -> dict[bytes, OwnKey]:
+    """Return the own keys that a database may have, by their names."""
+    layout = carrier.layout
+    own = {STATE_KEY: STATE} if layout.firsts or database in layout.homes else {}
+    return own | {carrier.stream: STREAM} if carrier.stream and database in layout.streams else own
 
 
 class Spared(NamedTuple):
@@ -53,25 +55,25 @@ class Spared(NamedTuple):
     wrong: tuple[bytes, ...] = ()
 
 
-def spared(own: dict[bytes, OwnKey], homes: Container[int], database: int, args: list[bytes]) -> Spared:
-    """Return what may be executed of a command for this database. `homes`: where the `own` keys are."""
-    if own.keys().isdisjoint(args):
+def spared(carrier: Carrier, database: int, args: list[bytes]) -> Spared:
+    """Return what may be executed of a command for this database."""
+    if STATE_KEY not in args and carrier.stream not in args:
         return Spared(args)
     name, spec = args[0].upper(), COMMANDS.get(args[0].lower())
     keys = (keys_of(spec.meant(args), args) if spec else None) or []
-    named = [key for key, _ in keys] if database in homes else []
-    is_to_home = databases_named(database, args)[1] in homes
-    if name == b"MOVE" and is_to_home:
-        named = args[1:2]
+    own, own_of_target = own_keys(carrier, database), own_keys(carrier, databases_named(database, args)[1])
+    named = [(key, own) for key, _ in keys]
+    if name == b"MOVE":
+        named += [(key, own_of_target) for key in args[1:2]]
     elif name == b"COPY":
-        named = named[:1] + (args[2:3] if is_to_home else [])
-    found = next((key for key in named if key in own), None)
+        named[1:] = [(key, own_of_target) for key in args[2:3]]
+    found = next((key for key, there in named if key in there), None)
     if found is None:
         return Spared(args)
     if step := _ARGS_FOR_EACH_KEY.get(name):
         rest = [arg for at in range(1, len(args), step) if args[at] not in own for arg in args[at : at + step]]
         return Spared([args[0], *rest] if rest else [], found if step > 1 else None)
-    return Spared([], found, tuple(key for key, flags in keys if "RO" not in flags and key not in own))
+    return Spared([], found, tuple(key for key, flags in keys if "RO" not in flags and key not in own | own_of_target))
 
 
 async def find_stream(carrier: Carrier) -> None:
@@ -81,7 +83,7 @@ async def find_stream(carrier: Carrier) -> None:
 
 
 async def check_replacing(carrier: Carrier, names: Iterable[bytes]) -> None:
-    """Raise YourFault if one of these keys of `Layout.homes` may be the stream of changes, and nobody can tell."""
+    """Raise YourFault if one of these keys of `Layout.streams` may be the stream of changes, and nobody can tell."""
     streams = await streams_in_doubt(carrier)
     for name in names if streams else ():
         if name in streams:
@@ -92,17 +94,17 @@ async def check_replacing(carrier: Carrier, names: Iterable[bytes]) -> None:
 async def streams_in_doubt(carrier: Carrier) -> set[bytes]:
     """Return the keys that may be the stream of changes, if its name is unknown. Raises NotDone and YourFault."""
     found: set[bytes] = set()
-    cursor, homes = b"0", list(carrier.layout.homes)
-    while carrier.stream is None and homes:
+    cursor, databases = b"0", list(carrier.layout.streams)
+    while carrier.stream is None and databases:
         try:
             [(cursor, keys)] = await ask_in(
-                carrier, homes[-1], [("SCAN", cursor, "COUNT", _SCANNED_KEYS, "TYPE", "stream")]
+                carrier, databases[-1], [("SCAN", cursor, "COUNT", _SCANNED_KEYS, "TYPE", "stream")]
             )
         except CommandError as error:
             raise _needs_setting("the cluster may have a stream of changes, which must stay as it is") from error
         found.update(keys)
         if cursor == b"0":
-            homes.pop()
+            databases.pop()
     return found
 
 

@@ -17,7 +17,7 @@ import re
 import socket
 import tempfile
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -191,7 +191,7 @@ class ReplicaLink:
                     has_connected, self.problem = True, ""
                     await self._receive(conversation)
             except CONNECTION_ERRORS as error:
-                self.problem = str(error) or str(error.__cause__ or type(error).__name__)
+                self.problem = _problem(error)
             if not has_connected:
                 raise NotDone(f"{self.source} does not answer: {self.problem}")
             await trio.sleep(RECONNECT_S)
@@ -240,13 +240,25 @@ class ReplicaLink:
                 self._acknowledge_now = trio.Event()
 
 
+async def answer_of(source: SourceAddress, *args: str) -> str:
+    """Ask a Redis for a text. Raises YourFault if it refuses, and NotDone."""
+    try:
+        async with _conversation_with(source) as conversation:
+            return await conversation.ask(*args)
+    except CONNECTION_ERRORS as error:
+        raise NotDone(f"{source} does not answer: {_problem(error)}") from error
+
+
+def _problem(error: Exception) -> str:
+    return str(error) or str(error.__cause__ or type(error).__name__)
+
+
 async def newest_offset(source: SourceAddress) -> int | None:
     """Ask a Redis for the offset of its newest command. None: it does not answer."""
     try:
         with time_limit(5, "no answer"):
-            async with _conversation_with(source) as conversation:
-                info = await conversation.ask("INFO", "replication")
-    except (*CONNECTION_ERRORS, YourFault):
+            info = await answer_of(source, "INFO", "replication")
+    except (*CONNECTION_ERRORS, NotDone, YourFault):
         return None
     lines = dict(line.split(":", 1) for line in info.split("\r\n") if ":" in line)
     return int(lines["master_repl_offset"])
@@ -275,8 +287,10 @@ async def copy_keys(
 
 def key_counts(keyspace: bytes | str) -> dict[int, int]:
     """Return database -> how many keys it has, from the reply to INFO. Empty databases are not in it."""
-    text = keyspace if isinstance(keyspace, str) else keyspace.decode()
-    return {int(number): int(keys) for number, keys in re.findall(r"^db(\d+):keys=(\d+)", text, re.MULTILINE)}
+    text, counts = keyspace if isinstance(keyspace, str) else keyspace.decode(), Counter[int]()
+    for number, keys in re.findall(r"^db(\d+):keys=(\d+)", text, re.MULTILINE):
+        counts[int(number)] += int(keys)  # each group that has slots of it has a line
+    return counts
 
 
 @asynccontextmanager

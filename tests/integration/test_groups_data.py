@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import time
+from hashlib import sha1
 from types import SimpleNamespace
 
 import pytest
@@ -11,16 +13,18 @@ import trio
 from raftkv.client.connection import background_tasks
 from raftkv.errors import NotDone, YourFault
 from raftkv.migration.applying import ImportWriter, position_to_apply
-from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, _GroupCarrier
+from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, _Home
 from tests.integration.cluster import Client, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
 from tests.integration.past import restored
 from tests.integration.test_archive import flags, raftkv
+from tests.support.forked import run_raftkv
 from tests.support.redis_server import encode_command, start_redis_server
 
 pytestmark = pytest.mark.processes
 
 DATABASES = range(4)
+GROUPS = {0: 1, 1: 2, 2: 2, 3: 1}
 
 
 @pytest.fixture(scope="module")
@@ -127,7 +131,8 @@ def test_a_redis_is_followed_and_gets_an_export(cluster, tmp_path):
 
 async def follow(at, *lines):
     """Import these commands of a source, from where the last import has stopped."""
-    data = b"".join(encode_command(line.encode().split()) for line in lines)
+    commands = (line.split() if isinstance(line, str) else line for line in lines)
+    data = b"".join(encode_command([word.encode() for word in words]) for words in commands)
     async with background_tasks() as nursery:
         carrier = Carrier([at], "", nursery)
         position = await position_to_apply(carrier, "source", replace=False)
@@ -137,8 +142,26 @@ async def follow(at, *lines):
         return writer.report
 
 
-def test_an_import_that_is_interrupted_again_and_again_executes_each_command_once(cluster, monkeypatch):
-    commit, attempts = _GroupCarrier.commit, 1
+@pytest.fixture
+def spread(cluster):
+    """Spreads databases. Afterwards, each is whole in its old group."""
+
+    def spread(*databases):
+        for database in databases:
+            assert cluster.client("RAFT.GROUP", "MOVE", database, 3 - GROUPS[database], "SLOTS", 0, 8191)
+
+    yield spread
+    for database, group in GROUPS.items():
+        cluster.move(database, group)
+
+
+@pytest.mark.parametrize("databases", [(), pytest.param((0, 3), marks=pytest.mark.long)])
+def test_an_import_that_is_interrupted_again_and_again_executes_each_command_once(
+    cluster, spread, monkeypatch, databases
+):
+    """With the databases 0 and 3, group 1 has no whole one."""
+    spread(*databases)
+    commit, attempts = _Home.commit, 1
 
     async def commit_and_stop(self, batch, state):
         outcomes = await commit(self, batch, state)
@@ -146,7 +169,7 @@ def test_an_import_that_is_interrupted_again_and_again_executes_each_command_onc
             raise NotDone("interrupted")
         return outcomes
 
-    monkeypatch.setattr(_GroupCarrier, "commit", commit_and_stop)
+    monkeypatch.setattr(_Home, "commit", commit_and_stop)
     counting = [line for database in (1, 0, 2, 3) for line in (f"SELECT {database}", "INCR n")]
     lines = [*counting, "FLUSHALL", *counting, "MULTI", *counting, "EXEC", "SWAPDB 1 2"]
     while True:
@@ -164,7 +187,7 @@ def test_commands_of_the_source_for_two_groups_are_not_lost_silently(cluster):
     report = trio.run(follow, cluster.at, "SET a 1", "SET b 1", "MOVE a 1", "MOVE b 3")
     assert (report.is_complete, [*report.samples.values()]) == (False, [[b"a"]])
     cluster.client("FLUSHALL")
-    with pytest.raises(YourFault, match="in two groups"):
+    with pytest.raises(YourFault, match="swapped the databases 0 and 1"):
         trio.run(follow, cluster.at, "SWAPDB 0 1")
 
 
@@ -180,35 +203,91 @@ async def test_a_new_import_stops_the_old_one_in_all_groups(cluster):
 
 
 @pytest.mark.parametrize("slots", [(), ("SLOTS", 0, 8191)])
-async def test_an_import_stops_when_a_database_has_moved(cluster, slots):
+@pytest.mark.usefixtures("spread")
+async def test_an_import_goes_on_when_a_database_has_moved(cluster, slots):
+    batch = [ImportCommand(database, [b"INCR", name], Position()) for database in (0, 3) for name in (b"a", b"b")]
     async with background_tasks() as nursery:
         carrier = Carrier([cluster.at], "", nursery)
         await carrier.open()
-        assert cluster.client("RAFT.GROUP", "MOVE", 3, 2, *slots)
-        with pytest.raises(YourFault, match="repeat the command"):
-            await carrier.carry([ImportCommand(3, [b"INCR", b"n"], Position())])
+        for count, database in enumerate((3, 0), 1):
+            assert await carrier.carry(batch) == [count] * 4
+            assert cluster.client("RAFT.GROUP", "MOVE", database, 2, *slots)
+        assert await carrier.carry(batch) == [3] * 4
+        await carrier.finish()
+    assert keys(cluster.client) == [[b"a", b"b"], [], [], [b"a", b"b"]]
+
+
+def test_a_spread_database_takes_what_a_redis_sends(cluster, spread):
+    """Group 1 has no whole database. The keys a and b are in two groups."""
+    spread(0, 3)
+    client, names = cluster.client, [f"k{number}" for number in range(1200)]
+    library = "#!lua name=spread\nredis.register_function('g', function() return 7 end)"
+    lines = [" ".join(["MSET", *(f"{name} 1" for name in [*names, "old"])]), "FLUSHDB", "MSETNX a 1 b 1"]
+    lines += [*(f"SET {name} 1 EX 100000" for name in names), "SCRIPT LOAD return(5)", ("FUNCTION", "LOAD", library)]
+    assert trio.run(follow, cluster.at, *lines).is_complete
+    assert ask(client, 0, "DBSIZE") == len(names) + 2
+    assert all(0 < client("TTL", name) <= 100_001 for name in names[::20])
+    for name in "ab":
+        assert (client("EVALSHA", sha1(b"return(5)").hexdigest(), 1, name), client("FCALL", "g", 1, name)) == (5, 7)
+
+
+def test_a_command_for_several_slots_stops_the_import_until_the_database_is_whole(cluster, spread):
+    spread(3)
+    lines = "SELECT 3", "INCR n", "SET a 1", "RENAME a b", "INCR n"
+    for _ in range(2):
+        with pytest.raises(YourFault, match=r"cannot take the source's RENAME .* `raftkv move --db 3"):
+            trio.run(follow, cluster.at, *lines)
+        assert ask(cluster.client, 3, "MGET", "n", "a", "b") == [b"1", b"1", None]
     cluster.move(3, 1)
+    assert trio.run(follow, cluster.at, *lines).is_complete
+    assert ask(cluster.client, 3, "MGET", "n", "a", "b") == [b"2", None, b"1"]
+    assert keys(cluster.client) == [[], [], [], [b"b", b"n"]]
+
+
+def test_the_state_of_an_earlier_release_counts_wherever_its_database_is(cluster, spread):
+    offset = len(encode_command([b"INCR", b"a"]))
+    state = {"importer": "x", "batch": 7, "position": {"source": "source", "history": "history", "offset": offset}}
+    ask(cluster.client, 0, "SET", STATE_KEY, json.dumps(state))
+    spread(0)
+    assert trio.run(follow, cluster.at, "INCR a", "INCR b").is_complete
+    assert keys(cluster.client) == [[b"b"], [], [], []]
+
+
+def test_times_to_live_are_corrected_if_info_misses_keys_that_move(cluster, monkeypatch):
+    ask_groups = Carrier._ask_groups
+
+    async def ask_while_a_database_moves(self, status, command):
+        if command[0] != "INFO" or not ask(cluster.client, 3, "DBSIZE"):
+            return await ask_groups(self, status, command)
+        cluster.move(3, 2)
+        return []
+
+    monkeypatch.setattr(Carrier, "_ask_groups", ask_while_a_database_moves)
+    try:
+        trio.run(follow, cluster.at, "SELECT 3", "SET a 1 EX 100000", "HSET h f 1", "HEXPIRE h 100000 FIELDS 1 f")
+    finally:
+        cluster.move(3, 1)
+    assert max(ask(cluster.client, 3, "TTL", "a"), *cluster.client("HTTL", "h", "FIELDS", 1, "f")) <= 100_001
+
+
+def test_a_script_that_leaves_its_slot_stops_the_import(cluster, spread):
+    spread(0)
+    with pytest.raises(YourFault, match=r"refused command EVAL: CROSSSLOT.* cannot go on"):
+        trio.run(follow, cluster.at, "EVAL redis.call('incr','b') 1 a")
 
 
 @pytest.mark.long
-def test_keys_for_a_spread_database_are_refused_before_anything_is_written(cluster, tmp_path):
+def test_files_and_restores_fill_spread_databases(cluster, spread, tmp_path):
     client = cluster.client
     fill(client)
-    assert client("RAFT.GROUP", "MOVE", 3, 2, "SLOTS", 0, 8191)
-    try:
-        raftkv("export", tmp_path / "dump.rdb", "--at", cluster.at)
+    spread(0, 2, 3)
+    raftkv("export", tmp_path / "dump.rdb", "--at", cluster.at)
+    ask(client, 1, "SET", "mark", 1)
+    back = "restore", cluster.archive, "--before", "SET mark", "--keys", "*", "--into"
+    for words in (("import", tmp_path / "dump.rdb", "--at"), back):
         client("FLUSHALL")
-        back = "restore", cluster.archive, "--before", "FLUSHALL", "--into", cluster.at, "--keys"
-        for words in (("import", tmp_path / "dump.rdb", "--at", cluster.at), (*back, "*")):
-            assert "database 3 is spread" in raftkv(*words, code=2)
-        with pytest.raises(YourFault, match="database 3 is spread"):
-            trio.run(follow, cluster.at, "SET a 1")
-        assert keys(client) == [[]] * 4
-        raftkv(*back, "k[012]")
-    finally:
-        cluster.move(3, 1)
-    raftkv("import", tmp_path / "dump.rdb", "--at", cluster.at)
-    assert keys(client) == FILLED
+        wait_until("the keys are written", lambda words=words: run_raftkv(*words, cluster.at)[0] == 0, PATIENCE_S)
+        assert keys(client) == FILLED
 
 
 @pytest.mark.long
