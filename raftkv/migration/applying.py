@@ -230,7 +230,8 @@ class ImportWriter:
         again: dict[bytes, None] = dict.fromkeys(self._read.again)
         for command, outcome in zip(batch, await self._carrier.carry(batch), strict=True):
             if isinstance(outcome, CommandError):
-                if is_out_of_reach(outcome):  # a script may have missed keys that it does not name
+                # A script may have missed keys that it does not name, so they cannot be copied again.
+                if is_out_of_reach(outcome) and command.args[0].upper() not in (b"MOVE", b"COPY"):
                     raise _cannot_go_on(f"the cluster has {_reason(command.args, outcome)}")
                 self._note_wrong(again, _keys(command.args), _reason(command.args, outcome))
             elif again and (keys := _keys(command.args, read_from=again)):
