@@ -1,6 +1,8 @@
 """Servers that are killed in the middle of each test, and a table of all accounts at the end.
 
 With the option `--groups`, the data is in group 2, whose leader is killed, and applications use members of group 1.
+`--spread` is the same, but the database is spread over both groups. The tests with the mark `whole` then give way to
+those with the mark `spread`, which show how their libraries are refused.
 """
 
 from __future__ import annotations
@@ -22,13 +24,22 @@ _OWN_SERVER_LIVES = {"failover": "follower", "own": 1, "dies": "another"}
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--groups", action="store_true", help="keep the data in group 2, and connect to group 1")
+    parser.addoption("--spread", action="store_true", help="spread the data over two groups, and connect to group 1")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """With two groups, an application's own server is never the one that dies."""
-    if config.getoption("--groups", default=False):
-        config.hook.pytest_deselected(items=[item for item in items if not _own_server_lives(item)])
-        items[:] = filter(_own_server_lives, items)
+    unfit = "whole" if config.getoption("--spread", default=False) else "spread"
+
+    def fits(item: pytest.Item) -> bool:
+        return not item.get_closest_marker(unfit) and (not _has_groups(config) or _own_server_lives(item))
+
+    config.hook.pytest_deselected(items=[item for item in items if not fits(item)])
+    items[:] = filter(fits, items)
+
+
+def _has_groups(config: pytest.Config) -> bool:
+    return any(config.getoption(name, default=False) for name in ("--groups", "--spread"))
 
 
 def _own_server_lives(item: pytest.Item) -> bool:
@@ -39,18 +50,25 @@ def _own_server_lives(item: pytest.Item) -> bool:
 def pytest_configure(config: pytest.Config) -> None:
     """The warnings of the libraries are not ours."""
     config.addinivalue_line("filterwarnings", "ignore")
+    config.addinivalue_line("markers", "whole: needs a whole database")
+    config.addinivalue_line("markers", "spread: needs a spread database")
 
 
 @pytest.fixture(scope="session")
 def sizes(pytestconfig: pytest.Config) -> tuple[int, ...]:
     """How many members each group has."""
-    return (3, 3) if pytestconfig.getoption("--groups") else (3,)
+    return (3, 3) if _has_groups(pytestconfig) else (3,)
+
+
+@pytest.fixture(scope="session")
+def is_spread(pytestconfig: pytest.Config) -> bool:
+    return bool(pytestconfig.getoption("--spread"))
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory, sizes: tuple[int, ...]) -> Iterator[Members]:
+def running(tmp_path_factory: pytest.TempPathFactory, sizes: tuple[int, ...], is_spread: bool) -> Iterator[Members]:
     with GroupedCluster(tmp_path_factory.mktemp("cluster"), sizes) as cluster:
-        yield Members(cluster)
+        yield Members(cluster, is_spread)
 
 
 @pytest.fixture(scope="session")

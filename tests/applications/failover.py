@@ -18,6 +18,9 @@ from tests.support.waiting import wait_until
 PATIENCE_S = 120
 """A slow machine is no failure. Some libraries also look for lost tasks only after a while."""
 
+CROSS_SLOT = "don't hash to the same slot|may only use the slot of the keys that it declares"
+"""Finds the errors CROSSSLOT. redis-py takes this word off."""
+
 
 class Server(Protocol):
     port: int
@@ -55,15 +58,15 @@ class RedisServer:
 
 
 class Members:
-    """The members that applications use, with database 0. With two groups, this database is in group 2, and
-    applications are connected to group 1."""
+    """The members that applications use, with database 0. With two groups, group 2 has this database or half of
+    its slots, and applications are connected to group 1."""
 
-    def __init__(self, cluster: GroupedCluster) -> None:
+    def __init__(self, cluster: GroupedCluster, is_spread: bool) -> None:
         self._cluster = cluster
         self._owner = cluster.groups[len(cluster.groups)]
         self.connected = list(cluster.groups[1])
         if len(cluster.groups) > 1:
-            cluster.move(0, 2)
+            cluster.move(0, 2, *(("SLOTS", 8192, 16383) if is_spread else ()))
 
     def wait_ready(self) -> list[Member]:
         """Wait until all members are connected. Returns the leader that has the data, and other members for

@@ -10,13 +10,14 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+import redis
 from channels_redis.core import RedisChannelLayer
 from channels_redis.pubsub import RedisPubSubChannelLayer
 from faststream.redis import RedisBroker, StreamSub
 from kombu import Connection
 from walrus import Database
 
-from tests.applications.failover import PATIENCE_S, Account, Failover
+from tests.applications.failover import CROSS_SLOT, PATIENCE_S, Account, Failover
 from tests.support.waiting import wait_until
 
 MESSAGES = 90
@@ -198,7 +199,34 @@ class ByChannelsPubSub(ByChannels):
         await layer.flush()
 
 
-@pytest.mark.parametrize("kind", [ByKombu, ByWalrus, ByFaststream, ByChannels, ByChannelsPubSub])
+@pytest.mark.spread
+def test_kombu_is_refused(failover: Failover) -> None:
+    with pytest.raises(redis.ResponseError, match=CROSS_SLOT):
+        ByKombu(failover).receive()
+
+
+@pytest.mark.spread
+def test_the_channel_layer_is_refused(failover: Failover) -> None:
+    async def receive() -> None:
+        layer = RedisChannelLayer(hosts=[failover.url])
+        try:
+            await asyncio.wait_for(layer.receive(await layer.new_channel()), PATIENCE_S)
+        finally:
+            await layer.close_pools()
+
+    with pytest.raises(redis.ResponseError, match=CROSS_SLOT):
+        asyncio.run(receive())
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        ByWalrus,
+        ByFaststream,
+        ByChannelsPubSub,
+        *(pytest.param(each, marks=pytest.mark.whole) for each in (ByKombu, ByChannels)),
+    ],
+)
 def test_all_messages_arrive(kind: type[Post], failover: Failover, report: Callable[[object], None]) -> None:
     post = kind(failover)
     receiver = threading.Thread(target=post.go_on_receiving, daemon=True)

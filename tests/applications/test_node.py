@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import threading
@@ -17,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from tests.applications.failover import Members
+from tests.applications.failover import CROSS_SLOT, Members
 from tests.integration.cluster import Member
 from tests.integration.groups import GroupedCluster
 from tests.integration.test_verify import verify
@@ -97,6 +98,7 @@ def test_locks(scripts: Path, running: Members, members: list[Member]) -> None:
     assert account["taken"] >= 80
 
 
+@pytest.mark.whole
 @pytest.mark.parametrize("own", [1, 0], ids=["follower", "leader"])
 def test_jobs(scripts: Path, running: Members, members: list[Member], own: int) -> None:
     """Every job that was added is executed, and has its result."""
@@ -106,6 +108,13 @@ def test_jobs(scripts: Path, running: Members, members: list[Member], own: int) 
     assert own == 0 or (account["errors"], account["twice"]) == ({}, 0)
 
 
+@pytest.mark.spread
+def test_jobs_are_refused(scripts: Path, members: list[Member]) -> None:
+    [error] = execute(scripts, "bullmq_one_job.mjs", members[1].port)["errors"]
+    assert re.search(CROSS_SLOT, error)
+
+
+@pytest.mark.whole
 def test_scripts_of_bullmq(scripts: Path, members: list[Member]) -> None:
     """They do the same as on a real redis-server."""
     with start_redis_server() as port:
@@ -132,13 +141,13 @@ def test_messages_between_servers(
         assert not account["errors"]
 
 
-def test_tls(scripts: Path, tmp_path: Path, sizes: tuple[int, ...]) -> None:
+def test_tls(scripts: Path, tmp_path: Path, sizes: tuple[int, ...], is_spread: bool) -> None:
     """No client loses its connection when the members get other certificates, and no write in a failover."""
     ca = CertificateAuthority(tmp_path)
     flags = ca.flags("optional", tls_auth_clients="optional")
     argv = [arg for name, value in flags.items() for arg in (f"--{name.replace('_', '-')}", value)]
     with GroupedCluster(tmp_path, sizes, *argv) as cluster:
-        running = Members(cluster)
+        running = Members(cluster, is_spread)
 
         def exchange(name: str, tell: Callable[[Member], object]) -> None:
             ca.issue("member", name)

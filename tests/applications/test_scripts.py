@@ -21,6 +21,8 @@ from tests.integration.test_verify import verify
 from tests.support.redis_server import RespConnection
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.whole
+
 PACKAGES = [
     "bullmq",
     "celery",

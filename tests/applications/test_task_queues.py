@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -31,7 +32,7 @@ from huey import RedisHuey
 from taskiq.api import run_receiver_task
 from taskiq_redis import RedisStreamBroker
 
-from tests.applications.failover import PATIENCE_S, Account, Failover
+from tests.applications.failover import CROSS_SLOT, PATIENCE_S, Account, Failover
 from tests.support.waiting import wait_until
 
 TASKS = 90
@@ -204,6 +205,7 @@ QUEUES: dict[str, type[Queue]] = {
     "arq": OfArq,
     "taskiq": OfTaskiq,
 }
+NEED_WHOLE = ("celery", "rq", "dramatiq")
 
 
 def work(name: str, port: str, is_own: str) -> None:
@@ -258,7 +260,7 @@ class Worker:
             self._process.wait()
 
 
-@pytest.fixture(params=QUEUES)
+@pytest.fixture(params=[pytest.param(name, marks=[pytest.mark.whole] * (name in NEED_WHOLE)) for name in QUEUES])
 def name(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
@@ -268,6 +270,13 @@ def worker(name: str, failover: Failover, tmp_path: Path) -> Iterator[Worker]:
     worker = Worker(name, failover, tmp_path)
     yield worker
     worker.end()
+
+
+@pytest.mark.spread
+@pytest.mark.parametrize("name", NEED_WHOLE)
+def test_the_worker_is_refused(worker: Worker) -> None:
+    worker.care()
+    wait_until("the worker is refused", lambda: re.search(CROSS_SLOT, worker.log.read_text()), PATIENCE_S)
 
 
 def test_all_tasks_are_executed(

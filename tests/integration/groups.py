@@ -81,13 +81,13 @@ class GroupedCluster:
             PATIENCE_S,
         )
 
-    def move(self, database: int, group: int) -> None:
+    def move(self, database: int, group: int, *options: object) -> None:
         """Move an empty database, through member 1. An election may come in between, and a move can be repeated."""
 
         def has_moved() -> bool:
             with self.members[1].client(PATIENCE_S) as client:
                 try:
-                    return bool(client("RAFT.GROUP", "MOVE", database, group))
+                    return bool(client("RAFT.GROUP", "MOVE", database, group, *options))
                 except ReplyError as error:
                     if str(error).startswith("ERR"):
                         raise
