@@ -13,7 +13,7 @@ import re
 from binascii import crc_hqx
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import compress, repeat
-from operator import not_
+from operator import mod, not_
 from typing import Any, Final
 
 from raftkv.commands.command import Command
@@ -162,6 +162,13 @@ def hash_slot(key: bytes) -> int:
         if end > start + 1:
             key = key[start + 1 : end]
     return crc_hqx(key, 0) % SLOTS
+
+
+def hash_slots(keys: Sequence[bytes]) -> Iterator[int]:
+    """The slot of each key. Quicker than `hash_slot` for many keys without a hash tag."""
+    if b"{" in b"".join(keys):
+        return map(hash_slot, keys)
+    return map(mod, map(crc_hqx, keys, repeat(0)), repeat(SLOTS))
 
 
 ALL_KEYS_COMMANDS: Final = frozenset({b"dbsize", b"flushdb", b"keys", b"randomkey", b"scan"})

@@ -90,13 +90,17 @@ class Admission:
         """Whether any of these writes has to be looked at."""
         if self.look_at_memory is not None:
             self.look_at_memory()
+        return self._may_refuse or (self.has_system and any(request.system for request in requests))
+
+    @property
+    def _may_refuse(self) -> bool:
+        """Whether `_machine_refusal` may find anything."""
         return (
             self.version_check is not None
             or self.outbox_is_full
             or self.memory_is_full
             or self.disks_are_full
             or bool(self.checks)
-            or (self.has_system and any(request.system for request in requests))
         )
 
     def admit(self, requests: list[Request]) -> list[Request]:
@@ -156,7 +160,7 @@ class Admission:
         inner = self._system_machine.inner(argv)
         if refusal is None and (self.memory_is_full or self.disks_are_full) and is_change(argv, Fill):
             return OUT_OF_MEMORY if self.memory_is_full else DISKS_FULL
-        if refusal is None and (change := change_with_branch(argv)) is not None:
+        if refusal is None and self._may_refuse and (change := change_with_branch(argv)) is not None:
             return self._machine_refusal(request.kind, change.branch.command)
         if refusal is not None or inner is None:
             return refusal

@@ -87,7 +87,8 @@ def continued(requests: Iterable[Request], submit: Submit) -> list[Request]:
 def give_replies(responder: Responder, replies: list[Reply]) -> None:
     """Answer with replies of several requests, some of which another member may have encoded."""
     if any(isinstance(reply, Encoded) for reply in replies):
-        responder.on_encoded([encode(reply, responder.resp3) for reply in replies])
+        resp3 = responder.resp3
+        responder.on_encoded([each.data if isinstance(each, Encoded) else encode(each, resp3) for each in replies])
     else:
         responder.on_replies(replies, 0, len(replies))
 

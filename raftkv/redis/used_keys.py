@@ -7,6 +7,7 @@ its whole slot, as a script does.
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
+from operator import itemgetter
 from typing import Final
 
 import msgspec
@@ -23,6 +24,13 @@ WITH_ONE_KEY: Final = _SLOTS.with_one_key
 def unwrapped(argv: list[bytes]) -> list[bytes]:
     """Return the command inside ONBEHALF, LIMITED and RAFT.ONCE."""
     return as_sent(argv[3:] if len(argv) > 3 and argv[0].lower() == b"raft.once" else argv)
+
+
+def single_keys(commands: list[list[bytes]]) -> list[bytes] | None:
+    """Return the key of each command, if all have exactly one. Most long pipelines are like this."""
+    if WITH_ONE_KEY.issuperset(map(itemgetter(0), commands)) and min(map(len, commands), default=0) > 1:
+        return [*map(itemgetter(1), commands)]
+    return None
 
 
 def add_keys_of(argv: list[bytes], used: KeySet) -> bool:

@@ -365,6 +365,17 @@ def test_a_long_pipeline_takes_three_commits(three) -> None:
     assert [after - each for each, after in zip(before, entries(three), strict=True)] == [2, 2, 1]
 
 
+@pytest.mark.parametrize("odd", ["GET k1", "SET {k1}x 1", "SET", "SELECT 1"])
+def test_long_pipelines_put_each_key_where_a_single_command_finds_it(three, odd) -> None:
+    """They take shortcuts, unless one command differs. The first ones are all for one group."""
+    client, keys = connect(three, 2, 0), [*"b" * 10, *(f"k{number}" for number in range(20))]
+    lines = [f"INCR {key}" for key in keys]
+    pipeline(client, *lines, odd, *lines)
+    spread = connect(three, 7, 0)
+    assert {ask(spread, f"GET {key}") for key in keys[10:]} == {b"1" if odd == "SELECT 1" else b"2"}
+    assert ask(spread, "GET {k1}x") == (b"1" if "{" in odd else None)
+
+
 def test_a_pipeline_is_cut_at_what_cannot_join_a_transaction(three) -> None:
     run = ["INCR a", "INCR b"] * 3
     lines = [*run, "EVAL return(redis.call('INCR','a')) 1 a", *run, "RENAME a b", "SELECT 1", *run, "SELECT 0", *run]

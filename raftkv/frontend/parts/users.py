@@ -242,7 +242,7 @@ class Accounts(FrontendPart[AccountHolder]):
         return all(
             account.still_allows(argv, request.databases.get(position, 0))
             for account in accounts
-            if account is not None
+            if account is not None and account.rights is not None
             for position, argv in enumerate(request.commands)
         )
 

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
-from raftkv.commands.keys import hash_slot, split_step
+from raftkv.commands.keys import hash_slot, hash_slots, split_step
 from raftkv.commands.replies import Reply
 from raftkv.machine.internal_commands import WatchStamp, as_sent
 from raftkv.redis.engine.locks import KeySet
-from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of
+from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, single_keys
 from raftkv.wire.resp_values import elements_of, error_in, value_of
 
 
@@ -39,9 +39,10 @@ class Branches:
             share = self.of_group[by_slot[hash_slot(stamp[1])]]
             share.watched.append(stamp)
             share.used.keys.append(stamp[1])
+        slots = hash_slots(keys) if (keys := single_keys(commands)) else None
         for argv in commands:
-            if argv[0] in WITH_ONE_KEY and len(argv) > 1:  # hot
-                share = self.of_group[group := by_slot[hash_slot(argv[1])]]
+            if slots or (argv[0] in WITH_ONE_KEY and len(argv) > 1):  # hot
+                share = self.of_group[group := by_slot[next(slots) if slots else hash_slot(argv[1])]]
                 share.commands.append(argv)
                 share.used.keys.append(argv[1])
                 self._places.append(group)

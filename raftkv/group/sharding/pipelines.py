@@ -8,7 +8,8 @@ changes with nearly every command. Such a run of commands goes as one transactio
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import groupby
+from itertools import compress, count, groupby
+from operator import itemgetter, ne, or_
 from typing import Final
 
 from raftkv.commands.replies import Error
@@ -29,18 +30,18 @@ _MAY_JOIN: Final = frozenset(
 
 def stops_of(groups: Sequence[int | Error]) -> list[int]:
     """Return the position behind each part. `groups`: see `Placement.groups_of`."""
-    stops: list[int] = []
-    for group, run in groupby(groups):
-        start, length = stops[-1] if stops else 0, len(list(run))
-        is_one_by_one = group in (ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS) or isinstance(group, Error)
-        stops += range(start + 1, start + length + 1) if is_one_by_one else [start + length]
-    return stops
+    alone = {each for each in {*groups} if each in (ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS) or isinstance(each, Error)}
+    is_last = map(or_, map(ne, groups, groups[1:]), map(alone.__contains__, groups))
+    return [*compress(count(1), is_last), len(groups)]
 
 
 def joining(stops: list[int], request: Request, groups: Sequence[int | Error], placement: Placement) -> list[int]:
     """Return fewer `stops`: more than PARTS_MAX parts in a row are one, if they may go as a transaction."""
     if len(stops) <= PARTS_MAX:
         return stops
+    may_all_join = _MAY_JOIN.issuperset(map(itemgetter(0), request.commands)) and {*map(type, groups)} == {int}
+    if may_all_join and placement.spread_for(request.commands, request.databases):  # hot
+        return stops[-1:]
     database_of = request.databases.get
     databases = [
         database_of(at, 0) if argv[0] in _MAY_JOIN and type(group) is int else None

@@ -10,14 +10,14 @@ has them all, so that a move breaks no application.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from hashlib import sha256
 from itertools import chain
 from typing import Final
 
 import msgspec
 
-from raftkv.commands.keys import ALL_KEYS_COMMANDS, hash_slot, slots_of_keys
+from raftkv.commands.keys import ALL_KEYS_COMMANDS, hash_slot, hash_slots, slots_of_keys
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import CROSS_SLOT, across_groups, needs_whole
 from raftkv.commands.replies import Error
@@ -26,7 +26,7 @@ from raftkv.group.request import Request, databases_of, names_of, share_in
 from raftkv.group.system.groups import NEVER_MOVED, change_with_branch
 from raftkv.machine.internal_commands import EXEC, LAST_CHANGE, as_sent, decode_transaction
 from raftkv.redis.engine.locks import KeySet
-from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, unwrapped
+from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, single_keys, unwrapped
 from raftkv.settings import FIRST_GROUP
 
 ALL_GROUPS: Final = -1
@@ -38,6 +38,9 @@ ALL_OWNERS: Final = -2
 
 SEVERAL_GROUPS: Final = -3
 """The keys that the command names are in several groups (`coordinator.py`)."""
+
+_FEW: Final = 8
+"""So many commands are quicker one by one than all at once."""
 
 _FIXED: Final = {
     **dict.fromkeys((b"raft.settings", b"raft.users", b"configure", b"addlibraries"), FIRST_GROUP),
@@ -84,19 +87,32 @@ class Placement:
             return None
         groups: set[int | Error | None] = set(map(self.groups.get, databases_of(commands, databases)))
         if SPREAD in groups:
-            groups = set(self.groups_of(commands, databases))
+            groups = set(self.groups_of(commands[:_FEW], databases))
+            if len(groups) == 1 and len(commands) > _FEW:
+                groups = set(self.groups_of(commands, databases))
         group = groups.pop() if len(groups) == 1 else None
         return group if isinstance(group, int) and group >= FIRST_GROUP else None
 
     def groups_of(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[int | Error]:
         """Return `group_of` for each command. Hot in a spread database."""
         spread, database_of, with_one_key = self.spread.get, databases.get, WITH_ONE_KEY
+        if (
+            len(commands) > _FEW
+            and (by_slot := self.spread_for(commands, databases))
+            and (keys := single_keys(commands))
+        ):
+            return [*map(by_slot.__getitem__, hash_slots(keys))]
         return [
             by_slot[hash_slot(argv[1])]
             if (by_slot := spread(database_of(at, 0))) and argv[0] in with_one_key and len(argv) > 1
             else self.group_of(argv, database_of(at, 0))
             for at, argv in enumerate(commands)
         ]
+
+    def spread_for(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> Sequence[int] | None:
+        """Return the group of each slot, if all these commands are for the same spread database."""
+        first, *others = databases_of(commands, databases)
+        return None if others else self.spread.get(first)
 
     def group_of(self, command: list[bytes], database: int) -> int | Error:
         """Return the group of a command, one of the constants above, or the error if no group can execute it."""
@@ -150,7 +166,7 @@ class Placement:
         if (by_slot := self.spread.get(used.database)) is None:
             return self.groups.get(used.database, FIRST_GROUP)
         slots = slots_of_keys(used.keys)  # quick for many keys with one hash tag
-        groups = map(by_slot.__getitem__, chain(used.slots, map(hash_slot, used.keys) if len(slots) > 1 else slots))
+        groups = map(by_slot.__getitem__, chain(used.slots, hash_slots(used.keys) if len(slots) > 1 else slots))
         first = next(groups, by_slot[0])
         return first if all(map(first.__eq__, groups)) else SEVERAL_GROUPS
 
