@@ -233,10 +233,10 @@ def _find_cut(
         earlier = [(archive, part) for archive, part in found if part and part.moment_us < flush.moment_us]
         if earlier:
             cut = _just_before(*min(earlier, key=lambda each: each[1].moment_us))
-    if entry and (transaction := oldest_executed_at(files, across, *entry)):
-        archive = transaction.archive
-        for sent in transaction.writes(machine_of(files, archive, machine_for))[:1]:
-            cut = _just_before(archive, sent) if sent.moment_us <= cut.rest.last_us else cut
+    if entry and (executed := oldest_executed_at(files, across, *entry)):
+        writes = executed.writes(machine_of(files, executed.archive, machine_for))
+        if writes and writes[0].moment_us <= cut.rest.last_us:
+            cut = _just_before(executed.archive, writes[0])
     return archives, cut
 
 
@@ -255,7 +255,7 @@ def _check_reaches(archive: Archive, date_ms: int) -> None:
         raise YourFault(
             f"the archive of group {archive.group} ends before this moment, at {described(end_ms)}. Nothing"
             " was restored. If the cluster runs, try again: members add to the archive every few seconds. Otherwise"
-            f" write --until {shown_date(end_ms)!r}, or name no moment to get all that the archives have"
+            f" write --until {shown_date(end_ms)!r}, or name no moment"
         )
 
 

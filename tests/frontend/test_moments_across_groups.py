@@ -183,6 +183,16 @@ def test_history_has_each_branch_that_was_executed(three, client, recording, tmp
     assert [values(state(tmp_path, before=name)) for name, _ in lines] == [all_at(0)] * 3 + [all_at(1)] * 4
 
 
+def test_history_does_not_blame_a_refused_transaction_in_the_same_entry(three, gate, recording, tmp_path, capsys):
+    client, other = connect(three, 7, 0), connect(three, 7, 0)
+    assert ask(client, "WATCH a") == OK
+    gate.run_until(Decide, client, *COUNT)
+    other.post([b"SET", b"a", b"5"])
+    gate.open()
+    recording.finish()
+    assert history(tmp_path, capsys, "*") == [(f"g3:{entries_with(three, 7, Decide)[-1]}", "a: SET a 5")]
+
+
 def test_history_names_the_transaction_that_has_removed_many_keys(client, recording, tmp_path, capsys):
     assert pipeline(client, "SET {b}x 0", "DEL a b {b}x") == [OK, 3]
     recording.finish()
