@@ -20,7 +20,9 @@ from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import IMPATIENT, PATIENT, elect, separate
 
 
-def grouped(raft=PATIENT, *, added: int = 2, moves: MoveLimits | None = None, ahead_ms: int = 0) -> Simulation:
+def grouped(
+    raft=PATIENT, *, groups: int = 2, added: int = 2, moves: MoveLimits | None = None, ahead_ms: int = 0
+) -> Simulation:
     """`ahead_ms`: how far the clocks of group 2 are ahead."""
     settings = GroupSettings(
         raft=raft,
@@ -32,14 +34,19 @@ def grouped(raft=PATIENT, *, added: int = 2, moves: MoveLimits | None = None, ah
         moves=moves or MoveLimits(),
     )
     scenario = Scenario(
-        groups=2, replica=settings, delay_us=(1000, 1000), sync_us=(500, 500), client_timeout_ms=60_000, frames=False
+        groups=groups,
+        replica=settings,
+        delay_us=(1000, 1000),
+        sync_us=(500, 500),
+        client_timeout_ms=60_000,
+        frames=False,
     )
     simulation = Simulation(scenario)
     for member in (4, 5, 6):
         simulation.members[member].clock.wall_offset_ms = ahead_ms
     simulation.start()
     simulation.run_for(20)
-    for leader in (1, 4):
+    for leader in range(1, 3 * groups, 3):
         elect(simulation, leader)
     simulation.set_up_groups(added)
     simulation.run_for(100)

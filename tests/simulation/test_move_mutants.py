@@ -1,10 +1,7 @@
-"""A bug for each rule of moves and of spread databases. Most of these rules are one line in a longer function. So a bug
-is a change of this function's text: (the function, its text, the wrong text, the run that must find it)."""
+"""A bug for each rule of moves and of spread databases: (the function, its text, the wrong text, the run that must find
+it)."""
 
 from __future__ import annotations
-
-import inspect
-import textwrap
 
 import pytest
 
@@ -24,6 +21,7 @@ from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation import test_directed_groups as groups
 from tests.simulation import test_directed_moves as moves
 from tests.simulation.test_group_mutants import with_moves
+from tests.simulation.text_mutants import put_back, wrong_code
 
 ALL_TYPES = moves.test_keys_of_all_types_keep_their_values_and_times
 CHANGES = moves.test_keys_change_at_each_step
@@ -182,15 +180,15 @@ MUTANTS = {
         UNAWARE,
     ),
     "WATCH has no slot": (
-        Placement.group_of,
-        "_slots_of(argv), database",
-        "_SLOTS.slots_of(argv) if argv[0] != WATCH else (), database",
+        Placement._group_in_spread,
+        "if not add_keys_of(argv, used):",
+        "if argv[0] != b'WATCH' and not add_keys_of(argv, used):",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,
     ),
     "a transaction has no slot": (
         Placement._group_of_transaction,
-        "slots |= _SLOTS.slots_of(argv)",
-        "pass",
+        "not add_keys_of(argv, own)",
+        "False",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,
     ),
     "the owner takes any share": (Placement.is_for, "share == self.share_of(group, request)", "True", ALL_KEYS),
@@ -211,26 +209,17 @@ RANDOM = {
 """Bug -> the rule by which a random run must find it, too."""
 
 
-def wrong_code(name: str):
-    function, right, wrong, _ = MUTANTS[name]
-    text = textwrap.dedent(inspect.getsource(function))
-    assert text.count(right) == 1, f"{function.__qualname__} has changed: adapt the bug '{name}'"
-    names = {}
-    exec(compile(text.replace(right, wrong), name, "exec"), function.__globals__, names)
-    return names[function.__name__].__code__
-
-
 def test_each_bug_fits_the_text_of_its_function() -> None:
-    for name in MUTANTS:
-        wrong_code(name)
+    for *change, _ in MUTANTS.values():
+        wrong_code(*change)
 
 
 @pytest.mark.long
 @pytest.mark.deep
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_directed_run_finds_the_bug(name: str, monkeypatch) -> None:
-    function, _, _, test = MUTANTS[name]
-    monkeypatch.setattr(function, "__code__", wrong_code(name))
+    *change, test = MUTANTS[name]
+    put_back(monkeypatch, *change)
     with pytest.raises(AssertionError) as raised:
         test()
     print(name, "-", str(raised.value)[:200])
@@ -241,7 +230,7 @@ def test_a_directed_run_finds_the_bug(name: str, monkeypatch) -> None:
 @pytest.mark.deep
 @pytest.mark.parametrize("name", RANDOM)
 def test_a_random_run_finds_the_bug(name: str, monkeypatch) -> None:
-    monkeypatch.setattr(MUTANTS[name][0], "__code__", wrong_code(name))
+    put_back(monkeypatch, *MUTANTS[name][:3])
     with pytest.raises(SimulationFailed) as raised:
         [Simulation(with_moves(seed)).run() for seed in range(1, 21)]
     print(name, "-", str(raised.value)[:200])

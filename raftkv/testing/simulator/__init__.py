@@ -10,11 +10,12 @@ Start reading in `simulation.py`, which puts the parts together:
   member.py                  one member: the real code of a Raft group, with simulated surroundings
   disk.py network.py clock.py faults.py
                              the surroundings, and what goes wrong in them
-  clients.py session_clients.py transaction_clients.py waiting_clients.py pipeline_clients.py history.py
+  clients.py session_clients.py transaction_clients.py waiting_clients.py pipeline_clients.py
+  data_client.py bank_clients.py history.py
                              the clients, and what they asked and were answered
   group_operator.py          with several groups: adds and removes them, moves databases, changes what they share
   invariants/                rules that are checked after every step
-  linearizability.py key_model.py
+  linearizability.py key_model.py bookings.py
                              the check of the clients' history at the end
   seeds.py                   many runs on several processors
 """

@@ -20,6 +20,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.admission import DISKS_FULL
 from raftkv.group.request import OUTCOME_UNKNOWN, in_group
+from raftkv.machine.internal_commands import WatchStamp, exec_command
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.history import Operation, Outcome, outcome_of, parse_reply, parts_of
@@ -35,6 +36,10 @@ DISK_FULL_REPLY: Final = ("error", DISKS_FULL.text)
 """
 
 KEYS: Final = (b"a1", b"a2", b"c1", b"r1", b"r2", b"t1", b"t2")
+
+
+def transaction(database: int, lines: Commands, watched: list[WatchStamp]) -> list[bytes]:
+    return exec_command(lines, dict.fromkeys(range(len(lines)), database) if database else {}, watched)
 
 
 @dataclass

@@ -112,6 +112,12 @@ class Faults:
             self._events.record("fault", name)
             getattr(self, name)()
 
+    def strike(self, member: SimulatedMember) -> None:
+        """Kill, pause or isolate this member."""
+        if not self._over:
+            self._events.record("fault", "strike", member.id)
+            self._random.choice((self._crash, self._crash, self._pause, self._isolate))(member)
+
     def end_all(self) -> None:
         self._events.record("faults end")
         self._over = True
@@ -151,8 +157,10 @@ class Faults:
         self._cut_between(ids[:middle], ids[middle:])
 
     def isolate_leader(self) -> None:
-        leader = self._leader().id
-        self._cut_between([leader], [other for other in self._members if other != leader])
+        self._isolate(self._leader())
+
+    def _isolate(self, member: SimulatedMember) -> None:
+        self._cut_between([member.id], [other for other in self._members if other != member.id])
 
     def _cut_between(self, side: list[int], other_side: list[int]) -> None:
         self._events.record("cut", side, other_side)

@@ -19,6 +19,7 @@ from raftkv.machine.internal_commands import settings_command, users_command
 from raftkv.raft.membership import Membership
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.interface import Write
+from raftkv.testing.simulator.bank_clients import ACCOUNTS
 from raftkv.testing.simulator.clients import KEYS, Clients, Commands, SpecialClients
 from raftkv.testing.simulator.faults import Faults
 from raftkv.testing.simulator.history import Operation
@@ -26,6 +27,8 @@ from raftkv.testing.simulator.invariants.between_groups import BetweenGroups
 from raftkv.testing.simulator.member import Observer, SimulatedMember
 
 PAUSE_US: Final = (10_000, 100_000)
+BANK_GROUPS_MAX: Final = 4
+"""The bank's database is spread over so many groups at the start."""
 
 STEPS: Final = (b"arrive", b"give", b"take", b"done")
 AIMED_FAULTS: Final = {
@@ -66,7 +69,8 @@ class GroupOperator(SpecialClients, Observer):
         between = self._between
         additions = [self._adding(group) for group in range(2, groups + 1) if group not in between.present]
         wanted = [BeginMove(database, 1 + database % groups) for database in self.scenario.databases]
-        changes = additions or [move for move in wanted if between.owners_of(move.database) != [move.target]][:1]
+        missing = [move for move in wanted if between.owners_of(move.database) != [move.target]]
+        changes = additions or (missing or self._spreading(min(groups, BANK_GROUPS_MAX)))[:1]
         self.is_set_up = not changes
         leaders = [member for member in self.clients.members.values() if member.leads and member.group == FIRST_GROUP]
         if changes and leaders and between.tables[FIRST_GROUP].move is None:
@@ -74,6 +78,12 @@ class GroupOperator(SpecialClients, Observer):
             self.clients.ask(leaders[0], Kind.WRITE, commands, lambda _: self.schedule.after(5000, self.set_up, groups))
         elif changes:
             self.schedule.after(5000, self.set_up, groups)
+
+    def _spreading(self, groups: int) -> list[BeginMove]:
+        """Return the moves that are missing until these groups have equal parts of the bank's database."""
+        database, size = self.scenario.bank_database, SLOTS // groups
+        moves = (BeginMove(database, n + 1, ((n * size, (n + 1) * size - 1),)) for n in range(groups))
+        return [move for move in moves if self.scenario.bank_clients and not self._is_met(move)]
 
     # ---- under load
 
@@ -101,21 +111,25 @@ class GroupOperator(SpecialClients, Observer):
         if self._between.tables[FIRST_GROUP].move is not None and self.random.random() < 0.9:
             return
         if self._wish is None or self.random.random() < 0.7 or self._is_met(self._wish):
-            database = self.random.choice([*self.scenario.databases, *[self.scenario.data_database] * 2])
+            scenario = self.scenario
+            bank = [scenario.bank_database] * scenario.bank_clients
+            database = self.random.choice([*scenario.databases, *[scenario.data_database] * 2, *bank])
             owners = self._between.owners_of(database)
             target = self.random.choice([group for group in self._founders if [group] != owners])
-            self._wish = BeginMove(database, target, self._any_slots(), is_forced=self.random.random() < 0.5)
+            self._wish = BeginMove(database, target, self._any_slots(database), is_forced=self.random.random() < 0.5)
         self._send([groups_command(self._wish)])
 
     def _is_met(self, wish: BeginMove) -> bool:
         owner = self._between.tables[FIRST_GROUP].owner_of(wish.database)
         return owner.after_move(wish.slots, wish.target).by_slot == owner.by_slot
 
-    def _any_slots(self) -> SlotRanges:
+    def _any_slots(self, database: int) -> SlotRanges:
+        """The bank's database should be spread most of the time."""
+        is_bank = database == self.scenario.bank_database
         first, last = sorted(self.random.sample(range(1, SLOTS - 1), 2))
-        of_key = hash_slot(self.random.choice((*KEYS, b"n", b"q", b"one")))
+        of_key = hash_slot(self.random.choice(ACCOUNTS if is_bank else (*KEYS, b"n", b"q", b"one")))
         choices = (ALL_SLOTS, ((first, last),), ((0, first), (last + 1, SLOTS - 1)), ((of_key, of_key),))
-        return self.random.choices(choices, (4, 2, 2, 1))[0]
+        return self.random.choices(choices, (1, 3, 1, 3) if is_bank else (4, 2, 2, 1))[0]
 
     def _stop_move(self) -> None:
         self._send([groups_command(StopMove())])
@@ -128,8 +142,7 @@ class GroupOperator(SpecialClients, Observer):
         is_step = any(step in entry.data for entry in write.entries for step in STEPS)
         if is_step and self.random.random() < self.scenario.aimed_faults:
             faults = self._faults[self.random.choice((move.source, move.target))]
-            commit_us = self.scenario.sync_us[1] + 2 * self.scenario.delay_us[1]
-            self.think(faults.start_one_of, AIMED_FAULTS, between_us=(0, 2 * commit_us))
+            self.think(faults.start_one_of, AIMED_FAULTS, between_us=(0, 2 * self.scenario.commit_us))
 
     def _change_users(self) -> None:
         index = max((each.replica.users.index for each in self.clients.members.values() if each.replica), default=0)

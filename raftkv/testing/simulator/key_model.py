@@ -49,6 +49,8 @@ def _run(state: State, argv: list[bytes]) -> tuple[State, object]:
             return state, value
         case b"strlen":
             return state, len(value or b"")
+        case b"exists":
+            return state, int(value is not None)
         case b"set":
             return (argv[2] if len(argv) > 2 else argv[1], len(argv) > 3), b"OK"
         case b"getset":

@@ -27,7 +27,7 @@ from raftkv.errors import LeaseInForce, ProtocolError
 from raftkv.group.events import ConsistencyVerdict, Event, MembersChanged, SettingsChanged
 from raftkv.group.parts.effects import Due
 from raftkv.group.replica import Replica, Turn
-from raftkv.group.request import Request, Responder
+from raftkv.group.request import Request, Responder, innermost
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.membership import Membership
@@ -413,7 +413,7 @@ class SimulatedMember:
             observer.on_allowed(commands, self._users_index)
 
     def _is_still_allowed(self, request: Request) -> bool:
-        self._allow(request.commands)
+        self._allow((getattr(innermost(request.responder), "stands_for", None) or request).commands)
         return True
 
     def _send(self, sends: Sequence[tuple[int, PeerMessage]]) -> None:

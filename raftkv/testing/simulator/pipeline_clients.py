@@ -14,11 +14,14 @@ from collections.abc import Mapping, Sequence
 
 from raftkv.commands.command import Kind
 from raftkv.group.state import commands_of
+from raftkv.group.system.transactions import Decide, Prepare
+from raftkv.machine.internal_commands import commands_in
 from raftkv.raft.messages import Entry
 from raftkv.storage.interface import Write
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.clients import Clients, SpecialClients
 from raftkv.testing.simulator.history import Operation, Outcome
+from raftkv.testing.simulator.invariants.across_groups import EntryName, changes_in
 from raftkv.testing.simulator.member import Observer, SimulatedMember
 
 
@@ -32,8 +35,8 @@ class PipelineClients(SpecialClients, Observer):
         self._users_index: dict[bytes, int] = {}
         """Key of each command -> by which users its rights were last checked."""
 
-        self._moments: dict[tuple[int, int, int], int] = {}
-        """(group, index, term) of an entry -> how many entries of any group were written before."""
+        self._moments: dict[EntryName, int] = {}
+        """Entry -> how many entries of any group were written before."""
 
     def start(self) -> None:
         for _ in range(self.scenario.pipeline_clients):
@@ -57,7 +60,15 @@ class PipelineClients(SpecialClients, Observer):
 
     def _keys_in(self, entry: Entry) -> list[bytes]:
         batch = commands_of(entry)
-        return [] if batch is None else [argv[-1] for argv in batch.commands if argv[-1] in self._users_index]
+        return self._keys_of(batch.commands if batch else [])
+
+    def _keys_of(self, commands: list[list[bytes]]) -> list[bytes]:
+        return [argv[-1] for argv in commands if argv[-1] in self._users_index]
+
+    def _branches_in(self, entry: Entry) -> list[tuple[int, bytes]]:
+        """Return (transaction, key) for the commands of pipelines that go as transactions across groups."""
+        changes = (change for change in changes_in(entry) if isinstance(change, Prepare | Decide))
+        return [(each.id, key) for each in changes for key in self._keys_of(commands_in(each.branch.command))]
 
     def on_allowed(self, commands: list[list[bytes]], users_index: int) -> None:
         self._users_index.update({argv[-1]: users_index for argv in commands if argv[-1] in self._users_index})
@@ -67,19 +78,21 @@ class PipelineClients(SpecialClients, Observer):
         for entry in write.entries:
             if (name := (member.group, entry.index, entry.term)) not in self._moments:
                 self._moments[name] = len(self._moments)
-                for key in self._keys_in(entry):
+                for key in (*self._keys_in(entry), *(key for _, key in self._branches_in(entry))):
                     if self._users_index[key] < member.replica.users.index:
                         raise RuleBroken("newest rights", f"leader {member.id} takes {key!r} by older users")
 
-    def check_logs(self, logs: Mapping[int, Sequence[Entry]]) -> None:
-        """`logs`: group -> its committed entries."""
+    def check_logs(self, logs: Mapping[int, Sequence[Entry]], decided: Mapping[int, EntryName]) -> None:
+        """`logs`: group -> its committed entries. `decided`: see `AcrossGroups`."""
         executed: dict[bytes, tuple[int, int]] = {}
         for group, entries in logs.items() if self.operations else ():
             for entry in entries:
-                for position, key in enumerate(self._keys_in(entry)):
+                found = [(key, (group, entry.index, entry.term), at) for at, key in enumerate(self._keys_in(entry))]
+                found += [(key, decided[id_], 0) for id_, key in self._branches_in(entry) if id_ in decided]
+                for key, name, position in found:
                     if key in executed:
                         raise RuleBroken("exactly once", f"{key!r} was executed twice")
-                    executed[key] = self._moments[group, entry.index, entry.term], position
+                    executed[key] = self._moments[name], position
         for operation in self.operations:
             moments = [executed.get(key) for _, key in operation.commands]
             done = [moment for moment in moments if moment is not None]

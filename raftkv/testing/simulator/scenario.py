@@ -83,6 +83,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     pipeline_clients: int = 0
     """Clients whose pipelines use several databases (pipeline_clients.py)."""
 
+    bank_clients: int = 0
+    """Clients whose commands have keys in several groups (bank_clients.py)."""
+
     think_us: tuple[int, int] = (1000, 40_000)
     client_timeout_ms: int = 1500
     """A client that has no answer after this time goes on with another member. It does not know whether its commands
@@ -96,7 +99,13 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     """Name of a fault -> how likely it is compared with the others (faults.py). Empty: no faults."""
 
     aimed_faults: float = 0.0
-    """The share of the steps of moves that get a fault of their own (group_operator.py)."""
+    """The share of the steps of moves that get a fault of their own (group_operator.py). bank_clients.py aims at
+    transactions, too."""
+
+    @property
+    def commit_us(self) -> int:
+        """How long it takes to commit an entry, at most and without faults."""
+        return self.sync_us[1] + 2 * self.delay_us[1]
 
     @property
     def databases(self) -> range:
@@ -107,6 +116,10 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     def data_database(self) -> int:
         """With several groups: that of data_client.py."""
         return len(self.databases)
+
+    @property
+    def bank_database(self) -> int:
+        return self.data_database + 1
 
 
 ALL_FAULTS = {
@@ -172,7 +185,7 @@ def _with_groups(scenario: Scenario, groups: int) -> Scenario:
     if groups > 4:
         replica = msgspec.structs.replace(replica, verify_interval_ms=0)
         scenario = msgspec.structs.replace(scenario, members=3, spares=0)
-    return msgspec.structs.replace(
+    scenario = msgspec.structs.replace(
         scenario,
         replica=replica,
         groups=groups,
@@ -183,6 +196,20 @@ def _with_groups(scenario: Scenario, groups: int) -> Scenario:
         think_us=(2000, 40_000),
         tick_ms=max(scenario.tick_ms, 20 if groups == 2 else 40),
         duration_ms=min(max(scenario.duration_ms, 3000), 7500),
+        fault_interval_ms=(factor * low_ms, factor * high_ms),
+    )
+    return _with_bank(scenario, random) if random.random() < 0.8 else scenario
+
+
+def _with_bank(scenario: Scenario, random: Random) -> Scenario:
+    """Its clients take the place of others. A transaction needs several groups at once, so most runs have fewer faults
+    that are not aimed."""
+    (low_ms, high_ms), factor = scenario.fault_interval_ms, random.choice((1, 3, 3))
+    return msgspec.structs.replace(
+        scenario,
+        bank_clients=scenario.clients,
+        clients=2,
+        waiting_clients=min(scenario.waiting_clients, 3),
         fault_interval_ms=(factor * low_ms, factor * high_ms),
     )
 

@@ -19,6 +19,7 @@ import msgspec
 from raftkv.commands.command import Kind
 from raftkv.commands.keys import hash_slot
 from raftkv.errors import RaftkvError
+from raftkv.group.system.group_changes import keyspace_of
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.register import RegisterMachine
 from raftkv.raft.membership import Membership
@@ -26,6 +27,7 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP
 from raftkv.testing.failure import RuleBroken, SimulationFailed
 from raftkv.testing.simulator.auto_members import AutoMembers
+from raftkv.testing.simulator.bank_clients import BankClients
 from raftkv.testing.simulator.clients import KEYS, Clients
 from raftkv.testing.simulator.clock import EPOCH_MS, Clock
 from raftkv.testing.simulator.data_client import DataClient
@@ -34,6 +36,7 @@ from raftkv.testing.simulator.faults import Faults
 from raftkv.testing.simulator.group_operator import GroupOperator
 from raftkv.testing.simulator.history import Operation, Outcome, outcomes_of
 from raftkv.testing.simulator.invariants import ALL_INVARIANTS
+from raftkv.testing.simulator.invariants.across_groups import AcrossGroups
 from raftkv.testing.simulator.invariants.base import ObservedCluster
 from raftkv.testing.simulator.invariants.between_groups import BetweenGroups
 from raftkv.testing.simulator.invariants.moved_keys import MovedKeys
@@ -106,10 +109,13 @@ class Simulation:
         founders = {number: group.observed.founders for number, group in self.groups.items()}
         faults = {number: group.faults for number, group in self.groups.items()}
         self.operator = GroupOperator(self.clients, founders, faults, self.between)
+        self.across, common_faults = AcrossGroups(scenario), self._common_faults()
+        self.bank_clients = BankClients(self.clients, common_faults)
         if scenario.groups > 1:
             for group in self.groups.values():
-                group.observers += (self.between, self._moved_keys, self.pipeline_clients, self.operator)
-            self._all_faults.append(self._common_faults())
+                group.observers += (self.between, self.across, self._moved_keys)
+                group.observers += (self.pipeline_clients, self.bank_clients, self.operator)
+            self._all_faults.append(common_faults)
 
     def _add_group(self, number: int) -> None:
         scenario = msgspec.structs.replace(
@@ -183,6 +189,7 @@ class Simulation:
                     self.waiting_clients,
                     self.pipeline_clients,
                     self.data_client,
+                    self.bank_clients,
                 ):
                     special.start()
             for faults in self._all_faults:
@@ -197,11 +204,16 @@ class Simulation:
                 self.run_until(self.waiting_clients.are_served, within_ms, "serving clients whose list has jobs")
                 self.run_until(self.has_recovered, within_ms, "serving the last jobs everywhere")
                 self.waiting_clients.check_account()
-            self.pipeline_clients.check_logs({n: group.observed.committed for n, group in self.groups.items()})
+            if self.scenario.groups > 1:
+                self.wait_for_transactions()
+                self.bank_clients.check(self._in_bank)
+            logs = {number: group.observed.committed for number, group in self.groups.items()}
+            self.pipeline_clients.check_logs(logs, self.across.decided)
             check_history(
                 self.clients.operations_to_check()
                 + self.session_clients.operations_to_check()
                 + self.transaction_clients.operations_to_check()
+                + self.bank_clients.operations_to_check()
             )
         except RuleBroken as broken:
             raise self._failed(broken.rule, broken.what) from broken
@@ -226,7 +238,13 @@ class Simulation:
             counts,
             sum(len(group.observed.committed) for group in self.groups.values()),
             sum(len(group.observed.leaders) for group in self.groups.values()),
-            {"moves": self.between.moves, "portions": self.between.portions, "keys moved": self._moved_keys.count},
+            {
+                "moves": self.between.moves,
+                "portions": self.between.portions,
+                "keys moved": self._moved_keys.count,
+                "transactions across groups": len(self.across.decided),
+                "branches aborted": self.across.aborted,
+            },
         )
 
     # ---- parts of a run, for tests that direct a run themselves
@@ -310,9 +328,21 @@ class Simulation:
             return list(members.values())
         return [members[member_id] for member_id in sorted(node.membership.members)]
 
-    def _with_key(self, key: bytes) -> list[SimulatedMember]:
-        """Return the members that have a key of database 0."""
-        return self.present_in(self.between.tables[FIRST_GROUP].owner_of(0).by_slot[hash_slot(key)])
+    def _with_key(self, key: bytes, database: int = 0) -> list[SimulatedMember]:
+        """Return the members that have a key."""
+        return self.present_in(self.between.tables[FIRST_GROUP].owner_of(database).by_slot[hash_slot(key)])
+
+    def _in_bank(self, key: bytes) -> object:
+        """Return the value of a key of bank_clients.py, at the member that has applied most."""
+        database = self.scenario.bank_database
+        replicas = [member.replica for member in self._with_key(key, database) if member.replica]
+        newest = max(replicas, key=lambda replica: replica.applied)
+        return keyspace_of(newest.system_machine).databases[database].values.get(key)
+
+    def wait_for_transactions(self) -> None:
+        """Run until no transaction across groups is left."""
+        within_ms = self.scenario.converge_ms_max
+        self.run_until(lambda: self.across.are_over(self.present_members()), within_ms, "ending the transactions")
 
     def wait_for_groups(self) -> None:
         """Run until no move is left, and all members have what the groups share."""

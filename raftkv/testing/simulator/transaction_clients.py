@@ -15,9 +15,9 @@ from collections.abc import Callable
 from functools import partial
 
 from raftkv.commands.command import Kind
-from raftkv.machine.internal_commands import WatchStamp, exec_command, watch_command
+from raftkv.machine.internal_commands import WatchStamp, watch_command
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.clients import Commands, SpecialClients
+from raftkv.testing.simulator.clients import Commands, SpecialClients, transaction
 from raftkv.testing.simulator.history import Operation, Outcome
 from raftkv.testing.simulator.key_model import TOO_LARGE
 
@@ -50,7 +50,7 @@ class TransactionClients(SpecialClients):
     def _on_watched(self, database: int, key: bytes, attempt: Operation) -> None:
         stamp = attempt.replies[0] if attempt.outcome is Outcome.OK else None
         if isinstance(stamp, int):
-            both = _transaction(database, [[b"GET", each] for each in self._pair], [])
+            both = transaction(database, [[b"GET", each] for each in self._pair], [])
             self.ask(Kind.READ, [both], partial(self._on_read, (database, key, stamp)), None, database)
         else:
             self.think(self._begin, attempt.redirected_to)
@@ -91,11 +91,7 @@ class TransactionClients(SpecialClients):
                     self.executed += 1
             self.think(self._begin, attempt.redirected_to)
 
-        self.ask(Kind.WRITE, [_transaction(database, lines, watched)], on_answer, redirected_to, database)
-
-
-def _transaction(database: int, lines: Commands, watched: list[WatchStamp]) -> list[bytes]:
-    return exec_command(lines, dict.fromkeys(range(len(lines)), database) if database else {}, watched)
+        self.ask(Kind.WRITE, [transaction(database, lines, watched)], on_answer, redirected_to, database)
 
 
 def _same_number(replies: object) -> object:

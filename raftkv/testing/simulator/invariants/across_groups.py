@@ -1,0 +1,138 @@
+"""Rules for transactions across groups. They are raftkv's own (`group/system/transactions.py`), and hold after each
+entry.
+
+all groups or none   A transaction is decided while all its other groups have it prepared. Then none of them aborts it.
+                     No group commits it before, and its note goes only when all have.
+whole at any moment  The moments of these entries have the same order. So logs that are cut at one moment have each
+                     transaction whole, or not at all (`group/moments.py`).
+locked keys          A locked key does not change. It may only expire, unless it is watched.
+own locks            A group has locks only in a spread database, and only in its own slots.
+nothing left         In the end, there is no lock, prepared branch or note. A group that is removed has none.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+
+from raftkv.commands.keys import hash_slot
+from raftkv.group.replica import Replica
+from raftkv.group.state import commands_of
+from raftkv.group.system.group_changes import keyspace_of
+from raftkv.group.system.groups import GROUPS, Change, decode_change
+from raftkv.group.system.transactions import Abort, Branch, Commit
+from raftkv.machine.interface import ReadContext
+from raftkv.raft.messages import Entry
+from raftkv.redis.types.expiring_hash import ExpiringHash
+from raftkv.settings import FIRST_GROUP
+from raftkv.testing.failure import RuleBroken
+from raftkv.testing.simulator.member import Observer, SimulatedMember
+from raftkv.testing.simulator.scenario import Scenario
+
+EntryName = tuple[int, int, int]
+"""(group, index, term)"""
+
+_Contents = dict[bytes, object]
+
+
+def changes_in(entry: Entry) -> Iterator[Change]:
+    batch = commands_of(entry) if GROUPS in entry.data else None
+    return (decode_change(argv[1]) for argv in (batch.commands if batch else ()) if argv[0] == GROUPS)
+
+
+class AcrossGroups(Observer):
+    def __init__(self, scenario: Scenario) -> None:
+        self.decided: dict[int, EntryName] = {}
+        """Transaction -> the entry that has committed it."""
+
+        self.aborted = 0
+        """How many prepared branches were dropped."""
+
+        self._has_moments = "wall_jump" not in scenario.faults  # a moment that is hours ahead does not count
+        self._applied = defaultdict[int, int](int)
+        self._locked = defaultdict[int, dict[int, _Contents]](dict)
+        """Group -> each of its prepared transactions -> the contents of its keys."""
+
+        self._notes = defaultdict[int, dict[int, list[int]]](dict)
+        self._moments: dict[tuple[str, int, int], int] = {}
+        """(step, transaction, group) -> the moment of the entry in which this step took effect."""
+
+    def between_entries(self, member: SimulatedMember) -> None:
+        replica, group = member.replica, member.group
+        if replica is None or replica.applied <= self._applied[group] or replica.groups.table is None:
+            return
+        self._applied[group], entry = replica.applied, member.log[replica.applied - 1]
+        self._follow_locks(replica, group, entry)
+        self._follow_notes(replica, group, entry)
+        for number, listed in replica.groups.table.groups.items() if group == FIRST_GROUP else ():
+            if not listed.addresses and (self._locked[number] or self._notes[number]):
+                raise RuleBroken("nothing left", f"group {number} is removed, but has locks or notes")
+
+    def _follow_locks(self, replica: Replica, group: int, entry: Entry) -> None:
+        prepared, before = replica.system_machine.transactions.prepared, self._locked[group]
+        self._locked[group] = {id_: _contents_of(replica, each.prepare.branch) for id_, each in prepared.items()}
+        for id_, contents in self._locked[group].items():
+            _require_own(replica, group, prepared[id_].prepare.branch)
+            if id_ not in before:
+                self._on_step(replica, "Prepare", id_, group)
+            elif contents != before[id_]:
+                raise RuleBroken("locked keys", f"entry {entry.index} of group {group}: {before[id_]} -> {contents}")
+        for id_ in sorted(before.keys() - prepared.keys()):
+            end = next(each for each in changes_in(entry) if each in (Commit(id_), Abort(id_)))
+            if isinstance(end, Commit) != (id_ in self.decided):
+                raise RuleBroken("all groups or none", f"{end} in group {group}; decision: {self.decided.get(id_)}")
+            if isinstance(end, Commit):
+                self._on_step(replica, "Commit", id_, group, "Decide", [self.decided[id_][0]])
+            else:
+                self.aborted += 1
+
+    def _follow_notes(self, replica: Replica, group: int, entry: Entry) -> None:
+        notes, before = dict(replica.system_machine.transactions.committed), self._notes[group]
+        self._notes[group] = notes
+        for id_ in sorted(notes.keys() - before.keys()):
+            if lacking := [other for other in notes[id_] if id_ not in self._locked[other]]:
+                raise RuleBroken("all groups or none", f"{id_} is decided, but not prepared in groups {lacking}")
+            self.decided[id_] = group, entry.index, entry.term
+            self._on_step(replica, "Decide", id_, group, "Prepare", notes[id_])
+        for id_ in sorted(before.keys() - notes.keys()):
+            self._on_step(replica, "Forget", id_, group, "Commit", before[id_])
+
+    def _on_step(
+        self, replica: Replica, step: str, id_: int, group: int, earlier: str = "", others: Iterable[int] = ()
+    ) -> None:
+        """`earlier`: the step that the `others` must have taken."""
+        moment_us = self._moments[step, id_, group] = replica.state.time.applied_moment_us
+        for other in others:
+            if (earlier, id_, other) not in self._moments:
+                raise RuleBroken("all groups or none", f"{step} of {id_} comes before {earlier} in group {other}")
+            if self._has_moments and self._moments[earlier, id_, other] >= moment_us:
+                raise RuleBroken("whole at any moment", f"{step} of {id_} is not later than {earlier} in group {other}")
+
+    def are_over(self, members: Iterable[SimulatedMember]) -> bool:
+        """Whether no group has a prepared branch or a note, and none of these members a lock."""
+        if any(self._locked.values()) or any(self._notes.values()):
+            return False
+        keyspaces = (keyspace_of(member.replica.system_machine) for member in members if member.replica)
+        return not any(keyspace.locks or keyspace.write_locks for keyspace in keyspaces)
+
+
+def _require_own(replica: Replica, group: int, branch: Branch) -> None:
+    used = branch.used
+    owner = keyspace_of(replica.system_machine).spread.get(used.database)
+    if owner is None or any(owner.by_slot[slot] != group for slot in (*used.slots, *map(hash_slot, used.keys))):
+        raise RuleBroken("own locks", f"group {group} has locked {used}, and the database has {owner}")
+
+
+def _contents_of(replica: Replica, branch: Branch) -> _Contents:
+    """Return the value of each key that exists, and that may not expire."""
+    keyspace, used = keyspace_of(replica.system_machine), branch.used
+    database = keyspace.databases[used.database]
+    context = ReadContext(keyspace.log_time_ms, {0: used.database}, keyspace.date_ahead_ms)
+    watched = [key for _, key, _ in branch.watched if branch.writes]
+    in_slots = [key for key in database.values if hash_slot(key) in used.slots] if used.slots else []
+    return {
+        key: value if isinstance(value, bytes) else replica.machine.handle_read(context, [[b"DUMP", key]])
+        for key in (*used.keys, *in_slots)
+        if (value := database.values.get(key)) is not None and not isinstance(value, ExpiringHash)
+        if key not in database.expires or key in watched
+    }

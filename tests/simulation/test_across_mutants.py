@@ -1,0 +1,214 @@
+"""A bug for each rule of commands across groups: (the function, its text, the wrong text, the run that must find
+it)."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.group.moments import MomentClock
+from raftkv.group.parts.blocking.written_keys import KeyFinder
+from raftkv.group.sharding.branches import Branches
+from raftkv.group.sharding.coordinator import Coordinator
+from raftkv.group.sharding.locking import Locking
+from raftkv.group.sharding.moves import Driver
+from raftkv.group.sharding.placement import Placement
+from raftkv.group.sharding.resolver import Resolver
+from raftkv.group.system import group_changes, move_changes
+from raftkv.group.system import transaction_changes as changes
+from raftkv.redis import eviction, last_change, moving, serving, used_keys
+from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.locks import Locks
+from raftkv.testing.failure import SimulationFailed
+from raftkv.testing.simulator.scenario import Scenario
+from raftkv.testing.simulator.simulation import Simulation
+from tests.simulation import test_directed_across as directed
+from tests.simulation.test_group_mutants import with_moves
+from tests.simulation.text_mutants import put_back, wrong_code
+
+WRITE, FLUSH, SCRIPT = (partial(directed.test_a_write_waits_for_a_lock, *case) for case in directed.WRITES)
+GIVE, TAKE = (partial(directed.test_a_move_waits_for_a_lock, *case) for case in directed.MOVES)
+IN_FLIGHT = directed.test_a_write_waits_for_a_lock_that_is_in_flight
+READ = directed.test_a_read_waits_for_a_lock
+SPARED = directed.test_waiting_clients_and_eviction_spare_a_locked_key
+MEETING = directed.test_transactions_that_meet_do_not_wait_for_each_other
+EXPIRY = directed.test_a_watched_key_expires_only_after_its_lock
+ROUNDS = directed.test_a_read_notices_a_write_between_its_answers
+DEAD = directed.test_the_leaders_finish_what_a_dead_member_has_left
+FENCE = directed.test_a_decision_that_comes_after_resolve_is_refused
+
+MUTANTS = {
+    # ---- locks
+    "locks stop no write": (Locking.hold_back_writes, "else (locks, self._coming)", "else (self._coming,)", WRITE),
+    "locks stop no flush": (used_keys._add_all, "each.slots = [*range(SLOTS)]", "pass", FLUSH),
+    "locks stop no script": (Locks.overlap, "if not used.slots:", "if True:", SCRIPT),
+    "locks in flight do not count": (
+        Locking.hold_back_writes,
+        "else (locks, self._coming)",
+        "else (locks,)",
+        IN_FLIGHT,
+    ),
+    "locks stop no read": (Locking.hold_back_reads, "not keyspace_of(self._state).write_locks", "True", READ),
+    "a script locks nothing": (
+        Branches._add,
+        "share.used.slots += used.slots",
+        "share.used.keys += argv[3:]",
+        directed.test_a_script_locks_its_slot,
+    ),
+    "a waiting client gets a locked key": (serving.is_locked, "waiter.database not in keyspace.locks", "True", SPARED),
+    "Commit wakes no waiting client": (KeyFinder._look_closer, "(Decide, Commit, Abort)", "()", SPARED),
+    "eviction takes a locked key": (eviction.evict, "number in keyspace.locks", "False", SPARED),
+    "a snapshot forgets the locks": (
+        group_changes.on_restored,
+        "state.transactions.prepared.values()",
+        "()",
+        directed.test_a_new_leader_has_the_locks_from_its_snapshot,
+    ),
+    # ---- the queue for locks
+    "the first attempt waits": (Coordinator._commit, "fence, may_wait))", "fence, True))", MEETING),
+    "the second attempt has no order": (Coordinator._commit, "if may_wait else", "if False else", MEETING),
+    "a new transaction overtakes": (
+        Locking.hold_back_writes,
+        "self._wanted, ",
+        "",
+        directed.test_a_transaction_does_not_take_a_key_that_an_older_one_waits_for,
+    ),
+    "a leader sync drops no request": (
+        Locking._forget,
+        "is_sent_again(request, member)",
+        "False",
+        directed.test_a_write_that_waits_is_sent_again_on_a_new_link,
+    ),
+    "a former leader keeps its requests": (
+        Locking.on_role,
+        "list(self._waiting)",
+        "[]",
+        directed.test_a_write_that_waits_goes_on_at_the_next_leader,
+    ),
+    # ---- watched keys
+    "watched keys are not checked": (
+        changes._refusal,
+        "not transactions.are_unchanged(keyspace, branch.watched)",
+        "False",
+        directed.test_watched_keys_are_checked_in_each_group,
+    ),
+    "a watched key expires under its lock": (changes._prepare, "for key in deadlines:", "for key in ():", EXPIRY),
+    "a watched key loses its deadline": (changes._finish, "prepared.deadlines.items()", "()", EXPIRY),
+    # ---- reads
+    "the second round does not count": (Coordinator._read, "> value_of(pairs[n][0])", "< 0", ROUNDS),
+    "a changed key counts as unchanged": (Database._preserve, "if self.unchanged_since:", "if False:", ROUNDS),
+    "a key that was away counts as unchanged": (
+        moving.give_up,
+        "database.forget_unchanged()",
+        "pass",
+        directed.test_a_key_that_was_away_counts_as_changed,
+    ),
+    "LASTCHANGE sees no lock": (
+        last_change.last_change,
+        "keyspace.write_locks.overlap(KeySet(db.number, keys))",
+        "False",
+        directed.test_a_read_notices_a_lock,
+    ),
+    # ---- decisions
+    "Resolve raises no fence": (changes.execute, "change.fence + 1", "0", FENCE),
+    "Decide checks no fence": (changes._decide, "change.fence < table.fence", "False", FENCE),
+    "Decide names the newest fence": (
+        Coordinator._commit,
+        "{decider: decision}",
+        "{decider: groups_command(Decide(id_, self._branch(decider), others, self._routing.fences.get(decider, 0)))}",
+        directed.test_a_member_hears_of_a_higher_fence_before_its_decision,
+    ),
+    "a leader commits without a note": (Resolver._on_resolved, "elif value_of(reply):", "elif True:", DEAD),
+    "a leader aborts in spite of a note": (Resolver._on_resolved, "elif value_of(reply):", "elif False:", DEAD),
+    "a leader resolves nothing": (Resolver.on_tick, "self._resolve_old(tick)", "pass", DEAD),
+    "Forget does not wait for Inquire": (Resolver._forget, "finished[id_].issuperset(committed[id_])", "True", READ),
+    "Inquire finds nothing": (changes.execute, "if each in table.prepared", "if False", READ),
+    "notes stay": (changes.execute, "table.committed.pop(each, None)", "pass", READ),
+    "Abort follows an unknown decision": (
+        Coordinator._check_decision,
+        "error.text.startswith(NO_REFUSALS)",
+        "False",
+        directed.test_a_member_that_does_not_hear_the_decision_aborts_nothing,
+    ),
+    "moments are not told": (
+        MomentClock.on_told,
+        "self._known_us = moment_us",
+        "pass",
+        directed.test_the_decider_has_another_date,
+    ),
+    # ---- moves
+    "Give does not wait for locks": (Driver._wait_for_locks, "while locking.is_locked(slots):", "while False:", GIVE),
+    "Take does not wait for locks": (move_changes.at_target, "table.move.database in keyspace.locks", "False", TAKE),
+    "new locks hold up a move": (
+        Driver._wait_for_locks,
+        "locking.reserve(slots)",
+        "pass",
+        directed.test_new_locks_wait_for_a_move,
+    ),
+    "any group takes a branch": (
+        Placement.group_of,
+        "self._group_of_keys(used) if",
+        "ALL_GROUPS if",
+        directed.test_a_member_that_has_not_heard_of_a_move_sends_a_branch,
+    ),
+    "a group with notes is removed": (
+        Driver._drive,
+        "while self._state.transactions.committed",
+        "while False",
+        directed.test_a_group_without_keys_is_not_removed_before_its_notes,
+    ),
+}
+
+RANDOM = {
+    "locks stop no read": "linearizability",
+    "watched keys are not checked": "all or nothing",
+    "the second round does not count": "all or nothing",
+    "a leader aborts in spite of a note": "all groups or none",
+}
+"""Bug -> the rule by which a random run must find it, too."""
+
+
+def with_a_bank(seed: int) -> Scenario:
+    return replace(with_moves(seed), clients=0, waiting_clients=0, bank_clients=6, aimed_faults=0.1, duration_ms=5000)
+
+
+def test_each_bug_fits_the_text_of_its_function() -> None:
+    for *change, _ in MUTANTS.values():
+        wrong_code(*change)
+
+
+@pytest.mark.long
+@pytest.mark.deep
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_directed_run_finds_the_bug(name: str, monkeypatch) -> None:
+    *change, test = MUTANTS[name]
+    put_back(monkeypatch, *change)
+    with pytest.raises(AssertionError) as raised:
+        test()
+    print(name, "-", str(raised.value)[:200])
+    assert "spread" not in [frame.name for frame in raised.traceback]
+
+
+@pytest.mark.long
+@pytest.mark.deep
+@pytest.mark.parametrize("name", RANDOM)
+def test_a_random_run_finds_the_bug(name: str, monkeypatch) -> None:
+    put_back(monkeypatch, *MUTANTS[name][:3])
+    others = set()
+    for seed in range(1, 21):
+        try:
+            Simulation(with_a_bank(seed)).run()
+        except SimulationFailed as failed:
+            print(name, "-", str(failed)[:200])
+            if failed.rule == RANDOM[name]:
+                return
+            others.add(failed.rule)
+    pytest.fail(f"no seed found it by this rule; broken instead: {others}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.deep) for seed in range(2, 5))])
+def test_a_random_run_finds_nothing_without_a_bug(seed: int) -> None:
+    assert Simulation(with_a_bank(seed)).run().moved["transactions across groups"] > 0
