@@ -37,6 +37,7 @@ MEETING = directed.test_transactions_that_meet_do_not_wait_for_each_other
 EXPIRY = directed.test_a_watched_key_expires_only_after_its_lock
 ROUNDS = directed.test_a_read_notices_a_write_between_its_answers
 DEAD = directed.test_the_leaders_finish_what_a_dead_member_has_left
+NOTE = directed.test_a_note_stays_until_all_have_committed
 FENCE = directed.test_a_decision_that_comes_after_resolve_is_refused
 
 MUTANTS = {
@@ -48,6 +49,12 @@ MUTANTS = {
         Locking.hold_back_writes,
         "else (locks, self._coming)",
         "else (locks,)",
+        IN_FLIGHT,
+    ),
+    "a lock is in flight only until the entry before": (
+        Locking._drop_applied,
+        "(last_index, self._let_in",
+        "(last_index - 1, self._let_in",
         IN_FLIGHT,
     ),
     "locks stop no read": (Locking.hold_back_reads, "not keyspace_of(self._state).write_locks", "True", READ),
@@ -123,9 +130,9 @@ MUTANTS = {
     "a leader commits without a note": (Resolver._on_resolved, "elif value_of(reply):", "elif True:", DEAD),
     "a leader aborts in spite of a note": (Resolver._on_resolved, "elif value_of(reply):", "elif False:", DEAD),
     "a leader resolves nothing": (Resolver.on_tick, "self._resolve_old(tick)", "pass", DEAD),
-    "Forget does not wait for Inquire": (Resolver._forget, "finished[id_].issuperset(committed[id_])", "True", READ),
-    "Inquire finds nothing": (changes.execute, "if each in table.prepared", "if False", READ),
-    "notes stay": (changes.execute, "table.committed.pop(each, None)", "pass", READ),
+    "Forget does not wait for Inquire": (Resolver._forget, "finished[id_].issuperset(committed[id_])", "True", NOTE),
+    "Inquire finds nothing": (changes.execute, "if each in table.prepared", "if False", NOTE),
+    "notes stay": (changes.execute, "table.committed.pop(each, None)", "pass", NOTE),
     "Abort follows an unknown decision": (
         Coordinator._check_decision,
         "error.text.startswith(NO_REFUSALS)",

@@ -111,7 +111,6 @@ def test_a_read_waits_for_a_lock() -> None:
     assert read(simulation, "GET two") == b"1"
     reads = [send(simulation, at, 0, "GET one", kind=Kind.READ) for at in (1, 3, 5)]
     assert [replies(simulation, each) for each in reads] == [[b"1"]] * 3
-    simulation.wait_for_transactions()
 
 
 def test_a_script_locks_its_slot() -> None:
@@ -135,6 +134,7 @@ def test_waiting_clients_and_eviction_spare_a_locked_key() -> None:
 def test_a_new_leader_has_the_locks_from_its_snapshot() -> None:
     simulation = spread()
     decided(simulation, for_ms=700)
+    simulation.run_for(30)
     simulation.members[3].request_snapshot()
     simulation.run_for(90)
     simulation.members[3].crash()
@@ -241,8 +241,13 @@ def test_the_leaders_finish_what_a_dead_member_has_left() -> None:
             simulation.network.cut(2, 4)
             prepared(simulation)
         simulation.members[2].crash()
-        simulation.wait_for_transactions()
         assert read(simulation, "EXISTS one two") == 2 * is_decided
+
+
+def test_a_note_stays_until_all_have_committed() -> None:
+    simulation = spread()
+    assert replies(simulation, decided(simulation, for_ms=650)) == [b"OK"]
+    simulation.run_until(lambda: simulation.across.are_over(simulation.members.values()), 2000, "forgetting")
 
 
 def test_a_decision_that_comes_after_resolve_is_refused() -> None:
@@ -290,14 +295,11 @@ def test_a_move_waits_for_a_lock(key: str, target: int) -> None:
 
 def test_new_locks_wait_for_a_move() -> None:
     simulation = spread()
-
-    def again(_=None) -> None:
-        simulation.clients.ask(simulation.members[2], Kind.WRITE, [BOTH.encode().split()], again)
-
-    for _ in range(3):
-        again()
+    decided(simulation, for_ms=200)
     begin_move(simulation, 0, 2, slot_of("one"))
-    simulation.run_until(lambda: not simulation.between.tables[1].move, 300, "the move")
+    simulation.run_for(50)
+    assert ask(simulation, 5, 0, "MSET {one}other 1 two 2") == b"OK"
+    assert len(simulation.across.decided) == 1, "both keys are in group 2 by then"
 
 
 def test_a_member_that_has_not_heard_of_a_move_sends_a_branch() -> None:
