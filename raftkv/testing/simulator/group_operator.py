@@ -111,9 +111,7 @@ class GroupOperator(SpecialClients, Observer):
         if self._between.tables[FIRST_GROUP].move is not None and self.random.random() < 0.9:
             return
         if self._wish is None or self.random.random() < 0.7 or self._is_met(self._wish):
-            scenario = self.scenario
-            bank = [scenario.bank_database] * scenario.bank_clients
-            database = self.random.choice([*scenario.databases, *[scenario.data_database] * 2, *bank])
+            database = self._any_database()
             owners = self._between.owners_of(database)
             target = self.random.choice([group for group in self._founders if [group] != owners])
             self._wish = BeginMove(database, target, self._any_slots(database), is_forced=self.random.random() < 0.5)
@@ -123,13 +121,20 @@ class GroupOperator(SpecialClients, Observer):
         owner = self._between.tables[FIRST_GROUP].owner_of(wish.database)
         return owner.after_move(wish.slots, wish.target).by_slot == owner.by_slot
 
+    def _any_database(self) -> int:
+        """The bank's accounts should be in several groups most of the time."""
+        scenario = self.scenario
+        by_slot = self._between.tables[FIRST_GROUP].owner_of(scenario.bank_database).by_slot
+        are_apart = len({by_slot[hash_slot(account)] for account in ACCOUNTS}) > 1
+        bank = [scenario.bank_database] * scenario.bank_clients * (1 if are_apart else 20)
+        return self.random.choice([*scenario.databases, *[scenario.data_database] * 2, *bank])
+
     def _any_slots(self, database: int) -> SlotRanges:
-        """The bank's database should be spread most of the time."""
         is_bank = database == self.scenario.bank_database
         first, last = sorted(self.random.sample(range(1, SLOTS - 1), 2))
         of_key = hash_slot(self.random.choice(ACCOUNTS if is_bank else (*KEYS, b"n", b"q", b"one")))
         choices = (ALL_SLOTS, ((first, last),), ((0, first), (last + 1, SLOTS - 1)), ((of_key, of_key),))
-        return self.random.choices(choices, (1, 3, 1, 3) if is_bank else (4, 2, 2, 1))[0]
+        return self.random.choices(choices, (1, 2, 1, 6) if is_bank else (4, 2, 2, 1))[0]
 
     def _stop_move(self) -> None:
         self._send([groups_command(StopMove())])
