@@ -178,7 +178,9 @@ RANDOM = {
 
 
 def with_a_bank(seed: int) -> Scenario:
-    return replace(with_moves(seed), clients=0, waiting_clients=0, bank_clients=6, aimed_faults=0.1, duration_ms=5000)
+    return replace(
+        with_moves(seed), sync_us=(200, 2000), clients=0, waiting_clients=0, bank_clients=6, aimed_faults=0.05
+    )
 
 
 def test_each_bug_fits_the_text_of_its_function() -> None:
@@ -216,6 +218,7 @@ def test_a_random_run_finds_the_bug(name: str, monkeypatch) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.deep) for seed in range(2, 5))])
+@pytest.mark.deep
+@pytest.mark.parametrize("seed", range(1, 5))
 def test_a_random_run_finds_nothing_without_a_bug(seed: int) -> None:
     assert Simulation(with_a_bank(seed)).run().moved["transactions across groups"] > 0

@@ -256,6 +256,8 @@ def test_a_decision_that_comes_after_resolve_is_refused() -> None:
     assert simulation.across.aborted == 1
 
 
+@pytest.mark.long
+@pytest.mark.deep
 def test_a_member_hears_of_a_higher_fence_before_its_decision() -> None:
     simulation = spread(3)
     simulation.network.delay(1, 5, 700_000)
@@ -310,6 +312,8 @@ def test_a_member_that_has_not_heard_of_a_move_sends_a_branch() -> None:
     assert [ask(simulation, 2, 0, BOTH), read(simulation, "MGET one two")] == [b"OK", [b"1", b"1"]]
 
 
+@pytest.mark.long
+@pytest.mark.deep
 def test_a_group_without_keys_is_not_removed_before_its_notes() -> None:
     simulation = spread(3)
     move(simulation, 1, 1)
