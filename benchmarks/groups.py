@@ -1,14 +1,15 @@
 """``python -m benchmarks.groups``: what a second group costs.
 
-One member alone, and a cluster of two groups with one member each, get the same short loads in turns. In the cluster,
-clients ask the member that has their database, and then the other one. The table has medians. Processor time is for
-each command, and divided by that of the member alone.
+One group alone, and a cluster of two groups, get the same short loads in turns. In the cluster, clients ask the leader
+that has their database, and then the other one. The table has medians. Processor time is for each command, and
+divided by that of the group alone. `spread.py` has the loads of ``--spread``.
 """
 
 from __future__ import annotations
 
 import statistics
 import tempfile
+from functools import partial
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
@@ -20,26 +21,28 @@ from benchmarks.loadgen import Generator, GeneratorFailed, build
 from benchmarks.loads import KEYSPACE, LOADS, Load
 from benchmarks.peers.raftkv import WORKLOADS, Raftkv
 from benchmarks.processes import free_ports, stop_all, wait_until
-from benchmarks.resp import ask
+from benchmarks.resp import as_mapping, ask
+from benchmarks.spread import measure_spread
 
 NAMES = ("set", "set-p16", "get", "get-p16", "set-c1", "get-c1")
 
 
-class Alone(Raftkv):
-    member_count = 1
-
-
-class TwoGroups(Alone):
-    """The first member has database 0, and the second one database 1."""
+class TwoGroups(Raftkv):
+    """Group 1 has database 0, and group 2 database 1."""
 
     def start(self) -> None:
         super().start()
-        port, peer_port = free_ports(2)
-        argv = [self.python, "-m", "raftkv", "serve", "--id", "2", "--group", "2", "--port", str(port)]
-        argv += ["--peer-port", str(peer_port), "--data", str(self.directory / "member2")]
-        self.add_process("member2", [*argv, "--join", f"127.0.0.1:{self.ports[0]}"])
-        self.ports.append(port)
+        for number in range(self.member_count + 1, 2 * self.member_count + 1):
+            port, peer_port = free_ports(2)
+            argv = [self.python, "-m", "raftkv", "serve", "--id", str(number), "--group", "2", "--port", str(port)]
+            argv += ["--peer-port", str(peer_port), "--data", str(self.directory / f"member{number}")]
+            self.add_process(f"member{number}", [*argv, "--join", f"127.0.0.1:{self.ports[0]}"])
+            self.ports.append(port)
+            wait_until(partial(self._votes, number), self.processes, f"member {number} votes")
         wait_until(lambda: ask(port, "RAFT.GROUP", "MOVE", "1", "2") == b"OK", self.processes, "a second group")
+
+    def _votes(self, number: int) -> bool:
+        return number in as_mapping(ask(self.ports[number - 1], "RAFT.STATUS")).get(b"voters", ())
 
 
 class Figures(NamedTuple):
@@ -55,24 +58,38 @@ class Figures(NamedTuple):
 def main(
     rounds: Annotated[int, typer.Option(min=1, help="How often each load runs in each way.")] = 15,
     seconds: Annotated[float, typer.Option(min=0.1, help="Length of one load.")] = 0.3,
+    members: Annotated[int, typer.Option(min=1, help="How many members each group has.")] = 1,
+    spread: Annotated[
+        bool, typer.Option("--spread", help="Measure commands across groups. They ignore --seconds.")
+    ] = False,
 ) -> None:
     """Measure what a second group costs."""
-    table = Table("load", "clients at", "per second", "p50", "time at the busier member", "time at all members")
     with tempfile.TemporaryDirectory(prefix="raftkv-groups-") as scratch:
-        alone, two = Alone(Path(scratch, "alone")), TwoGroups(Path(scratch, "two"))
-        generator = Generator(build(Path(scratch)))
+        alone, two = Raftkv(Path(scratch, "alone")), TwoGroups(Path(scratch, "two"))
         try:
             for cluster in (alone, two):
                 cluster.directory.mkdir()
+                cluster.member_count = members
                 cluster.start()
-            ways = {"one group": (alone, 0), "the owner": (two, 0), "the other group": (two, 1)}
-            for load in (load for name in NAMES for load in LOADS if load.name == name):
-                runs = [{way: _measure(*ways[way], generator, load, seconds) for way in ways} for _ in range(rounds)]
-                for way in ways:
-                    table.add_row(load.name, way, *_cells([(run["one group"], run[way]) for run in runs]))
+                # Clients ask only the leader of each group.
+                cluster.ports = [port for port in cluster.ports if ask(port, "ROLE")[0] == b"master"]
+            if spread:
+                tables = measure_spread(alone, two, rounds)
+            else:
+                tables = [_measure_whole(alone, two, Generator(build(Path(scratch))), rounds, seconds)]
         finally:
             stop_all([*alone.processes, *two.processes])
-    Console().print(table)
+    Console().print(*tables)
+
+
+def _measure_whole(alone: Raftkv, two: Raftkv, generator: Generator, rounds: int, seconds: float) -> Table:
+    table = Table("load", "clients at", "per second", "p50", "time at the busier member", "time at all members")
+    ways = {"one group": (alone, 0), "the owner": (two, 0), "the other group": (two, 1)}
+    for load in (load for name in NAMES for load in LOADS if load.name == name):
+        runs = [{way: _measure(*ways[way], generator, load, seconds) for way in ways} for _ in range(rounds)]
+        for way in ways:
+            table.add_row(load.name, way, *_cells([(run["one group"], run[way]) for run in runs]))
+    return table
 
 
 def _measure(cluster: Raftkv, member: int, generator: Generator, load: Load, seconds: float) -> Figures:

@@ -24,7 +24,7 @@ class RespClient:
 
     def send(self, *words: str | bytes | int) -> None:
         """Send a command. `reply` waits for its reply."""
-        self._socket.sendall(hiredis.pack_command(words))  # type: ignore[arg-type]
+        self._socket.sendall(pack(*words))
 
     def send_packed(self, data: bytes) -> None:
         """Like `send`, for commands that are packed already."""
@@ -57,6 +57,11 @@ class RespClient:
         self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+
+
+def pack(*words: str | bytes | int) -> bytes:
+    packed: bytes = hiredis.pack_command(words)  # type: ignore[arg-type]
+    return packed
 
 
 def ask(port: int, *args: str | bytes | int, timeout_s: float = 2.0) -> Any:
