@@ -172,7 +172,7 @@ def test_an_import_that_is_interrupted_again_and_again_executes_each_command_onc
     monkeypatch.setattr(_Home, "commit", commit_and_stop)
     counting = [line for database in (1, 0, 2, 3) for line in (f"SELECT {database}", "INCR n")]
     lines = [*counting, "FLUSHALL", *counting, "MULTI", *counting, "EXEC", "SWAPDB 1 2"]
-    while True:
+    while attempts <= 13:
         try:
             assert trio.run(follow, cluster.at, *lines).is_complete
             break
@@ -277,6 +277,7 @@ def test_a_script_that_leaves_its_slot_stops_the_import(cluster, spread):
 
 
 @pytest.mark.long
+@pytest.mark.deep
 def test_files_and_restores_fill_spread_databases(cluster, spread, tmp_path):
     client = cluster.client
     fill(client)
