@@ -294,7 +294,7 @@ def move(
     elif db is None or to is None:
         raise typer.BadParameter("name the database and its new group, as in --db 1 --to 2")
     else:
-        moving.move(moving.MoveOptions(db, full_address(at), password, yes, watch_seconds), to, slots)
+        moving.move(moving.MoveFlags(db, full_address(at), password, yes, watch_seconds), to, slots)
 
 
 @app.command(cls=WithoutGuess)
@@ -321,7 +321,7 @@ def spread(
     """
     from raftkv.cli import move as moving
 
-    moving.spread(moving.MoveOptions(db, full_address(at), password, yes, watch_seconds), groups)
+    moving.spread(moving.MoveFlags(db, full_address(at), password, yes, watch_seconds), groups)
 
 
 members = typer.Typer(help="List, add, remove or compare the members of a cluster.", no_args_is_help=True)

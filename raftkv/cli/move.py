@@ -36,7 +36,7 @@ RANGES_MAX: Final = 500
 NOTHING_LOST: Final = "No key is lost, and clients reach them all"
 
 
-class MoveOptions(NamedTuple):
+class MoveFlags(NamedTuple):
     """What both commands are told. watch_s: how long to watch the clients of a database before it gets spread."""
 
     database: int
@@ -46,14 +46,14 @@ class MoveOptions(NamedTuple):
     watch_s: int
 
 
-def move(options: MoveOptions, target: int, slots: str | None) -> None:
+def move(options: MoveFlags, target: int, slots: str | None) -> None:
     ranges = ALL_SLOTS if slots is None else read_slots(slots)
     groups = groups_at(options.at, options.password)
     _check_groups([target], groups)
     _run(options, groups, lambda owners: plan_move(owners, ranges, target))
 
 
-def spread(options: MoveOptions, over: str | None) -> None:
+def spread(options: MoveFlags, over: str | None) -> None:
     named = [] if over is None else read_groups(over)
     groups = groups_at(options.at, options.password)
     _check_groups(named or sorted(groups) or [FIRST_GROUP + 1], groups)
@@ -75,7 +75,7 @@ def _check_groups(named: Sequence[int], groups: Groups) -> None:
             )
 
 
-def _run(options: MoveOptions, groups: Groups, make_plan: Callable[[Owners], Plan]) -> None:
+def _run(options: MoveFlags, groups: Groups, make_plan: Callable[[Owners], Plan]) -> None:
     database, password = options.database, options.password
     asker = asker_of_first_group(groups, options.at, password)
     if not groups:  # the member only has to say whether there is such a database
@@ -94,7 +94,7 @@ def _run(options: MoveOptions, groups: Groups, make_plan: Callable[[Owners], Pla
     return print_line(_where(database, owners_after(owners, plan)))
 
 
-def _send(asker: GroupAsker, options: MoveOptions, target: int, slots: SlotRanges, tell: Tell) -> None:
+def _send(asker: GroupAsker, options: MoveFlags, target: int, slots: SlotRanges, tell: Tell) -> None:
     command = ["RAFT.GROUP", "MOVE", str(options.database), str(target)]
     try:
         for start in range(0, len(slots), RANGES_MAX):
@@ -136,7 +136,7 @@ def _where(database: int, owners: Owners) -> str:
 # ---- before the move
 
 
-def _ask_for_yes(options: MoveOptions, owners: Owners, plan: Plan) -> None:
+def _ask_for_yes(options: MoveFlags, owners: Owners, plan: Plan) -> None:
     """Say what an operator may not expect. Raises YourFault if there is something, and --yes is missing."""
     groups, after = groups_at(options.at, options.password), owners_after(owners, plan)
     pairs = sorted({pair for pair in zip(owners, after, strict=True) if pair[0] != pair[1]})
@@ -168,7 +168,7 @@ def _about_voters(groups: Groups, pairs: Sequence[tuple[int, int]], password: st
             yield f"Group {target} has {few}, and group {source} has {voters[source]}: the data gets less safe."
 
 
-def _about_streams(options: MoveOptions, groups: Groups, after: Owners) -> Iterator[str]:
+def _about_streams(options: MoveFlags, groups: Groups, after: Owners) -> Iterator[str]:
     with BlockingConnection(options.at, REACH_S, options.password) as connection:
         if not any(connection.call("CONFIG", "GET", "notify-stream").values()):
             return
@@ -183,7 +183,7 @@ def _about_streams(options: MoveOptions, groups: Groups, after: Owners) -> Itera
             yield f"Group {number} would have no whole database, and so lose its events. Move one there first."
 
 
-def _about_commands(options: MoveOptions, groups: Groups) -> Iterator[str]:
+def _about_commands(options: MoveFlags, groups: Groups) -> Iterator[str]:
     """Also prints the commands."""
     addresses = [address for group in groups.values() for address in _addresses(group)]
     members, seconds = counted(len(addresses), "member"), counted(options.watch_s, "second")
@@ -205,7 +205,7 @@ def _about_commands(options: MoveOptions, groups: Groups) -> Iterator[str]:
 
 
 @contextmanager
-def _progress(options: MoveOptions, plan: Plan) -> Iterator[Tell]:
+def _progress(options: MoveFlags, plan: Plan) -> Iterator[Tell]:
     """Show how far a plan is, on the error output: a bar on a terminal, and otherwise a line now and then."""
     console, due_s = Console(stderr=True, soft_wrap=True, highlight=False), time.monotonic() + LINE_S
     columns = (BarColumn(20), TaskProgressColumn(), TextColumn("{task.description}"))
@@ -262,7 +262,7 @@ def _stop(asker: GroupAsker, database: int, password: str) -> str:
 
 
 @contextmanager
-def _stopping_at_ctrl_c(asker: GroupAsker, options: MoveOptions, *, has_sent: bool) -> Iterator[None]:
+def _stopping_at_ctrl_c(asker: GroupAsker, options: MoveFlags, *, has_sent: bool) -> Iterator[None]:
     """The move of another database is not ours to stop. has_sent: a move of ours may begin at any moment."""
     try:
         yield
