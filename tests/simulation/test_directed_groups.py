@@ -208,7 +208,8 @@ def test_a_database_on_its_way_holds_up_no_other() -> None:
     step_until(simulation, lambda: simulation.between.tables[1].given)
     simulation.network.delay(1, 4, 3_000_000)
     simulation.run_for(100)
-    send(simulation, 2, 2, "INCR n")
+    for _ in range(8):  # requests share a message only if they have the same RESP version, which is random
+        send(simulation, 2, 2, "INCR n")
     assert replies(simulation, send(simulation, 2, 1, "INCR n"), within_ms=100) == [1]
 
 
