@@ -60,7 +60,7 @@ GROUP_MODULES = {
     "replay": "callbacks log_time moments state snapshots.slices system.commands system.groups system.machine"
     " system.state system.group_changes system.transactions system.transaction_changes",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
-    " system.sessions timeouts system.groups system.group_changes",
+    " system.sessions timeouts system.groups system.group_changes system.transactions",
 }
 """Folder -> the modules of group/ that it may import. Other folders import none."""
 

@@ -6,18 +6,18 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.bookings import Step, check_bookings
+from raftkv.testing.simulator.bookings import BankStep, check_bookings
 from raftkv.testing.simulator.history import Operation, Outcome
 
 BOOKED = {b"A": b"<1>", b"B": b"<1>"}, {b"A": -5, b"B": 5}
 EMPTY = {b"A": b"", b"B": b""}, {b"A": 0, b"B": 0}
 
 
-def step(sent_us: int, answered_us: int, outcome: Outcome = Outcome.OK, **fields) -> Step:
-    return Step(Operation(0, Kind.WRITE, [], sent_us, returned_us=answered_us), outcome, **fields)
+def step(sent_us: int, answered_us: int, outcome: Outcome = Outcome.OK, **fields) -> BankStep:
+    return BankStep(Operation(0, Kind.WRITE, [], sent_us, returned_us=answered_us), outcome, **fields)
 
 
-def transfer(outcome: Outcome = Outcome.OK, **fields) -> Step:
+def transfer(outcome: Outcome = Outcome.OK, **fields) -> BankStep:
     return step(10, 90, outcome, token=b"<1>", amounts={b"A": -5, b"B": 5}, **fields)
 
 

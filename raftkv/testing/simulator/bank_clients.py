@@ -19,12 +19,11 @@ from functools import partial
 from typing import Any, Final
 
 from raftkv.commands.command import Kind
-from raftkv.group.sharding.coordinator import TOO_LARGE as COMMAND_TOO_LARGE
 from raftkv.group.system.transactions import Commit, Decide, Prepare, Resolve
 from raftkv.machine.internal_commands import WatchStamp, watch_command
 from raftkv.storage.interface import Write
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.bookings import Step, check_bookings, journal_of
+from raftkv.testing.simulator.bookings import BankStep, check_bookings, journal_of
 from raftkv.testing.simulator.clients import Clients, Commands, SpecialClients, transaction
 from raftkv.testing.simulator.faults import Faults
 from raftkv.testing.simulator.history import Operation, Outcome, outcomes_of
@@ -53,7 +52,7 @@ class BankClients(SpecialClients, Observer):
         super().__init__(clients)
         self._faults = faults
         self._database = self.scenario.bank_database
-        self._steps: list[Step] = []
+        self._steps: list[BankStep] = []
         self._coordinators: dict[int, int] = {}
         """Transaction -> the member of its client."""
 
@@ -122,7 +121,9 @@ class BankClients(SpecialClients, Observer):
             [(outcome, replies)], seen = answers, dict(balances)
             if isinstance(replies, list):
                 seen |= {argv[1]: reply for argv, reply in zip(lines, replies, strict=True) if argv[0] != b"MSET"}
-            self._steps.append(Step(operation, Outcome.NOT_DONE if replies is None else outcome, token, amounts, seen))
+            self._steps.append(
+                BankStep(operation, Outcome.NOT_DONE if replies is None else outcome, token, amounts, seen)
+            )
             self._go_on()
 
         self._ask(Kind.WRITE, [transaction(self._database, lines, watched)], on_answer)
@@ -144,7 +145,7 @@ class BankClients(SpecialClients, Observer):
     def _note_read(self, keys: list[bytes], operation: Operation, answers: _Answers) -> dict[bytes, int]:
         [(outcome, values)] = answers
         seen = {} if values is _NO_REPLY else dict(zip(keys, map(_number, values), strict=True))
-        self._steps.append(Step(operation, outcome, seen=seen))
+        self._steps.append(BankStep(operation, outcome, seen=seen))
         return seen
 
     # ---- commands with one key
@@ -163,7 +164,7 @@ class BankClients(SpecialClients, Observer):
     def _on_pipeline(self, operation: Operation, answers: _Answers) -> None:
         step = None
         for (name, key, *token), (outcome, reply) in zip(operation.commands, answers, strict=True):
-            step = Step(operation, outcome, seen={} if reply is _NO_REPLY else {key: _number(reply)}, follows=step)
+            step = BankStep(operation, outcome, seen={} if reply is _NO_REPLY else {key: _number(reply)}, follows=step)
             if name == b"APPEND":
                 step.token, step.amounts = token[0], {key.upper(): 0}
             self._steps.append(step)
@@ -229,7 +230,7 @@ def _answers(operation: Operation) -> _Answers:
             answers.append((outcome, reply))
         elif reply == TOO_LARGE or reply[1].startswith("UNKNOWN The command takes effect"):
             answers.append((Outcome.OK, _NO_REPLY))
-        elif outcome is not Outcome.OK or reply[1] == COMMAND_TOO_LARGE.text:
+        elif outcome is not Outcome.OK or reply[1].startswith("ERR the command is too large for several groups"):
             answers.append((Outcome.NOT_DONE if outcome is Outcome.OK else outcome, _NO_REPLY))
         else:
             raise RuleBroken("no other errors", f"{operation.commands} has got {reply}")

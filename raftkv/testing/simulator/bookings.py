@@ -27,7 +27,7 @@ def journal_of(account: bytes) -> bytes:
 
 
 @dataclass(eq=False)
-class Step:
+class BankStep:
     """A transaction or one command of `operation`.
 
     amounts: account -> what a write books there. It may be 0.
@@ -40,17 +40,17 @@ class Step:
     token: bytes = b""
     amounts: Mapping[bytes, int] = field(default_factory=dict)
     seen: Mapping[bytes, int] = field(default_factory=dict)
-    follows: Step | None = None
+    follows: BankStep | None = None
 
     def __repr__(self) -> str:
         return f"operation {self.operation.number} ({self.outcome.value}: {self.token!r} {self.amounts}, {self.seen})"
 
 
-_Versions = list[tuple[Step, int]]
+_Versions = list[tuple[BankStep, int]]
 """The writes of a key in their order, each with the value that it leaves."""
 
 
-def check_bookings(steps: Sequence[Step], journals: Mapping[bytes, bytes], balances: Mapping[bytes, int]) -> None:
+def check_bookings(steps: Sequence[BankStep], journals: Mapping[bytes, bytes], balances: Mapping[bytes, int]) -> None:
     """`journals` and `balances`: what each account has in the end."""
     writes = {step.token: step for step in steps if step.token}
     booked = {account: [writes[token] for token in re.findall(b"<.*?>", text)] for account, text in journals.items()}
@@ -66,9 +66,9 @@ def check_bookings(steps: Sequence[Step], journals: Mapping[bytes, bytes], balan
     _check_moments(_earlier_steps([step for step in steps if step in done or step.outcome is Outcome.OK], versions))
 
 
-def _check_once(writes: Mapping[bytes, Step], booked: Mapping[bytes, list[Step]]) -> set[Step]:
+def _check_once(writes: Mapping[bytes, BankStep], booked: Mapping[bytes, list[BankStep]]) -> set[BankStep]:
     """Return the writes that took effect."""
-    found = defaultdict[Step, Counter[bytes]](Counter)
+    found = defaultdict[BankStep, Counter[bytes]](Counter)
     for account, in_order in booked.items():
         for step in in_order:
             found[step][account] += 1
@@ -79,9 +79,9 @@ def _check_once(writes: Mapping[bytes, Step], booked: Mapping[bytes, list[Step]]
     return set(found)
 
 
-def _earlier_steps(steps: Sequence[Step], versions: Mapping[bytes, _Versions]) -> dict[Step, list[Step]]:
+def _earlier_steps(steps: Sequence[BankStep], versions: Mapping[bytes, _Versions]) -> dict[BankStep, list[BankStep]]:
     """Return for each step those that must come before it."""
-    earlier: dict[Step, list[Step]] = {step: [] for step in steps}
+    earlier: dict[BankStep, list[BankStep]] = {step: [] for step in steps}
     for of_key in versions.values():
         for (first, _), (second, _) in pairwise(of_key):
             earlier[second].append(first)
@@ -101,18 +101,18 @@ def _earlier_steps(steps: Sequence[Step], versions: Mapping[bytes, _Versions]) -
     return earlier
 
 
-def _check_moments(earlier: Mapping[Step, list[Step]]) -> None:
+def _check_moments(earlier: Mapping[BankStep, list[BankStep]]) -> None:
     """A step takes effect as early as it can: when it and all earlier ones are sent."""
     try:
         in_order = list(TopologicalSorter(earlier).static_order())
     except CycleError as cycle:
         raise RuleBroken("linearizability", f"each of these comes before the next: {cycle.args[1]}") from cycle
-    sent_last: dict[Step, Step] = {}
+    sent_last: dict[BankStep, BankStep] = {}
     for step in in_order:
         last = sent_last[step] = max((step, *map(sent_last.__getitem__, earlier[step])), key=_sent_us)
         if step.outcome is Outcome.OK and _sent_us(last) > step.operation.returned_us:
             raise RuleBroken("linearizability", f"{step} comes after {last}, but was answered before that was sent")
 
 
-def _sent_us(step: Step) -> int:
+def _sent_us(step: BankStep) -> int:
     return step.operation.invoked_us
