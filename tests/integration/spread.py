@@ -37,6 +37,8 @@ PATIENT = ("--raft-no-leader-wait-ms", "60000", "--raft-request-timeout-ms", "60
 """On a busy machine, an election may take longer than commands wait by default."""
 
 MOVE_S_MAX = 3600
+START_S_MAX = 900
+"""A member that was killed executes its log again, which has a million keys."""
 
 Command = tuple[Any, ...]
 
@@ -109,7 +111,7 @@ class Connection:
         """Return the replies. None: the member was killed, so the outcome is unknown."""
         began_s = time.monotonic()
         try:
-            self._client = self._client or wait_until("the member serves", self._connect, PATIENCE_S)
+            self._client = self._client or wait_until("the member serves", self._connect, START_S_MAX)
             began_s = time.monotonic()
             replies = ask_all(self._client, list(commands))
         except ConnectionError:

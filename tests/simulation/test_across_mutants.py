@@ -13,7 +13,7 @@ from raftkv.group.parts.blocking.written_keys import KeyFinder
 from raftkv.group.sharding.branches import Branches
 from raftkv.group.sharding.coordinator import Coordinator
 from raftkv.group.sharding.locking import Locking
-from raftkv.group.sharding.moves import Driver
+from raftkv.group.sharding.moves import Mover
 from raftkv.group.sharding.placement import Placement
 from raftkv.group.sharding.resolver import Resolver
 from raftkv.group.system import group_changes, move_changes
@@ -146,10 +146,10 @@ MUTANTS = {
         directed.test_the_decider_has_another_date,
     ),
     # ---- moves
-    "Give does not wait for locks": (Driver._wait_for_locks, "while locking.is_locked(slots):", "while False:", GIVE),
+    "Give does not wait for locks": (Mover._wait_for_locks, "while locking.is_locked(slots):", "while False:", GIVE),
     "Take does not wait for locks": (move_changes.at_target, "table.move.database in keyspace.locks", "False", TAKE),
     "new locks hold up a move": (
-        Driver._wait_for_locks,
+        Mover._wait_for_locks,
         "locking.reserve(slots)",
         "pass",
         directed.test_new_locks_wait_for_a_move,
@@ -161,7 +161,7 @@ MUTANTS = {
         directed.test_a_member_that_has_not_heard_of_a_move_sends_a_branch,
     ),
     "a group with notes is removed": (
-        Driver._drive,
+        Mover._drive,
         "while self._state.transactions.committed",
         "while False",
         directed.test_a_group_without_keys_is_not_removed_before_its_notes,

@@ -7,7 +7,7 @@ import pytest
 
 from raftkv.group.admission import Admission
 from raftkv.group.sharding import gathering
-from raftkv.group.sharding.moves import Driver
+from raftkv.group.sharding.moves import Mover
 from raftkv.group.sharding.placement import Placement
 from raftkv.group.sharding.portions import Portions
 from raftkv.group.sharding.routing import Routing
@@ -54,7 +54,7 @@ MUTANTS = {
     ),
     "a repeated Arrive drops the copy": (arrive, "arrival.copy == arrival.attempt", "True", LAST_ROUND),
     "the target obeys any attempt": (at_target, " or table.arrival.attempt != change.attempt", "", LATE),
-    "an attempt does not name its move": (Driver._copy, "(self.move.id, self.term,", "(0, self.term,", LATE),
+    "an attempt does not name its move": (Mover._copy, "(self.move.id, self.term,", "(0, self.term,", LATE),
     "a group that has had keys adopts sessions": (
         at_target,
         ", has_had_keys=True",
@@ -98,18 +98,18 @@ MUTANTS = {
     "a new key is not in its portion": (Portions.sort_changes, " = self.names[name] = None", " = None", CHANGES),
     "a new key of a later portion is forgotten": (Portions.sort_changes, "slot in self._wanted", "False", CHANGES),
     "Give follows entries in flight": (
-        Driver._settle,
+        Mover._settle,
         "group.state.applied < group.node.log.last_index",
         "False",
         CHANGES,
     ),
     "Give does not wait for overdue keys": (
-        Driver._settle,
+        Mover._settle,
         "self._database.overdue or ",
         "",
         moves.test_keys_that_have_expired_but_are_not_removed_yet_stay_gone,
     ),
-    "the last round is not sent": (Driver._hand_over, "given.changed", "[]", LAST_ROUND),
+    "the last round is not sent": (Mover._hand_over, "given.changed", "[]", LAST_ROUND),
     "a flush goes unnoticed": (
         Database._reset,
         '| None = None\n    """See `note_changes`',
@@ -117,29 +117,29 @@ MUTANTS = {
         FLUSH,
     ),
     "a swap goes unnoticed": (Database.exchange, "self.changed = other.changed = None", "pass", FLUSH),
-    "a taken portion is sent for ever": (Driver._hand_over, "refused.reply != TAKEN", "True", TAKEN),
-    "scripts stay": (Driver._send_scripts, "while missing:", "while False:", moves.test_scripts_go_along),
-    "the last numbers stay": (Driver._hand_over, "yield from self._send_sessions()", "pass", NUMBERS),
+    "a taken portion is sent for ever": (Mover._hand_over, "refused.reply != TAKEN", "True", TAKEN),
+    "scripts stay": (Mover._send_scripts, "while missing:", "while False:", moves.test_scripts_go_along),
+    "the last numbers stay": (Mover._hand_over, "yield from self._send_sessions()", "pass", NUMBERS),
     "a session is sent only once": (
         SentSessions.parts,
         "== (session.settled, session.applied)",
         "is not None",
         NUMBERS,
     ),
-    "a full target stops nothing": (Driver._reason_to_stop, '("OOM", "MISCONF")', "()", FULL),
-    "a target that is gone stops nothing": (Driver._reason_to_stop, "> PATIENCE_MS", "< 0", GONE),
-    "a target that is gone stops a move after Give": (Driver._drive, "if self._table.given is None:", "if True:", GONE),
-    "an operator stops nothing": (Driver._check_wanted, "self._table.move.is_stopping", "False", STOP),
-    "a large key needs no FORCE": (Driver._may_be_last, "size_bytes > limits.last_round_bytes_max", "False", LARGE_KEY),
-    "FORCE does not help": (Driver._may_be_last, "self._is_forced", "False", LARGE_KEY),
+    "a full target stops nothing": (Mover._reason_to_stop, '("OOM", "MISCONF")', "()", FULL),
+    "a target that is gone stops nothing": (Mover._reason_to_stop, "> PATIENCE_MS", "< 0", GONE),
+    "a target that is gone stops a move after Give": (Mover._drive, "if self._table.given is None:", "if True:", GONE),
+    "an operator stops nothing": (Mover._check_wanted, "self._table.move.is_stopping", "False", STOP),
+    "a large key needs no FORCE": (Mover._may_be_last, "size_bytes > limits.last_round_bytes_max", "False", LARGE_KEY),
+    "FORCE does not help": (Mover._may_be_last, "self._is_forced", "False", LARGE_KEY),
     "many changes need no FORCE": (
-        Driver._may_be_last,
+        Mover._may_be_last,
         "len(unsent) > limits.last_round_keys_max",
         "False",
         moves.test_keys_that_change_too_fast_need_force,
     ),
     "a large slot needs no FORCE": (
-        Driver._check_portion,
+        Mover._check_portion,
         "not self._is_forced",
         "False",
         moves.test_a_slot_with_many_keys_needs_force,

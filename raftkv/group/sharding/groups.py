@@ -131,8 +131,8 @@ class Groups(Part):
     @property
     def keys_moving(self) -> tuple[int, int] | None:
         """At the leader of a move's source: about how many keys it has to move, and how many it has sent."""
-        driver = None if self.routing is None else self._moves.driver
-        return None if driver is None else (driver.keys, driver.keys_copied)
+        mover = None if self.routing is None else self._moves.mover
+        return None if mover is None else (mover.keys, mover.keys_copied)
 
     def locks(self) -> LockStatus:
         state, waiting = self.group.state, 0 if self.routing is None else self.routing.locking.waiting_count

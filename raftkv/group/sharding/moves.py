@@ -63,7 +63,7 @@ _FORCE: Final = "With FORCE, the move goes on, and clients wait longer"
 class Moves(Part):
     def __init__(self, group: ReplicaContext, proposer: Proposer, routing: Routing) -> None:
         super().__init__(group)
-        self.driver: Driver | None = None
+        self.mover: Mover | None = None
         """None unless this member leads the source of a move."""
 
         self._proposer = proposer
@@ -77,21 +77,21 @@ class Moves(Part):
             self._look()
 
     def poll(self) -> bool:
-        return self.driver is not None
+        return self.mover is not None
 
     def work(self) -> bool:
         self._look()
-        return self.driver is not None and self.group.may_propose and next(self.driver.steps, WAIT)
+        return self.mover is not None and self.group.may_propose and next(self.mover.steps, WAIT)
 
     def _look(self) -> None:
-        node, table, driver = self.group.node, self.group.state.system_machine.groups, self.driver
+        node, table, mover = self.group.node, self.group.state.system_machine.groups, self.mover
         drives = node.role is Role.LEADER and table is not None and not table.has_ended
         move = table.move if table is not None and drives else None
-        if driver is not None and (move is None or (move.id, node.term) != (driver.move.id, driver.term)):
-            driver.steps.close()
-            self.driver = None
-        if self.driver is None and move is not None and move.source == self._routing.number:
-            self.driver = Driver(self.group, self._proposer, self._routing, move)
+        if mover is not None and (move is None or (move.id, node.term) != (mover.move.id, mover.term)):
+            mover.steps.close()
+            self.mover = None
+        if self.mover is None and move is not None and move.source == self._routing.number:
+            self.mover = Mover(self.group, self._proposer, self._routing, move)
             self.wake()
 
 
@@ -99,7 +99,7 @@ class _Stop(Exception):
     """The rest of the slots stays. The text says why."""
 
 
-class Driver:
+class Mover:
     """One move, in one term. Its steps run only while the leader may propose.
 
     keys, keys_copied: about how many keys it has to move, and has sent.
