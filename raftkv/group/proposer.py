@@ -30,7 +30,7 @@ from raftkv.group.pace import Pace
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.parts.eviction import Eviction
-from raftkv.group.request import OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Request, join
+from raftkv.group.request import LONG_WEIGHT, OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Request, join
 from raftkv.group.state import Share
 from raftkv.group.system.commands import close_command, opens_session
 from raftkv.machine.interface import Batch, Origin, Waiter
@@ -146,6 +146,9 @@ class Proposer(Part):
         if system and not self.proposals.waiting:  # an entry on its way could use the sessions that give way
             self._make_room_for_sessions(commands)
         self._append(commands, databases, requests, system=system)
+        if len(requests) == 1 and requests[0].weight > LONG_WEIGHT:
+            for peer in self._node.peers:  # or they would begin when this member is done, and clients wait twice
+                self._node.on_asked(peer)
         self._pending.writes.on_begun(requests, self._node.now_ms)
 
     def _make_room_for_sessions(self, commands: list[list[bytes]]) -> None:

@@ -139,3 +139,14 @@ def test_a_transaction_that_was_deferred_is_not_called_discarded_if_its_outcome_
     *first, last = [client.receive() for _ in range(4)]
     assert first[:2] == [2, OK]
     assert last.text.startswith("UNKNOWN ")
+
+
+def test_followers_execute_a_long_entry_at_the_same_time_as_their_leader(make_cluster) -> None:
+    cluster, long = make_cluster(voters=3), Catch()
+    cluster.advance(100)
+    cluster.replicas[1].submit(Kind.WRITE, [list(INCR)], IN_DATABASE_0, LONG_WEIGHT + 1, long)
+    for _ in range(10):
+        if long.replies is None:
+            cluster.step()
+    assert long.replies == [1]
+    assert {replica.node.log.commit for replica in cluster.replicas.values()} == {cluster.replicas[1].applied}
