@@ -24,9 +24,11 @@ def test_the_keys_of_one_group_are_not_given_as_all(make_cluster: Callable[..., 
     cluster.add_group(2, [2])
     for member in (1, 2):
         assert "use raftkv export" in cluster.connect(at=member).ask("SYNC").text
-    for command in ("COUNTKEYSINSLOT 1", "GETKEYSINSLOT 1 1", "SLOT-STATS SLOTSRANGE 1 1"):
-        assert "another group has database 0" in cluster.connect(at=2).ask(f"CLUSTER {command}").text
-    assert cluster.connect(at=1).ask("CLUSTER COUNTKEYSINSLOT 1") == 0
+    assert cluster.connect(at=1).ask("SET b 1") == OK
+    # A node of Redis Cluster answers for its own slots, too.
+    for command, none in (("COUNTKEYSINSLOT 3300", 0), ("GETKEYSINSLOT 3300 1", []), ("SLOT-STATS SLOTSRANGE 1 1", [])):
+        assert cluster.connect(at=2).ask(f"CLUSTER {command}") == none
+    assert cluster.connect(at=1).ask("CLUSTER COUNTKEYSINSLOT 3300") == 1
 
 
 def test_what_redis_cli_says_before_sync(make_cluster: Callable[..., Cluster]) -> None:

@@ -41,7 +41,9 @@ def name_server(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
 
 
-async def test_no_time_limit_counts_the_look_up_and_all_go_on_after_it() -> None:
+async def test_no_time_limit_counts_the_look_up_and_all_go_on_after_it(mock_clock, monkeypatch) -> None:
+    """Until there is a connection, only the look-up takes time. So a busy machine changes nothing."""
+    monkeypatch.setattr(time, "sleep", mock_clock.jump)
     with socket.create_server(("127.0.0.1", 0)) as server:
         connected = []
 
@@ -49,6 +51,7 @@ async def test_no_time_limit_counts_the_look_up_and_all_go_on_after_it() -> None
             with time_limit(LIMIT_S, "no answer"), time_limit(1.2 * LIMIT_S, "no handshake"):
                 async with await open_tcp_stream("slow.test", server.getsockname()[1]) as stream:
                     connected.append(stream)
+                    mock_clock.rate = 1
                     await stream.receive_some()
 
         with trio.fail_after(TIMEOUT_S), pytest.raises(trio.TooSlowError, match=r"^no answer within 0\.5 s$"):

@@ -172,12 +172,13 @@ def test_entries_have_the_form_of_old_logs() -> None:
     without_waiters = b"\x96\x05\x07\x91\x93\xc4\x03SET\xc4\x01a\xc4\x011\x81\x00\x03\xc3\x09"
     without_origins = b"\x97" + without_waiters[1:] + b"\x90"
     without_date_lag = b"\x98" + without_origins[1:] + b"\x90"
-    encoded = b"\x99" + without_date_lag[1:] + b"\x00"
+    without_moment = b"\x99" + without_date_lag[1:] + b"\x00"
+    encoded = b"\x9a" + without_moment[1:] + b"\x00"
     assert msgspec.msgpack.encode(batch) == encoded, (
         "Old logs and older members have another form of Batch: add a new field only at the end, with a default that"
         " keeps the meaning of old entries, and give this test the new bytes beside the old ones."
     )
-    for form in (encoded, without_date_lag, without_origins, without_waiters):
+    for form in (encoded, without_moment, without_date_lag, without_origins, without_waiters):
         assert msgspec.msgpack.decode(form, type=Batch) == batch
 
 
@@ -193,8 +194,8 @@ def test_transactions_have_the_form_of_old_logs() -> None:
 def test_internal_commands_have_their_names() -> None:
     names = {value for value in vars(internal_commands).values() if isinstance(value, bytes)}
     # The leader uses these only when all members have their version. Only users with restrictions need LIMITED.
-    # LATERREADS is only sent between groups.
-    later = {b"EVICT", b"ONBEHALF", b"RAFT.USERS", b"LIMITED", b"ADDLIBRARIES", b"LATERREADS"}
+    # LATERREADS and LASTCHANGE are only sent if there are several groups.
+    later = {b"EVICT", b"ONBEHALF", b"RAFT.USERS", b"LIMITED", b"ADDLIBRARIES", b"LATERREADS", b"LASTCHANGE"}
     assert names - later == {b"EXEC", b"WATCH", b"CONFIGURE", b"RAFT.SETTINGS"}, (
         f"Older members do not have the same internal commands, and their states would differ: {STOP_ALL_MEMBERS}"
     )
