@@ -31,6 +31,15 @@ def test_a_history_that_needs_two_of_many_writes_that_nobody_has_seen() -> None:
     assert first_run(11812).operations["unknown"] > 0
 
 
+def test_no_disk_is_emptied_while_another_member_has_its_first_entry_only_in_memory() -> None:
+    assert first_run(2026122700144).operations["ok"] > 0
+
+
+@pytest.mark.deep
+def test_a_shared_change_does_not_wait_for_a_linked_process_that_is_no_member() -> None:
+    assert first_run(2026122700051).operations["ok"] > 0
+
+
 def test_commands_that_are_deferred_are_executed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Entries end at random commands, while leaders change. Clients send no pipelines, because the checker takes a
     pipeline for one step."""

@@ -431,7 +431,8 @@ class Routing(Part):
 
     def _is_shared(self, index: int) -> bool:
         links, known = self.group.links, self._users.shared_known
-        groups = {**dict.fromkeys((self._node.id, *links.connected), self.number), **links.foreign}
+        own = links.connected.intersection(self._node.members)  # others get no entries
+        groups = {**dict.fromkeys((self._node.id, *own), self.number), **links.foreign}
         present = self.groups_that_are_up()
         return all(known.get(member, 0) >= index for member, number in groups.items() if number in present)
 

@@ -74,14 +74,16 @@ class AutoMembers(Observer):
         """Address -> the member there that an operator removes."""
 
         self._with_data: set[int] = set()
-        """The members that have caught up once. A first member that has not is like one that has lost its data."""
+        """The members that have caught up once, on disk. A first member that has not is like one that has lost its
+        data."""
 
     def start(self) -> None:
         for number, address in self._observed.founders.addresses.items():
             self._processes[address] = _Process(address, number, member=self._observed.members[number])
 
     def after_step(self, member: SimulatedMember) -> None:
-        if member.replica is not None and not member.replica.node.is_blank:
+        node = None if member.replica is None else member.replica.node
+        if node is not None and not node.is_blank and node.log.synced:
             self._with_data.add(member.id)
 
     # ---- faults
