@@ -67,8 +67,7 @@ class Attempt:
         assert replies[start:stop] == [OK]
         self._writer.note(self._key)
 
-    def __getattr__(self, name: str) -> Any:
-        return lambda *_: None
+    on_encoded = on_redirect = on_not_done = on_unknown = lambda *_: None
 
 
 @pytest.mark.slow

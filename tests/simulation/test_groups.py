@@ -74,6 +74,7 @@ def count_messages(groups: int) -> tuple[float, float]:
             simulation.schedule.after(at_ms * 1000, simulation.clients.ask, *write)
     busy, entries = window()
     print(f"{groups} groups, {entries} entries: {dict(busy)}, idle: {dict(idle)}")
+    assert busy.pop("KnownMoment", 0) <= sum(busy[name] for name in BY_THE_CLOCK), "it only goes before these"
     caused = sum(busy[name] - idle[name] for name in busy.keys() - BY_THE_CLOCK)
     return caused / entries, idle.total() / len(simulation.members) * 1000 / WINDOW_MS
 
