@@ -35,6 +35,10 @@ def test_no_disk_is_emptied_while_another_member_has_its_first_entry_only_in_mem
     assert first_run(2026122700144).operations["ok"] > 0
 
 
+def test_full_disks_let_in_a_part_of_a_pipeline_whose_outcome_is_unknown() -> None:
+    assert first_run(2026122700252).operations["unknown"] > 0
+
+
 @pytest.mark.deep
 def test_a_shared_change_does_not_wait_for_a_linked_process_that_is_no_member() -> None:
     assert first_run(2026122700051).operations["ok"] > 0

@@ -12,7 +12,7 @@ all writes in their order, and also lost and repeated ones. The first letter of 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import ClassVar, Final
 
@@ -82,8 +82,18 @@ class Clients:
 
     def operations_to_check(self) -> list[Operation]:
         if self.scenario.groups == 1:
-            return self.operations
-        return [part for operation in self.operations for part in parts_of(operation)]
+            return self.operations + self._deletions_alone()
+        return [part for operation in self.operations + self._deletions_alone() for part in parts_of(operation)]
+
+    def _deletions_alone(self) -> list[Operation]:
+        """While disks are full, only the deletions of a pipeline are let in. If its outcome is unknown, so is that."""
+        unknown = [each for each in self.operations if each.outcome in (None, Outcome.UNKNOWN)]
+        return [
+            replace(each, commands=deletions)
+            for each in (unknown if "fill_disk" in self.scenario.faults else ())
+            if isinstance(each.database, int)
+            and 0 < len(deletions := [argv for argv in each.commands if argv[0] == b"DEL"]) < len(each.commands)
+        ]
 
     # ---- one request
 
