@@ -183,7 +183,7 @@ def split_step(argv: list[bytes]) -> int:
 
 
 _MANY_KEYS: Final = 8
-_up_to_tag: Final = re.compile(rb"[^{]*+\{[^}]++\}").match
+_up_to_tag: Final = re.compile(rb"[^{]*\{[^}]+\}").match
 
 
 def slots_of_keys(keys: Sequence[bytes]) -> set[int]:
