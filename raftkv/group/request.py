@@ -25,8 +25,9 @@ from typing import Final, Protocol, TypeVar, cast
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.group.pace import Pace
+from raftkv.wire.resp_values import error_in
 
 _T = TypeVar("_T")
 
@@ -158,8 +159,7 @@ class ErrorResponder(OwnResponder):
         self._on_end(next((reply for reply in replies[start:stop] if isinstance(reply, Error)), None))
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
-        errors = (Error(reply[1:-2].decode(errors="replace")) for reply in replies if reply.startswith(b"-"))
-        self._on_end(next(errors, None))
+        self._on_end(next(filter(None, map(error_in, map(Encoded, replies))), None))
 
     def on_failed(self, error: Error) -> None:
         self._on_end(error)

@@ -15,14 +15,12 @@ from binascii import crc_hqx
 from functools import cache
 from itertools import product
 from string import ascii_letters, digits
-from typing import Any, Final
-
-import hiredis
+from typing import Final
 
 from raftkv.commands.command import READ
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.refusals import SYNTAX, Refused
-from raftkv.commands.replies import Encoded, Error, Reply
+from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.access import moved_to_owner
 from raftkv.frontend.cluster_view import NO_CLUSTER, is_cluster
 from raftkv.frontend.frontend import ClientState
@@ -31,6 +29,7 @@ from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.shards import DATABASE, own_slots
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.redis.handlers.arguments import integer, option_pairs
+from raftkv.wire.resp_values import value_of
 
 command: Final = LocalSpecs("cluster")
 
@@ -68,11 +67,7 @@ def cluster_scan(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         last = min(last, end)
 
     def translate(reply: Reply) -> Reply:
-        page: Any = reply
-        if isinstance(reply, Encoded):
-            reader = hiredis.Reader()
-            reader.feed(reply.data)
-            page = reader.gets()
+        page = value_of(reply)
         if not isinstance(page, list):
             return reply
         if groups.table is not table:  # keys may have left before the scan

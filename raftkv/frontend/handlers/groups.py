@@ -10,7 +10,7 @@ from typing import Final
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX, Refused
-from raftkv.commands.replies import OK, Encoded, Error, Reply
+from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.slots import ALL_SLOTS, count_slots, ranges_of, slots_in
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.members import Asked
@@ -21,6 +21,7 @@ from raftkv.group.status import GroupSummary
 from raftkv.group.system.groups import AddGroup, BeginMove, Change, GroupMembers, RemoveGroup, StopMove
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
+from raftkv.wire.resp_values import value_of
 
 command: Final = LocalSpecs("server", in_transaction="refused")
 
@@ -150,7 +151,7 @@ def move_database(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
     def poll() -> Reply | NoReply:
         nonlocal asked
-        move_id = parse_integer(asked.reply.data[1:-2]) if isinstance(asked.reply, Encoded) else asked.reply
+        move_id = None if isinstance(asked.reply, NoReply) else value_of(asked.reply)
         if not isinstance(move_id, int):
             return asked.reply
         if not move_id or (table := groups.table) is None:
