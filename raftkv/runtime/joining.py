@@ -162,8 +162,15 @@ async def connected(settings: Settings, address: str, log: Any) -> AsyncIterator
             yield peer
     else:
         password, user = settings.client.requirepass or None, settings.client.user
-        async with connect([address], password=password, user=user, tls=context_for_asking(settings)) as client:
-            yield client
+        try:
+            async with connect([address], password=password, user=user, tls=context_for_asking(settings)) as client:
+                yield client
+        except CommandError as error:
+            if error.code != "NOAUTH":
+                raise
+            raise CommandError(
+                "NOAUTH the cluster has a password. Give it to this member: RAFTKV_CLIENT_REQUIREPASS"
+            ) from error
 
 
 async def status_of(settings: Settings, address: str, log: Any) -> Status:
@@ -318,16 +325,17 @@ async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str,
 
 def _check_fits(settings: Settings, groups: list[dict[bytes, Any]]) -> None:
     """Raises JoinRefusal if this member does not fit into a cluster with this list of groups."""
-    own_id, databases = settings.node.id, sum(len(listed[b"databases"]) for listed in groups)
+    own_id, databases = settings.node.id, set[int]()
     for listed in groups:
+        databases.update(listed[b"databases"], (spread[b"db"] for spread in listed[b"slots"]))
         if listed[b"group"] != settings.cluster.group and any(each[b"id"] == own_id for each in listed[b"members"]):
             raise JoinRefusal(
                 f"ERR member {own_id} is in group {listed[b'group']}, and a member's number is unique in the whole"
                 " cluster. Give this member another number (node.id), or its own group (cluster.group)"
             )
-    if groups and databases != settings.redis.databases:
+    if groups and len(databases) != settings.redis.databases:
         raise JoinRefusal(
-            f"ERR the cluster has {databases} databases, and this member has {settings.redis.databases}: set"
+            f"ERR the cluster has {len(databases)} databases, and this member has {settings.redis.databases}: set"
             " redis.databases as on the other members"
         )
 

@@ -124,6 +124,24 @@ async def test_only_group_1_begins_without_the_others(members):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("group", [1, 2, 3])
+async def test_members_and_groups_are_added_while_a_database_is_spread(members, group):
+    async with first_group(members), members.open(2):
+        await members.wait_listed(1, 1)
+        await members.call("RAFT.GROUP", "MOVE", 0, 2, "SLOTS", 0, 99)
+        refusal = await members.refusal(3, cluster_group=group, redis_databases=15)
+        assert "has 16 databases, and this member has 15" in refusal
+        async with members.open(3, cluster_group=group):
+            await members.wait_listed(*{1: (2, 1), 2: (1, 2), 3: (1, 1, 1)}[group])
+
+
+async def test_a_member_without_the_password_is_told_where_to_put_it(members):
+    async with members.open(1, client_requirepass="a long password") as first:
+        with pytest.raises(CommandError, match=r"has a password\. Give it to this member: RAFTKV_CLIENT_REQUIREPASS"):
+            await joining.status_of(members.settings(2), f"127.0.0.1:{first.port}", library_log(2))
+
+
+@pytest.mark.slow
 async def test_a_member_that_does_not_fit_neither_begins_nor_joins_a_group(members):
     async with first_group(members):
         assert "member 1 is in group 1" in await members.refusal(2, node_id=1)
