@@ -311,8 +311,9 @@ def spread(
     """Divide a database among groups, by hash slots.
 
     Each group gets equally many slots, and as few as possible move. Repeat the command after you have added a group,
-    or after Ctrl-C. Clients go on using the database at any member, but each command, transaction or script must keep
-    to one slot. So the command first watches the clients, and names what would be refused.
+    or after Ctrl-C. Clients go on using the database at any member. MGET, MSET, DEL and transactions work on any keys,
+    but a script, or a command such as RENAME, must keep to one slot. So the command first watches the clients, and
+    names what would be refused.
 
     \b
     Examples, beside raftkv dev --groups 3:

@@ -80,7 +80,7 @@ def _run(options: MoveFlags, groups: Groups, make_plan: Callable[[Owners], Plan]
     asker = asker_of_first_group(groups, options.at, password)
     if not groups:  # the member only has to say whether there is such a database
         asker.execute(["RAFT.GROUP", "MOVE", str(database), str(FIRST_GROUP)])
-        return print_line(f"database {database} is in group {FIRST_GROUP}")
+        return print_line(f"nothing to move: database {database} is in group {FIRST_GROUP}")
     _owners(groups, database)  # a wrong number is told without any wait
     with _stopping_at_ctrl_c(asker, options, has_sent=False):
         status = _when_no_move_is_left(asker, password, "waiting for an earlier move")
@@ -91,7 +91,7 @@ def _run(options: MoveFlags, groups: Groups, make_plan: Callable[[Owners], Plan]
         with _stopping_at_ctrl_c(asker, options, has_sent=True), _progress(options, plan) as tell:
             for target, slots in plan.items():
                 _send(asker, options, target, slots, tell)
-    return print_line(_where(database, owners_after(owners, plan)))
+    return print_line(("" if plan else "nothing to move: ") + _where(database, owners_after(owners, plan)))
 
 
 def _send(asker: GroupAsker, options: MoveFlags, target: int, slots: SlotRanges, tell: Tell) -> None:

@@ -113,7 +113,7 @@ pytestmark = pytest.mark.slow
 
 def test_a_database_is_spread_shown_and_made_whole(cluster):
     said = "database 0 is spread, with 8,192 slots in group 1 and 8,192 slots in group 2\n"
-    assert [cluster.run("spread --db 0 --groups 1,2") for _ in range(2)] == [said, said]
+    assert [cluster.run("spread --db 0 --groups 1,2") for _ in range(2)] == [said, f"nothing to move: {said}"]
     assert "5,461 slots in group 3" in cluster.run("spread --db 0")
     assert "5,472 slots in group 2" in cluster.run("move --db 0 --slots 0-9,16383,20 --to 2")
     assert "\n       0      2   5472  0-9, 20, 10923-16383\n" in cluster.run("group list")
