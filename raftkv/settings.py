@@ -168,7 +168,7 @@ class ClientSettings:
     turn_commands_max: int = _setting(
         1024,
         "How many commands of one client are carried out before other clients have their turn. Lower it if clients"
-        " with long pipelines delay others.",
+        " with long pipelines delay others. In a spread database, it counts for each of up to four groups.",
         "commands",
         ge=1,
         set_for="member",

@@ -29,7 +29,7 @@ from typing import Final
 from raftkv.commands.command import DIRTY, KINDS, READ, Kind
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.errors import ProtocolError
-from raftkv.frontend.access import ADDRESS_UNKNOWN, may_be_for_other_group, moved
+from raftkv.frontend.access import ADDRESS_UNKNOWN, may_be_for_other_group, moved, redirects_to_groups
 from raftkv.frontend.dispatcher import Dispatcher, ReplySlots, cut_pipeline
 from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath, FastPathClient
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
@@ -43,6 +43,8 @@ from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 
 ENCODED_BYTES_AT_ONCE: Final = 1024 * 1024
+TURNS_AT_ONCE_MAX: Final = 4
+"""Other clients of this member wait while it divides a pipeline among groups."""
 
 
 class ClientConnection(FastPathClient):
@@ -184,7 +186,7 @@ class ClientConnection(FastPathClient):
             commands, self.queued = self.queued, []
         else:
             try:
-                commands = self.parser.parse(self.frontend.settings.client.turn_commands_max)
+                commands = self.parser.parse(self._commands_max())
             except ProtocolError as error:
                 self.frontend.complain("protocol_error", self.address, reason=str(error))
                 self.close_when_sent = True
@@ -203,6 +205,14 @@ class ClientConnection(FastPathClient):
         if not self.busy:
             self._look_for_more()
         return None
+
+    def _commands_max(self) -> int:
+        """A pipeline in a spread database is divided among groups. Each of them gets as much as one group would."""
+        frontend, routing = self.frontend, self.frontend.replica.groups.routing
+        most = frontend.settings.client.turn_commands_max
+        if routing is None or (not self.db and redirects_to_groups(frontend)):
+            return most
+        return most * min(len(routing.placement.holders[self.db]), TURNS_AT_ONCE_MAX)
 
     def _keep_input(self) -> None:
         """Keep received data: the rest of its command is missing, or the client has to take its replies first."""

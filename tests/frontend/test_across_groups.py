@@ -365,6 +365,15 @@ def test_a_long_pipeline_takes_three_commits(three) -> None:
     assert [after - each for each, after in zip(before, entries(three), strict=True)] == [2, 2, 1]
 
 
+def test_each_group_has_a_whole_turn_of_a_pipeline(make_cluster, monkeypatch) -> None:
+    cluster, lengths, go_on = make_cluster(voters=1, newest=True, client_turn_commands_max="50"), [], Coordinator.go_on
+    cluster.add_group(2, [2])
+    assert ask(client := cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 10000 16383") == OK
+    monkeypatch.setattr(Coordinator, "go_on", lambda own: (lengths.append(len(own._request.commands)), go_on(own)))
+    assert pipeline(client, *["INCR a", "INCR b"] * 300) == [n for n in range(1, 301) for _ in range(2)]
+    assert max(lengths) == 2 * 50
+
+
 @pytest.mark.parametrize("odd", ["GET k1", "SET {k1}x 1", "SET", "SELECT 1"])
 def test_long_pipelines_put_each_key_where_a_single_command_finds_it(three, odd) -> None:
     """They take shortcuts, unless one command differs. The first ones are all for one group."""

@@ -60,8 +60,8 @@ MUTANTS = {
     "locks stop no read": (Locking.hold_back_reads, "not keyspace_of(self._state).write_locks", "True", READ),
     "a script locks nothing": (
         Branches._add,
-        "share.used.slots += used.slots",
-        "share.used.keys += argv[3:]",
+        "own.used.slots += used.slots",
+        "own.used.keys += argv[3:]",
         directed.test_a_script_locks_its_slot,
     ),
     "a waiting client gets a locked key": (serving.is_locked, "waiter.database not in keyspace.locks", "True", SPARED),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from operator import itemgetter
 
 import msgspec
 
@@ -15,7 +16,7 @@ from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, single_keys
 from raftkv.wire.resp_values import elements_of, error_in, value_of
 
 
-class Share(msgspec.Struct):
+class GroupCommands(msgspec.Struct):
     """What one group gets."""
 
     used: KeySet
@@ -29,35 +30,48 @@ class Branches:
     def __init__(
         self, commands: list[list[bytes]], watched: list[WatchStamp], database: int, by_slot: Sequence[int]
     ) -> None:
-        self.of_group: defaultdict[int, Share] = defaultdict(lambda: Share(KeySet(database)))
+        self.of_group: defaultdict[int, GroupCommands] = defaultdict(lambda: GroupCommands(KeySet(database)))
         self._by_slot = by_slot
         self._database = database
         self._places: list[int | tuple[bytes, list[int]]] = []
         """For each command its group. If it is split: its name, and the group of each key."""
 
         for stamp in watched:
-            share = self.of_group[by_slot[hash_slot(stamp[1])]]
-            share.watched.append(stamp)
-            share.used.keys.append(stamp[1])
-        slots = hash_slots(keys) if (keys := single_keys(commands)) else None
-        for argv in commands:
-            if slots or (argv[0] in WITH_ONE_KEY and len(argv) > 1):  # hot
-                share = self.of_group[group := by_slot[next(slots) if slots else hash_slot(argv[1])]]
-                share.commands.append(argv)
-                share.used.keys.append(argv[1])
-                self._places.append(group)
-            else:
+            own = self.of_group[by_slot[hash_slot(stamp[1])]]
+            own.watched.append(stamp)
+            own.used.keys.append(stamp[1])
+        if keys := single_keys(commands):
+            self._add_with_one_key(commands, keys)
+        else:
+            for argv in commands:
                 self._add(argv)
 
+    def _add_with_one_key(self, commands: list[list[bytes]], keys: list[bytes]) -> None:
+        """Hot in pipelines."""
+        groups = [*map(self._by_slot.__getitem__, hash_slots(keys))]
+        divided: defaultdict[int, list[list[bytes]]] = defaultdict(list)
+        for group, argv in zip(groups, commands, strict=True):
+            divided[group].append(argv)
+        for group, own in divided.items():
+            self.of_group[group].commands += own
+            self.of_group[group].used.keys += map(itemgetter(1), own)
+        self._places += groups
+
     def _add(self, argv: list[bytes]) -> None:
+        if argv[0] in WITH_ONE_KEY and len(argv) > 1:  # hot
+            own = self.of_group[group := self._by_slot[hash_slot(argv[1])]]
+            own.commands.append(argv)
+            own.used.keys.append(argv[1])
+            self._places.append(group)
+            return
         used = KeySet(self._database)
         add_keys_of(as_sent(argv), used)
         groups = [*map(self._by_slot.__getitem__, used.slots or map(hash_slot, used.keys))] or [self._by_slot[0]]
         if len(set(groups)) == 1:
-            share = self.of_group[groups[0]]
-            share.commands.append(argv)
-            share.used.keys += used.keys
-            share.used.slots += used.slots
+            own = self.of_group[groups[0]]
+            own.commands.append(argv)
+            own.used.keys += used.keys
+            own.used.slots += used.slots
             self._places.append(groups[0])
             return
         step = split_step(argv)

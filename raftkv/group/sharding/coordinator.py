@@ -82,31 +82,31 @@ class Coordinator:
                 database = watched[0][0] if watched else transaction.databases.get(0, 0)
         self._database = database
         self._branches = Branches(commands, watched, database, self._placement.spread[database])
-        self._shares = dict(sorted(self._branches.of_group.items()))
+        self._of_group = dict(sorted(self._branches.of_group.items()))
         self._rounds = self._all_rounds()
         self._replies: _Replies = {}
 
     def _all_rounds(self) -> _Rounds:
-        for number in filter(self._routing.is_down, self._shares):
+        for number in filter(self._routing.is_down, self._of_group):
             raise Refused(in_group(NO_LEADER, number))
-        if self._request.kind is READ and not any(share.used.slots for share in self._shares.values()):
+        if self._request.kind is READ and not any(own.used.slots for own in self._of_group.values()):
             for _ in range(READ_ATTEMPTS):
                 if (replies := (yield from self._read())) is not None:
                     return replies
-        if len(self._shares) > 2 and (replies := (yield from self._commit(may_wait=False))) is not None:
+        if len(self._of_group) > 2 and (replies := (yield from self._commit(may_wait=False))) is not None:
             return replies
         return (yield from self._commit(may_wait=True))
 
     def _exec(self, number: int, watched: list[WatchStamp]) -> list[bytes]:
-        commands = self._shares[number].commands
+        commands = self._of_group[number].commands
         databases = dict.fromkeys(range(len(commands)), self._database) if self._database else {}
         return exec_command(commands, databases, watched)
 
     # ---- reads
 
     def _read(self) -> _Rounds:
-        shares = self._shares.items()
-        reads = {n: last_change_command(share.used.keys, self._exec(n, share.watched)) for n, share in shares}
+        of_group = self._of_group.items()
+        reads = {n: last_change_command(own.used.keys, self._exec(n, own.watched)) for n, own in of_group}
         self._check_size(reads.values())
         first = yield READ, reads
         if not _are_answers(first.values()):
@@ -116,7 +116,7 @@ class Coordinator:
             raise _WatchFailed
         if not _are_answers(reply for _, reply in pairs.values()):
             return None
-        second = yield READ, {number: last_change_command(share.used.keys) for number, share in shares}
+        second = yield READ, {number: last_change_command(own.used.keys) for number, own in of_group}
         if not _are_answers(second.values()) or any(value_of(second[n]) > value_of(pairs[n][0]) for n in pairs):
             return None
         return {number: reply for number, (_, reply) in pairs.items()}
@@ -124,11 +124,11 @@ class Coordinator:
     # ---- two-phase commit
 
     def _branch(self, number: int) -> Branch:
-        share, command = self._shares[number], self._wrapper + self._exec(number, [])
-        return Branch(share.used, command, share.watched, self._request.kind is WRITE, self._one_by_one is not None)
+        own, command = self._of_group[number], self._wrapper + self._exec(number, [])
+        return Branch(own.used, command, own.watched, self._request.kind is WRITE, self._one_by_one is not None)
 
     def _commit(self, *, may_wait: bool) -> _Rounds:
-        *others, decider = self._shares
+        *others, decider = self._of_group
         member, fence = self._group.node.id, self._routing.fences.get(decider, 0)
         id_, asked = self._group.random.getrandbits(62), list[int]()
         prepares = {n: groups_command(Prepare(id_, self._branch(n), member, decider, fence, may_wait)) for n in others}
