@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping
-from functools import partial
+from functools import cache, partial
 from math import isfinite
 from types import MethodType
 from typing import Any, Final
@@ -31,7 +31,7 @@ from raftkv.lua.numbers import to_argument, to_number, to_text
 from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, ReadonlyTable, Runtime, Table, Value
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
-from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, NEWER_SCRIPTS_SINCE, NEWEST, SECOND_RELEASE
+from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, NEWER_SCRIPTS_SINCE, SECOND_RELEASE
 from raftkv.redis.scripting.calls import (
     NO_RIGHTS,
     OTHER_SLOT,
@@ -68,6 +68,13 @@ class TooMuchWork(OutOfSteps):
     """The commands of a script have used up their budget. Nothing in the script can catch this."""
 
 
+def _commands_of(commands: Mapping[bytes, ScriptCommand], runtime: Runtime, version: int) -> dict[bytes, PlainCommand]:
+    known = known_in(max(version, SECOND_RELEASE), commands)
+    if version < LONG_SCRIPTS_SINCE:
+        return {name: each[:3] for name, each in known.items()}
+    return {name: (taking_steps(name.lower(), each[0], runtime), *each[1:3]) for name, each in known.items()}
+
+
 class Caller:
     """Executes the commands of the script that runs now.
 
@@ -75,7 +82,7 @@ class Caller:
     is_read_only: whether the script may not write.
     resp3: whether the script has called `redis.setresp(3)`.
     rights: the rights of the user who runs the script. None: everything is allowed.
-    commands: the commands that the present entry knows. `commands_of` has them for each version of the machine.
+    commands: the commands that the present entry knows. `commands_of` returns them for a version of the machine.
     allowed: the commands that the script may call, or nothing if somebody has to look at each call (`permitted`).
     slots: in a spread database, the slot of the script's declared keys, if it has any. None: the database is whole.
     """
@@ -104,15 +111,8 @@ class Caller:
         self.rights: Rights | None = None
         select = ScriptCommand(self._select, 2)
         commands = {**commands, b"select": select, b"SELECT": select}
-        tables = {
-            version: {name: each[:3] for name, each in known_in(version, commands).items()}
-            for version in range(SECOND_RELEASE, NEWEST + 1)
-        }
-        for version in range(LONG_SCRIPTS_SINCE, NEWEST + 1):
-            for name, (handler, arity, writes) in tables[version].items():
-                tables[version][name] = taking_steps(name.lower(), handler, runtime), arity, writes
-        self.commands_of = [tables[max(version, SECOND_RELEASE)] for version in range(NEWEST + 1)]
-        self.commands: Mapping[bytes, PlainCommand] = tables[NEWEST]
+        self.commands_of = cache(partial(_commands_of, commands, runtime))
+        self.commands: Mapping[bytes, PlainCommand] = {}
         self.allowed: Mapping[bytes, PlainCommand] = {}
         self.execute = MethodType(execute, self)
 

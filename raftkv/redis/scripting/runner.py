@@ -145,7 +145,7 @@ class Runner:
         may_write = script.may_write and not is_read
         caller.database = db
         caller.is_read_only = not may_write
-        caller.commands = caller.commands_of[version]
+        caller.commands = caller.commands_of(version)
         caller.allowed = caller.commands if may_write and caller.rights is None and slots is None else _NOTHING
         caller.resp3 = False
         try:
