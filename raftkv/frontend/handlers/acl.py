@@ -22,7 +22,7 @@ from raftkv.acl.rules import (
     with_all_channels,
 )
 from raftkv.commands.refusals import Refused, wrong_words
-from raftkv.commands.replies import OK, Error, Reply, SetReply, printable, wrong_arity
+from raftkv.commands.replies import OK, Encoded, Error, Reply, SetReply, printable, wrong_arity
 from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState
 from raftkv.frontend.handlers.unused_names import value_of
 from raftkv.frontend.internal_requests import InternalRequest
@@ -34,6 +34,7 @@ from raftkv.redis.handlers.arguments import integer
 from raftkv.runtime import clock, passwords, users_file
 from raftkv.runtime.shared_settings import NOT_UPGRADED
 from raftkv.wire.resp_encode import encode
+from raftkv.wire.resp_values import error_in
 
 command: Final = LocalSpecs("server")
 
@@ -153,8 +154,8 @@ class ChangingUsers(InternalRequest):
         self._due_ms = self.client.frontend.now_ms() + FOLLOW_MS_MAX
         if reply == _CHANGED_MEANWHILE and self._tries < TRIES_MAX:
             self._index = 0
-        elif reply.startswith(b"-"):
-            self._reply = Error(reply[1:-2].decode(errors="replace"))
+        elif (error := error_in(Encoded(reply))) is not None:
+            self._reply = error
         else:
             self._index = int(reply[1:])
         self.client.frontend.polling.poll(self.client)
