@@ -17,7 +17,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.seeds import run_seeds
+from raftkv.testing.simulator.seeds import collect_rarely, run_seeds
 from raftkv.testing.simulator.simulation import SimulationReport
 from raftkv.wording import counted
 
@@ -66,4 +66,5 @@ def _add(totals: Counter[str], report: SimulationReport) -> None:
 
 
 if __name__ == "__main__":
+    collect_rarely()
     typer.run(main)

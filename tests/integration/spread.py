@@ -4,8 +4,9 @@ Database 0 gets keys of all types. Plain clients of all members work on it while
 and the history of each key must be linearizable. After the moves, each key must be as the clients have left it, and no
 key or field may end earlier than before.
 
-With --kill, the leader of the source or of the target is killed at each step of a move. Only its own clients may
-notice. The steps last a few milliseconds. To hit them, the two groups run in turns, and are paused in between.
+With --kill, all this is then done again, and the leader of the source or of the target is killed at each step of a
+move. Only its own clients may notice. The steps last a few milliseconds. To hit them, the two groups run in turns, and
+are paused in between.
 """
 
 from __future__ import annotations
@@ -138,8 +139,8 @@ class Load:
     expected: what these keys must be. waits_s: how long each request has taken.
     """
 
-    def __init__(self, cluster: GroupedCluster, keys: int, *, expects_kills: bool) -> None:
-        self.expects_kills = expects_kills
+    def __init__(self, cluster: GroupedCluster, keys: int) -> None:
+        self.expects_kills = False
         self.history: list[Operation] = []
         self.waits_s: list[float] = []
         self._members = list(cluster)
@@ -305,18 +306,18 @@ def run(directory: Path, keys: int, *, groups: int = 2, members: int = 3, kills:
             for numbers in (range(keys)[at : at + PIPELINE] for at in range(0, keys, PIPELINE)):
                 ask_all(client, [command for number in numbers for command in commands_for(number)])
             fill(client, 0)
-        load, shares = Load(cluster, keys, expects_kills=kills), []
+        load, shares = Load(cluster, keys), []
         watch.tell(f"database 0 has {len(load.expected)} keys")
-        for result in ("spread", "whole"):
+        for has_kills, result in product((False, True) if kills else (False,), ("spread", "whole")):
+            load.expects_kills = has_kills
             with load.running():
                 for number, slots in list(enumerate(divide(0, SLOTS - 1, groups), 1))[1:]:
                     source, target = (1, number) if result == "spread" else (number, 1)
-                    if kills:
+                    if has_kills:
                         move_with_kills(cluster, source, target, *slots)
                     else:
                         move(cluster, target, *slots)
-            longest_ms = 1000 * max(load.waits_s)
-            watch.tell(f"it is {result}. The longest wait of {len(load.waits_s)} requests: {longest_ms:.0f} ms")
+            watch.tell(f"it is {result}. {_about(load.waits_s)}")
             assert_kept(load.expected, read_keys(cluster.members[1]), 1000 * (time.monotonic() - began_s))
             shares.append(_shares(cluster))
             watch.tell(
@@ -327,6 +328,11 @@ def run(directory: Path, keys: int, *, groups: int = 2, members: int = 3, kills:
     unknown = sum(operation.outcome is Outcome.UNKNOWN for operation in load.history)
     watch.tell(f"the history of {len(load.history)} commands is linearizable. {unknown} have lost their member")
     return shares[0]
+
+
+def _about(waits_s: list[float]) -> str:
+    slow = sum(wait_s > 0.1 for wait_s in waits_s)
+    return f"The longest wait of {len(waits_s)} requests: {1000 * max(waits_s):.0f} ms. {slow} were above 100 ms"
 
 
 def _shares(cluster: GroupedCluster) -> list[float]:
@@ -347,7 +353,7 @@ def main() -> None:
     )
     parser.add_argument("--groups", type=int, default=2)
     parser.add_argument("--members", type=int, default=3, help="of each group")
-    parser.add_argument("--kill", action="store_true", help="kill leaders at each step of a move")
+    parser.add_argument("--kill", action="store_true", help="then do it again, and kill leaders at each step")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
         run(Path(directory), options.keys, groups=options.groups, members=options.members, kills=options.kill)

@@ -14,6 +14,7 @@ from random import Random
 
 from hypothesis import HealthCheck, given, seed, settings
 
+from raftkv.testing.simulator.seeds import collect_rarely
 from tests.redis_machine import server_commands
 from tests.redis_machine.casework import run_on_connection, run_on_machine
 from tests.redis_machine.differential import FAMILIES, families
@@ -157,4 +158,5 @@ def _show(family: str, mode: str, tally: Tally, total: Tally) -> None:
 
 
 if __name__ == "__main__":
+    collect_rarely()
     sys.exit(main())

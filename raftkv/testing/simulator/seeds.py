@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import multiprocessing
 import os
 from collections.abc import Iterator
@@ -9,6 +10,12 @@ from functools import partial
 
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.simulation import SimulationReport, run
+
+
+def collect_rarely() -> None:
+    """For a process that does nothing but simulate. The usual search for garbage takes a tenth of its time."""
+    gc.freeze()
+    gc.set_threshold(50_000, 10, 10)
 
 
 def run_seed(seed: int, groups: int = 0) -> SimulationReport | SimulationFailed:
@@ -26,5 +33,5 @@ def run_seeds(seeds: range, jobs: int = 0, groups: int = 0) -> Iterator[Simulati
     if len(seeds) == 1 or jobs == 1:
         yield from map(run_one, seeds)
         return
-    with multiprocessing.get_context("spawn").Pool(jobs or len(os.sched_getaffinity(0))) as pool:
+    with multiprocessing.get_context("spawn").Pool(jobs or len(os.sched_getaffinity(0)), collect_rarely) as pool:
         yield from pool.imap(run_one, seeds, chunksize=4)
