@@ -37,8 +37,8 @@ from rich.progress import (
 from raftkv.cli.member_asking import REACH_S, leaders_view
 from raftkv.cli.options import full_address
 from raftkv.cli.source import Source, exists, is_folder
-from raftkv.cli.status import Status, fetch, fetch_all
-from raftkv.cli.tables import print_facts, spinner, warn
+from raftkv.cli.status import Status, as_ranges, fetch, fetch_all
+from raftkv.cli.tables import print_facts, print_line, spinner, warn
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
 from raftkv.datadir.backup import Backup, OnBytes, examine
@@ -173,7 +173,9 @@ def _make(address: str, password: str, path: str) -> Backup:
 
         meta, slices = merge(fetch_group(FIRST_GROUP), fetch_group)
         with spinner("merging the groups"):
-            return _write(snapshot_bytes(meta, slices), path)
+            merged = _write(snapshot_bytes(meta, slices), path)
+    print_line(f"copied the data of the groups {as_ranges(group['group'] for group in own['groups'])}")
+    return merged
 
 
 def _check_other_moment(number: int, snapshot: GroupSnapshot) -> None:

@@ -507,7 +507,7 @@ def backup(
     """Save the data of a running cluster in a file, or check one.
 
     Better ask a follower than the leader: it has the same data, and less work. `raftkv restore` makes a new cluster
-    from the file.
+    from the file. With several groups, any member will do: the file has the data of all, as one group.
 
     Exit code 1 with --verify: the file is damaged.
 

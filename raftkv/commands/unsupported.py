@@ -16,7 +16,7 @@ LEFT_OUT: Final = {
     ),
     "psync": _BY_RAFT,
     "replicaof": _BY_RAFT,
-    "restore-asking": "slots do not move",
+    "restore-asking": "slots move by `raftkv move`",
     "shutdown": "stop a member with SIGTERM. If it leads, it hands the leadership over first",
     "slaveof": _BY_RAFT,
     **dict.fromkeys(
@@ -36,7 +36,7 @@ LEFT_OUT: Final = {
             "cluster|set-config-epoch",
             "cluster|setslot",
         ],
-        f"one member leads all slots; {_OPERATED}",
+        f"slots move by `raftkv move`; {_OPERATED}",
     ),
     "config|rewrite": "a file is one of several sources of settings",
     "debug": "only ERROR and SLEEP, and only where redis.enable_debug_command is set",

@@ -110,6 +110,7 @@ def document() -> str:
     for title, table in tables.items():
         lines += ["", f"## {title}", "", "| about | here | why |", "|---|---|---|"]
         lines += [f"| {each.about} | {each.here} | {each.reason} |" for each in table]
+    lines += ["", "[Several groups](groups.md#what-changes-for-an-application) have differences of their own."]
     return "\n".join(lines) + "\n"
 
 

@@ -201,7 +201,10 @@ def _remove(table: GroupTable, number: int, databases: int) -> GroupTable | Erro
     own = [each for each in range(databases) if number in table.owner_of(each).groups]
     if own:
         listed = ", ".join(map(str, own[:20]))
-        return Error(f"ERR group {number} has keys of {counted(len(own), 'database')} ({listed}): move them first")
+        return Error(
+            f"ERR group {number} has keys of {counted(len(own), 'database')} ({listed}): move them first, with"
+            " `raftkv move` or `raftkv spread --groups`"
+        )
     return _with_members(table, number, {})
 
 
