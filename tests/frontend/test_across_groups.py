@@ -17,7 +17,7 @@ from raftkv.group.sharding.coordinator import Coordinator
 from raftkv.group.system.groups import groups_command, is_change
 from raftkv.group.system.transactions import Branch, Commit, Decide, Prepare
 from raftkv.machine.internal_commands import LAST_CHANGE, evict_command, exec_command
-from raftkv.redis.engine.locks import KeySet
+from raftkv.redis.engine.locks import KeySet, Locks
 from tests.frontend.test_groups import ask, connect, keys_at, kill, pipeline, revive, says, wait
 from tests.group.alone import Catch
 from tests.support.cluster import Client, Cluster
@@ -357,6 +357,14 @@ def test_a_group_without_a_majority(three, gate) -> None:
 
 
 # ---- pipelines and moves
+
+
+def test_a_branch_without_keys_locks_nothing() -> None:
+    """Otherwise a member that loads a snapshot would see other locks than one that has applied each entry."""
+    some, none = KeySet(0, [b"a"]), KeySet(0)
+    applied = Locks([some, none])
+    applied.remove(some)
+    assert (0 in applied, 0 in Locks([none])) == (False, False)
 
 
 def test_a_long_pipeline_takes_three_commits(three) -> None:
