@@ -77,10 +77,10 @@ test-pure: env ## run all tables of cases, the parsers and the fast path without
 
 # The zeros keep the seeds of two days apart. A part that fails must not hide the others.
 test-deep: SEED = $(shell date -u +%Y%m%d)00000
-test-deep: ## run the deep tests and the applications; try today's seeds in the simulator and against three servers
+test-deep: ## run the deep tests, the applications and sanitize; try today's seeds in the simulator and against three servers
 	@seed=$(SEED) failed=; echo "to repeat this run: make test-deep SEED=$$seed"; \
 	for part in "test ARGS=-mdeep" sim-long "differential AGAINST="{redis-server,redis8,valkey} \
-		applications "applications ARGS=--"{groups,spread}; do \
+		applications "applications ARGS=--"{groups,spread} sanitize; do \
 		$(MAKE) --no-print-directory $$part SEED=$$seed || failed+=$$'\n'"failed: make $$part SEED=$$seed"; \
 	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
 

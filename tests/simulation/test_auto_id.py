@@ -61,6 +61,7 @@ MUTANTS = {
 QUIET = Scenario(members=5, clients=1, faults=AUTO_FAULTS | {"remove_member": 8}, converge_ms_max=10_000)
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.__name__)
 def test_the_simulator_finds_a_broken_rule(monkeypatch, mutant):
     mutant(monkeypatch)
