@@ -227,6 +227,9 @@ def _find_cut(
     if is_command and used:
         archive, sent = _search(files, list(used.values()), across, cut.rest, before, machine_for)
         cut, writes = _just_before(archive, sent), [sent]
+        behind = [each for each, _ in used.values() if each is not archive and each.complete_ms < cut.date_ms]
+        if behind and wait is not None:
+            wait(behind)  # the command may be newer than what the first wait has asked for
     if before and archives.others and (flush := next(filter(flushed_by, writes), None)):
         searched = [each for number, each in archives.all_at(cut.date_ms).items() if number in used]
         found = ((each, first_part(files, each, flush, machine_of(files, each, machine_for))) for each in searched)

@@ -28,26 +28,30 @@ def wait_for_present(archives: Sequence[Archive], address: str, password: str) -
     except CommandError as error:
         warn(f"The archive may lack the newest writes. This user cannot ask the cluster for them: {error}")
         return
-    listed = {group["cluster_id"]: group for group in own.get("groups", ())}
+    listed, wanted = {group["cluster_id"]: group for group in own.get("groups", ())}, list[tuple[Archive, Status]]()
     for archive in archives:
         if archive.cluster_id == own["cluster_id"]:
-            _wait(archive, own, password)
+            wanted.append((archive, own))
         elif archive.cluster_id in listed:
             try:
-                status = member_of_group(listed[archive.cluster_id], password)[1]
+                wanted.append((archive, member_of_group(listed[archive.cluster_id], password)[1]))
             except NotDone as error:
                 raise NotDone(f"{error}, so nothing was changed. To take what the archive has, add --no-wait") from None
-            _wait(archive, status, password)
-
-
-def _wait(archive: Archive, own: Status, password: str) -> None:
-    """`own`: the status of a member of the archive's group."""
-    if archive.histories and own.get("history") and own["history"] not in archive.histories:
-        return
-    leader = leaders_view(own, password)
-    commit = max(own["commit"], leader["commit"])
-    entry = entry_name(archive.group, commit)
+    # All groups are asked first. Otherwise each would have newer entries by its turn, and the waits would add up.
+    views = [(archive, each, leaders_view(each, password)) for archive, each in wanted if _is_of(archive, each)]
     patient_until = time.monotonic() + WAIT_S
+    for archive, status, leader in views:
+        _wait(archive, max(status["commit"], leader["commit"]), patient_until)
+        archive.has_present = leader["role"] == "leader"
+
+
+def _is_of(archive: Archive, status: Status) -> bool:
+    """`status`: that of a member with the archive's cluster id."""
+    return not (archive.histories and status.get("history")) or status["history"] in archive.histories
+
+
+def _wait(archive: Archive, commit: int, patient_until: float) -> None:
+    entry = entry_name(archive.group, commit)
     with spinner(f"waiting until the archive has entry {entry}"):
         while archive.newest.last < commit:
             if time.monotonic() >= patient_until:
@@ -59,4 +63,3 @@ def _wait(archive: Archive, own: Status, password: str) -> None:
                 )
             time.sleep(LOOK_S)
             archive.read_names()
-    archive.has_present = leader["role"] == "leader"

@@ -50,12 +50,12 @@ class PastTransaction(NamedTuple):
         return [sent for branch in branches for sent in writes_of(self.archived, self.position, machine, branch)]
 
     def last_match(self, matches: Matcher, machine: StateMachine) -> Sent | None:
-        """A DEL or MSET may have been cut into one for each group. So their pieces are also tried together."""
+        """A DEL or MSET may have been cut into one for each group. So their pieces are tried together first."""
         writes, keys = self.writes(machine), defaultdict[bytes, list[bytes]](list)
         for sent in (each for each in writes if split_step(each.argv)):
             keys[sent.argv[0].upper()] += sent.argv[1:]
         joined = [msgspec.structs.replace(writes[0], argv=[name, *args]) for name, args in keys.items()]
-        return next((sent for sent in reversed(joined + writes) if matches(sent.argv)), None)
+        return next((sent for sent in reversed(writes + joined) if matches(sent.argv)), None)
 
 
 def changes_in(archived: ArchivedEntry) -> list[tuple[int, TransactionChange]]:

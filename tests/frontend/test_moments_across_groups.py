@@ -212,6 +212,30 @@ def test_a_command_stands_for_its_whole_transaction(three, client, recording, tm
     assert values(state(tmp_path, f"g3:{entries_with(three, 7, Decide)[2]}", "DEL a")) == all_at(0)
 
 
+def test_the_command_that_was_found_is_shown_with_the_keys_of_all_groups(client, recording, tmp_path, capsys):
+    assert ask(client, "DEL a b c") == 3
+    recording.finish()
+    state(tmp_path, before="DEL b")
+    assert re.search(r"found: entry g3:.*: DEL b c a\n", capsys.readouterr().out)
+
+
+def test_a_command_that_comes_while_restore_waits_makes_it_wait_for_the_other_groups(client, recording, tmp_path):
+    asked = []
+
+    def wait(archives):
+        if not asked:
+            assert pipeline(client, *COUNT, "DEL {a}x")[-2] == [1] * 3
+        recording.write(*((2, 5) if asked else (7,)))
+        asked.append([archive.group for archive in archives])
+        for archive in archives:
+            archive.read_names()
+            archive.has_present = True
+
+    recording.write(*MEMBERS)
+    assert values(state_at(source(tmp_path), "", "DEL {a}x", machine_maker("", None), wait)) == all_at(1)
+    assert asked == [[1, 2, 3], [1, 2]]
+
+
 def test_the_last_command_counts_wherever_it_is(three, gate, client, recording, tmp_path):
     for line in ("DEL a b", "MSET a 1 b 1 c 1", "DEL b", "MSET a 2 b 2 c 2"):
         ask(client, line)
