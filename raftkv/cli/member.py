@@ -21,7 +21,7 @@ from raftkv.cli.status import Groups, Status, fetch, groups_of, print_json
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
-from raftkv.errors import NotDone, OutcomeUnknown, YourFault
+from raftkv.errors import CommandError, NotDone, OutcomeUnknown, YourFault
 from raftkv.settings import FIRST_GROUP
 from raftkv.wording import counted
 
@@ -48,7 +48,17 @@ def add(member_id: int, address: str, learner: bool, at: str, password: str, gro
 
 def change(action: str, member_id: int, at: str, password: str) -> None:
     """`action`: one of OUTCOMES."""
-    _change(["RAFT.NODE", action, str(member_id)], member_id, _near(member_id, at, password), password)
+    command, groups = ["RAFT.NODE", action, str(member_id)], groups_at(full_address(at), password)
+    number = _group_with(groups, member_id)
+    # A member that is not listed may have been removed. Only its own group remembers that.
+    asked: Sequence[Status | None] = [groups[number]] if number else [*groups.values()] or [None]
+    for group in asked:
+        try:
+            _change(command, member_id, address_in(group) if group else at, password)
+            break
+        except CommandError as error:
+            if group is asked[-1] or f"there is no member {member_id}" not in str(error):
+                raise
     typer.echo(f"member {member_id} {OUTCOMES[action]}")
 
 

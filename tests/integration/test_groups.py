@@ -144,10 +144,14 @@ def test_commands_for_members_see_one_cluster(tmp_path):
             client("CONFIG", "SET", "notify-stream", "changes *")
         assert "notify-stream is set" in run(other, "move", "--db", 1, "--to", 2)
         assert "there is no group 3" in run(other, "move", "--db", 1, "--to", 3)
+        for _ in range(2):
+            assert "member 5 was removed" in run(first, "member", "remove", 5)
+            wait_until("member 5 is not listed", lambda: len(roles()) == 4, PATIENCE_S)
+        assert "there is no member 9" in run(first, "member", "remove", 9)
         for member in cluster.groups[2]:
             member.kill()
         wait_until("group 2 has no leader", lambda: "none" in run(first, "group", "list"), PATIENCE_S)
-        assert roles()[2:] == [(2, "unknown")] * 3
+        assert roles()[2:] == [(2, "unknown")] * 2
         assert not status(first)
         assert run(first, "member", "verify").startswith("error: group 2: nothing was done")
 
