@@ -162,7 +162,8 @@ def shown_command(sent: Sent) -> str:
 
 
 def reached(replay: Replay, group: int = 0) -> str:
-    return place(group, replay.state.applied, replay.meta.archived_ms)
+    date_ms = replay.meta.archived_ms
+    return shown_date(date_ms) if replay.is_of_groups else place(group, replay.state.applied, date_ms)
 
 
 def next_backup(archive: Archive, index: int) -> str:

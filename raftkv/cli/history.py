@@ -57,7 +57,10 @@ def show_history(source: Source, keys: Sequence[str], since: str, until: str, ma
         print_above_bar(line)
     _check_groups(archives, read, listing, first, last)
     if listing.count:
-        print_line("To go back to just before one of these: raftkv restore DIRECTORY --before ENTRY --data DIR")
+        print_line(
+            "To go back to just before one of these: raftkv restore DIRECTORY --before ENTRY, with"
+            " --keys PATTERN --into HOST:PORT, or with --data DIR for a new cluster"
+        )
     elif listing.is_whole:
         print_line("Nothing has changed these keys" if keys else "Nothing has removed many keys. Try --keys PATTERN")
     return listing.is_whole

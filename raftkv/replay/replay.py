@@ -137,6 +137,8 @@ class Replay:
         except OSError as error:
             raise unreadable(path, error) from error
         self.files, self.path, self._term, self._cluster_id = files, path, file.meta.term, file.meta.cluster_id
+        self.is_of_groups = False
+        """Whether the state was made from those of groups. No entry names it then."""
 
     def apply(self, archived: ArchivedEntry) -> Context:
         self._term = archived.entry.term
@@ -164,9 +166,9 @@ class Replay:
         )
 
     def replaced(self, meta: SnapshotMeta, slices: Slices) -> Self:
-        """Take the state of another snapshot."""
+        """Take the state of a snapshot that `merging.py` has made."""
         self.state.restore_slices(meta, slices)
-        self._cluster_id = meta.cluster_id
+        self._cluster_id, self.is_of_groups = meta.cluster_id, True
         return self
 
 

@@ -640,7 +640,7 @@ def test_the_example_file(make_cluster: MakeCluster, name: str) -> None:
     cluster = make_cluster(client_users_file="conf/users.acl")
     lines = {
         "app": ("set app:1 x", "publish app:news x", "eval return(1) 0", "fcall f 0"),
-        "monitor": ("info", "ping", "raft.status", "slowlog len", "latency latest", "acl log"),
+        "monitor": ("info", "ping", "raft.status", "raft.group list", "slowlog len", "latency latest", "acl log"),
         "operator": ("config set maxmemory 0", "raft.node list", "flushall", "acl users"),
         "backup": ("raft.status", "raft.snapshot list"),
     }
