@@ -13,10 +13,12 @@ The algorithm is the search of Wing and Gong, with Lowe's improvement: it rememb
 one operation after the other. The next operation must have been requested before the first answer among the operations
 that are not placed yet. An operation of unknown outcome has no answer, so it may be placed anywhere after its request,
 or nowhere. These are tried last, because most of them had no effect. Of several equal ones only the oldest is tried.
+A state is skipped if the search has reached it with only some of the same unknown operations: that left more choices.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 import msgspec
@@ -152,7 +154,7 @@ class _Search:
 
 def _search(operations: Sequence[KeyOperation]) -> bool:
     search = _Search(operations)
-    failed: set[tuple[int, States]] = set()
+    reached: defaultdict[tuple[int, States], list[int]] = defaultdict(list)
     stack = [(0, INITIAL, search.candidates(0))] if search.all_known else []
     tries = 0
     while stack:
@@ -161,7 +163,10 @@ def _search(operations: Sequence[KeyOperation]) -> bool:
             op = search.operations[position]
             after = step(states, [list(argv) for argv in op.commands], op.replies)
             now_placed = placed | 1 << position
-            if not after or (now_placed, after) in failed or search.is_dead_end(now_placed, after):
+            if not after or search.is_dead_end(now_placed, after):
+                continue
+            earlier = reached[now_placed & search.all_known, after]
+            if any(each & now_placed == each for each in earlier):
                 continue
             if now_placed & search.all_known == search.all_known:
                 return True
@@ -170,7 +175,7 @@ def _search(operations: Sequence[KeyOperation]) -> bool:
                 raise RuleBroken(
                     "linearizability", f"gave up the search after {SEARCH_MAX} placements\n{_table(operations)}"
                 )
-            failed.add((now_placed, after))
+            earlier.append(now_placed)
             stack.append((now_placed, after, search.candidates(now_placed)))
             break
         else:
