@@ -236,6 +236,9 @@ def test_a_step_that_comes_late_is_refused() -> None:
         simulation.schedule.after(3000, repeat_old_steps)
 
     repeat_old_steps()
+    for target in (2, 1):  # the next moves have the same source and term as the first
+        begin_move(simulation, 2, target)
+        assert not finish(simulation)
     simulation.members[4].set_memory(True)
     begin_move(simulation, 2, 2)
     assert "is full" in finish(simulation)
