@@ -51,6 +51,9 @@ class HealthExchange(Part):
         self.without_room: set[int] = set()
         """Members that have said that their disks are full."""
 
+        self.blank: set[int] = set()
+        """Members that have said that they have not caught up since they began with an empty log."""
+
         self.matches: dict[int, int] = {}
         """How far the members were when a leader last told this one."""
 
@@ -87,6 +90,7 @@ class HealthExchange(Part):
         if not health.time_ms or time.now_ms - health.time_ms < LATE_MS:
             self.clocks.on_date(sender, health.date_ms - time.read_clock())
         (self.without_room.discard if health.has_room else self.without_room.add)(sender)
+        (self.blank.add if health.is_blank else self.blank.discard)(sender)
         self.matches = health.matches or self.matches
 
     def on_role(self, entered: Sequence[Role]) -> None:
@@ -113,7 +117,7 @@ class HealthExchange(Part):
         progress = self._node.progress if self._node.leads_and_is_ready else {}
         matches = {member: each.match for member, each in progress.items()}
         term, sampled_ms, time_ms = self._time.tell()
-        return Health(max(0, date_ms), time_ms, self.has_room, matches, term, sampled_ms)
+        return Health(max(0, date_ms), time_ms, self.has_room, matches, term, sampled_ms, self._node.is_blank)
 
     # ---- wrong clocks
 

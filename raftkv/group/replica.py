@@ -215,7 +215,7 @@ class Replica:
         self.effects = Effects(group, on_done=lambda: self._housekeeping.wake())
         self._housekeeping: Housekeeping = Housekeeping(group, proposer, self.effects)
         self.consistency = ConsistencyChecker(group, proposer, self.snapshots)
-        self.members = Members(group, self.snapshots.sender.offset_of)
+        self.members = Members(group, self.snapshots.sender.offset_of, self.health.blank)
         group.parts += (
             Callbacks(group),
             self.users,  # a leader must know a member's users before this member's first command

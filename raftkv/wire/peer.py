@@ -251,6 +251,7 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
     has_room: whether the sender's disk has room for entries (`group/parts/disk_room.py`).
     matches: member -> the last entry that is certainly on its disk. Only a leader fills it.
     term, sampled_ms: those of the lower bound. Members before version 0.4.0 do not send them.
+    is_blank: whether the sender has not caught up since it began with an empty log. Then it may not vote.
     """
 
     date_ms: _Milliseconds
@@ -259,6 +260,7 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
     matches: dict[int, int] = {}
     term: Number = 0
     sampled_ms: _Milliseconds = 0
+    is_blank: bool = False
 
 
 class LeaderSync(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=27):

@@ -35,6 +35,10 @@ def test_no_disk_is_emptied_while_another_member_has_its_first_entry_only_in_mem
     assert first_run(2026122700144).operations["ok"] > 0
 
 
+def test_no_change_of_the_members_needs_the_vote_of_one_that_has_never_caught_up() -> None:
+    assert first_run(2026122702655).operations["ok"] > 0
+
+
 def test_full_disks_let_in_a_part_of_a_pipeline_whose_outcome_is_unknown() -> None:
     assert first_run(2026122700252).operations["unknown"] > 0
 

@@ -19,7 +19,7 @@ Followers also ask this way how far the members are, for WAIT (`request.MATCHES`
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Final
 
 import msgspec
@@ -69,11 +69,12 @@ class _MembershipChange(msgspec.Struct, eq=False):
 
 
 class Members(Part):
-    def __init__(self, group: ReplicaContext, snapshot_offset: Callable[[int], int]) -> None:
-        """`snapshot_offset` tells how many bytes of a snapshot a member has got."""
+    def __init__(self, group: ReplicaContext, snapshot_offset: Callable[[int], int], blank: Container[int]) -> None:
+        """`snapshot_offset` tells how many bytes of a snapshot a member has got. `blank`: see `HealthExchange`."""
         super().__init__(group)
         self._patience_ms = group.settings.joining_patience_ms
         self._snapshot_offset = snapshot_offset
+        self._blank = blank
         self.changes: list[_MembershipChange] = []
         """The commands that wait for their state to be reached."""
 
@@ -136,7 +137,7 @@ class Members(Part):
         try:
             wanted = goal(present)
             if wanted.voters != present.voters:
-                _check_voters_answer(node, wanted)
+                _check_voters_answer(node, wanted, self._blank)
             if wanted != present:
                 node.propose_membership(wanted)
             change.begun = True  # also when somebody else has asked for it: it is on its way
@@ -197,11 +198,16 @@ def _is_reached(change: _MembershipChange, node: Node) -> bool:
     return change.goal is not None and _is_settled(node) and change.is_reached(node.membership)
 
 
-def _check_voters_answer(node: Node, wanted: Membership) -> None:
+def _check_voters_answer(node: Node, wanted: Membership, blank: Container[int]) -> None:
     """Raise InvalidMembership if too few voters of `wanted` answer. Nobody could complete this change before they are
-    back, or decide anything else. Raise UnstableLeader if some have not answered this leader yet."""
-    silent = set(silent_members(node))
-    answering = {peer for peer, each in node.progress.items() if each.match} - silent
+    back, or decide anything else. Raise UnstableLeader if some have not answered this leader yet.
+
+    A blank voter counts only once it has all that is committed. It does not vote before, so no next leader could be
+    elected, and without a leader it never catches up."""
+    silent, commit = set(silent_members(node)), node.log.commit
+    answering = {
+        peer for peer, each in node.progress.items() if each.match >= (commit if peer in blank else 1)
+    } - silent
     missing = {*wanted.voters} - answering - {node.id}
     if not missing or are_enough(voter_sets_of(wanted, node.id, node.settings.min_majority), answering):
         return
