@@ -39,6 +39,11 @@ def test_no_change_of_the_members_needs_the_vote_of_one_that_has_never_caught_up
     assert first_run(2026122702655).operations["ok"] > 0
 
 
+@pytest.mark.deep
+def test_a_snapshot_in_tiny_chunks_has_time_for_slow_files() -> None:
+    assert first_run(2026122702628).operations["ok"] > 0
+
+
 def test_full_disks_let_in_a_part_of_a_pipeline_whose_outcome_is_unknown() -> None:
     assert first_run(2026122700252).operations["unknown"] > 0
 

@@ -274,13 +274,20 @@ class Simulation:
             else:
                 self.run_for(5)  # there are too many events to look at all members after each
 
+    def _snapshot_transfer_ms(self) -> int:
+        """How long it usually takes to write the largest snapshot. Its chunks may be tiny, and files slow."""
+        sizes = (info.size_bytes for member in self.members.values() for info in member.snapshots.list())
+        chunks = max(sizes, default=0) // self.scenario.replica.snapshots.send_chunk_bytes
+        return chunks * sum(self.scenario.job_us) // len(self.scenario.job_us) // 1000
+
     def converge(self) -> None:
         """After the faults: wait until the cluster has recovered, then write and read through every member."""
         within_ms = self.scenario.converge_ms_max
+        catching_up_ms = within_ms + self._snapshot_transfer_ms()
         if AUTO_FAULTS.keys() & self.scenario.faults.keys():
             for group in self.groups.values():
-                self.run_until(group.auto.are_settled, within_ms, "replacing the members without data")
-        self.run_until(self.has_recovered, within_ms, "the recovery of the cluster")
+                self.run_until(group.auto.are_settled, catching_up_ms, "replacing the members without data")
+        self.run_until(self.has_recovered, catching_up_ms, "the recovery of the cluster")
         if self.scenario.groups > 1:
             self.wait_for_groups()
             for database in self.scenario.databases:
