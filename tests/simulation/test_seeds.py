@@ -44,6 +44,11 @@ def test_a_snapshot_in_tiny_chunks_has_time_for_slow_files() -> None:
     assert first_run(2026122702628).operations["ok"] > 0
 
 
+@pytest.mark.deep
+def test_a_pipeline_of_reads_goes_one_by_one_if_a_group_cannot_send_all_replies_at_once() -> None:
+    assert first_run(2026122702817).operations["ok"] > 0
+
+
 def test_full_disks_let_in_a_part_of_a_pipeline_whose_outcome_is_unknown() -> None:
     assert first_run(2026122700252).operations["unknown"] > 0
 

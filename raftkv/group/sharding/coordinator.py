@@ -22,7 +22,7 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.part import ReplicaContext
-from raftkv.group.request import NO_LEADER, NO_REFUSALS, Request, in_group, part_of
+from raftkv.group.request import NO_LEADER, NO_REFUSALS, REPLY_TOO_LARGE, Request, in_group, part_of
 from raftkv.group.sharding.branches import Branches, split
 from raftkv.group.sharding.responders import OUTDATED, Routes, Step, has_failed
 from raftkv.group.system.groups import groups_command, is_change
@@ -41,7 +41,8 @@ from raftkv.wire.resp_values import elements_of, error_in, is_array, is_null, va
 READ_ATTEMPTS: Final = 2
 
 TOO_LARGE: Final = Error(
-    "ERR the command is too large for several groups (peer.frame_bytes_max); it was not carried out. Send fewer keys"
+    "ERR the command or its reply is too large for several groups (peer.frame_bytes_max); it was not carried out. Send"
+    " fewer keys"
 )
 NO_ANSWER: Final = Error("TRYAGAIN A group has not answered in time; the command was not carried out, try again")
 
@@ -147,6 +148,8 @@ class Coordinator:
                 return None
             raise
         committed = yield WRITE, dict.fromkeys(others, groups_command(Commit(id_)))
+        if self._request.kind is READ and REPLY_TOO_LARGE in map(error_in, committed.values()):
+            raise Refused(TOO_LARGE)  # to try again would not help
         for number in (number for number, reply in committed.items() if error_in(reply) is not None):
             raise _MayBeDone(Error(f"UNKNOWN The command takes effect, but its reply from group {number} is lost"))
         return committed | decided
@@ -227,11 +230,13 @@ class Coordinator:
 
 
 def _are_answers(replies: Iterable[Reply]) -> bool:
-    """Raises Refused if a group has not answered, or lacks the keys."""
+    """Raises Refused if a group has not answered, lacks the keys, or cannot send so much."""
     are_answers = True
     for reply in replies:
         if (error := error_in(reply)) is not None and has_failed(error):
             raise Refused(error)
+        if error == REPLY_TOO_LARGE:
+            raise Refused(TOO_LARGE)
         are_answers = are_answers and error is None and not is_null(reply)
     return are_answers
 

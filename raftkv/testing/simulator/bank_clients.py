@@ -230,7 +230,7 @@ def _answers(operation: Operation) -> _Answers:
             answers.append((outcome, reply))
         elif reply == TOO_LARGE or reply[1].startswith("UNKNOWN The command takes effect"):
             answers.append((Outcome.OK, _NO_REPLY))
-        elif outcome is not Outcome.OK or reply[1].startswith("ERR the command is too large for several groups"):
+        elif outcome is not Outcome.OK or "too large for several groups" in reply[1]:
             answers.append((Outcome.NOT_DONE if outcome is Outcome.OK else outcome, _NO_REPLY))
         else:
             raise RuleBroken("no other errors", f"{operation.commands} has got {reply}")
