@@ -644,7 +644,8 @@ def history(
 ) -> None:
     """List what has removed many keys, or what has changed a key.
 
-    Each line has a date and the number of a log entry, for `raftkv restore`. Many keys are 100, or a fifth of all.
+    Each line has a date and the number of a log entry, for `raftkv restore`. Removals are listed from 100 keys on, or
+    from a fifth of all keys.
 
     Exit code 1: a part of the archive is missing or damaged.
 

@@ -44,7 +44,7 @@ from raftkv.wire.resp_encode import encode
 
 ENCODED_BYTES_AT_ONCE: Final = 1024 * 1024
 TURNS_AT_ONCE_MAX: Final = 4
-"""Other clients of this member wait while it divides a pipeline among groups."""
+"""The most groups that `_commands_max` counts. Other clients wait while this member splits a pipeline."""
 
 
 class ClientConnection(FastPathClient):

@@ -138,7 +138,7 @@ class Replay:
             raise unreadable(path, error) from error
         self.files, self.path, self._term, self._cluster_id = files, path, file.meta.term, file.meta.cluster_id
         self.is_of_groups = False
-        """Whether the state was made from those of groups. No entry names it then."""
+        """Whether the state was merged from the snapshots of groups. Then no log index describes it."""
 
     def apply(self, archived: ArchivedEntry) -> Context:
         self._term = archived.entry.term

@@ -40,6 +40,8 @@ AIMED_SHARES: Final = {Prepare: 0.2, Decide: 0.2, Commit: 0.2, Resolve: 2.0}
 _Answers = list[tuple[Outcome, Any]]
 """For each command its outcome, and its reply if there is one."""
 
+_TOO_LARGE_FOR_GROUPS: Final = "ERR the command or its reply is too large for several groups"
+
 _NO_REPLY: Final = object()
 
 
@@ -230,7 +232,7 @@ def _answers(operation: Operation) -> _Answers:
             answers.append((outcome, reply))
         elif reply == TOO_LARGE or reply[1].startswith("UNKNOWN The command takes effect"):
             answers.append((Outcome.OK, _NO_REPLY))
-        elif outcome is not Outcome.OK or "too large for several groups" in reply[1]:
+        elif outcome is not Outcome.OK or reply[1].startswith(_TOO_LARGE_FOR_GROUPS):
             answers.append((Outcome.NOT_DONE if outcome is Outcome.OK else outcome, _NO_REPLY))
         else:
             raise RuleBroken("no other errors", f"{operation.commands} has got {reply}")

@@ -13,7 +13,7 @@ from raftkv.testing.simulator.simulation import SimulationReport, run
 
 
 def collect_rarely() -> None:
-    """For a process that does nothing but simulate. The usual search for garbage takes a tenth of its time."""
+    """For a process that does nothing but simulate. Garbage collection otherwise takes a tenth of its time."""
     gc.freeze()
     gc.set_threshold(50_000, 10, 10)
 
