@@ -7,6 +7,7 @@ group. The first of them counts. A transaction across groups counts at its `Deci
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -219,7 +220,9 @@ def _find_cut(
     places = {number: (each, cut.rest) for number, each in archives.all_at(cut.date_ms).items()} | cut.exact
     used = {number: each for number, each in places.items() if group in (0, number)}
     across = {number: archive for number, (archive, _) in places.items() if archives.others}
-    may_wait = is_command or (archives.others and cut.date_ms < NEVER)
+    # Each archive gets the present of another instant. A date in the future would cut each group at its own end.
+    is_future = time.time() * 1000 < moment.date_ms < NEVER
+    may_wait = is_command or (archives.others and cut.date_ms < NEVER and not is_future)
     if may_wait and wait is not None and (behind := [each for each, end in used.values() if end.includes(each.newest)]):
         wait(behind)
     for archive, _ in used.values():

@@ -165,6 +165,20 @@ def test_archives_that_end_apart_are_cut_at_the_first_end(three, client, recordi
     assert values(state(tmp_path, re.findall("'(.*)'", str(refusal.value))[0])) == all_at(1)
 
 
+def test_a_date_in_the_future_is_refused_also_beside_a_running_cluster(client, recording, tmp_path):
+    """Each archive has the present of another instant. Here, the decision comes between them."""
+
+    def wait(archives):
+        for archive in archives:
+            archive.has_present = True
+
+    recording.write(2, 5)
+    assert pipeline(client, *COUNT)[-1] == [1] * 3
+    recording.write(7)
+    with pytest.raises(YourFault, match="archive of group 1 ends before this moment"):
+        state_at(source(tmp_path), "2200-01-01", "", machine_maker("", None), wait)
+
+
 # ---- history, and moments that are commands
 
 
