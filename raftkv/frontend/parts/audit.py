@@ -12,11 +12,12 @@ from typing import Final, Protocol
 import msgspec
 
 from raftkv.commands.command import Command
-from raftkv.commands.replies import Encoded, Error, Reply, printable
+from raftkv.commands.replies import Reply, printable
 from raftkv.frontend.part import EventHandlers, FrontendPart, PartClient
 from raftkv.group.events import MembersChanged
 from raftkv.group.replica import Replica
 from raftkv.runtime.audit import AuditTrail
+from raftkv.wire.resp_values import error_in
 
 ARGS_MAX: Final = 16
 ARG_BYTES_MAX: Final = 100
@@ -40,11 +41,8 @@ class AuditedCommand(msgspec.Struct, eq=False):
     args: list[str]
 
     def __call__(self, reply: Reply) -> Reply:
-        if isinstance(reply, Encoded) and reply.data.startswith(b"-"):
-            outcome = printable(reply.data[1:].partition(b"\r\n")[0])
-        else:
-            outcome = reply.text if isinstance(reply, Error) else "done"
-        self.end(outcome)
+        error = error_in(reply)
+        self.end("done" if error is None else error.text)
         return reply
 
     def end(self, outcome: str) -> None:

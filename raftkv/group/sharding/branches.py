@@ -47,7 +47,7 @@ class Branches:
                 self._add(argv)
 
     def _add_with_one_key(self, commands: list[list[bytes]], keys: list[bytes]) -> None:
-        """Hot in pipelines."""
+        """Hot in pipelines. It finds all slots in one call."""
         groups = [*map(self._by_slot.__getitem__, hash_slots(keys))]
         divided: defaultdict[int, list[list[bytes]]] = defaultdict(list)
         for group, argv in zip(groups, commands, strict=True):
@@ -58,7 +58,7 @@ class Branches:
         self._places += groups
 
     def _add(self, argv: list[bytes]) -> None:
-        if argv[0] in WITH_ONE_KEY and len(argv) > 1:  # hot
+        if argv[0] in WITH_ONE_KEY and len(argv) > 1:  # hot in pipelines that also have other commands
             own = self.of_group[group := self._by_slot[hash_slot(argv[1])]]
             own.commands.append(argv)
             own.used.keys.append(argv[1])
