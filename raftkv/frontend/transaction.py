@@ -42,7 +42,6 @@ all of them at once, and COMMAND or CLIENT LIST take some milliseconds each."""
 TOO_MANY_OWN: Final = Error(
     f"ERR the transaction has more than {OWN_COMMANDS_MAX} commands that are about the server or the connection"
 )
-_REPLY_TOO_LARGE: Final = encode(REPLY_TOO_LARGE, False)
 
 
 # ---- between MULTI and EXEC
@@ -223,17 +222,19 @@ class TransactionRequest(InternalRequest):
         if isinstance(reply, list):
             self._answer_together(reply)
         else:
-            self._answer(_exec_reply(reply))
+            self._answer_without_array(reply)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         [encoded] = replies
-        if encoded == _REPLY_TOO_LARGE:
-            list(self._execute_own())
-            self._answer(Encoded(encoded))
-        elif encoded.startswith(b"-") or is_null(Encoded(encoded)):
-            self._answer(_exec_reply(Encoded(encoded)))
+        if encoded.startswith(b"-") or is_null(Encoded(encoded)):
+            self._answer_without_array(Encoded(encoded))
         else:
             self._answer_interleaved(encoded)
+
+    def _answer_without_array(self, reply: Reply) -> None:
+        if error_in(reply) == REPLY_TOO_LARGE:  # the machine has executed its part
+            list(self._execute_own())
+        self._answer(_exec_reply(reply))
 
     def fail(self, error: Error) -> None:
         self.client.end_transaction()

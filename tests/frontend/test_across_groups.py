@@ -8,16 +8,18 @@ from __future__ import annotations
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.commands.command import WRITE
 from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import NULL_ARRAY, OK
-from raftkv.group.request import Request
-from raftkv.group.sharding.coordinator import Coordinator
+from raftkv.group.request import REPLY_TOO_LARGE, Request
+from raftkv.group.sharding.coordinator import TOO_LARGE, Coordinator
 from raftkv.group.system.groups import groups_command, is_change
 from raftkv.group.system.transactions import Branch, Commit, Decide, Prepare
 from raftkv.machine.internal_commands import LAST_CHANGE, evict_command, exec_command
 from raftkv.redis.engine.locks import KeySet, Locks
+from raftkv.settings import FRAME_SLACK_BYTES
 from tests.frontend.test_groups import ask, connect, keys_at, kill, pipeline, revive, says, wait
 from tests.group.alone import Catch
 from tests.support.cluster import Client, Cluster
@@ -147,6 +149,21 @@ def test_a_full_group_refuses_the_whole(three) -> None:
         assert ask(client, "DEL a b c") == 0
         three.replicas[full].admission.memory_is_full = False
     assert_all_over(three)
+
+
+@pytest.mark.parametrize("long", ["b", "c"], ids=["of a branch", "of the decider"])
+def test_a_reply_that_is_too_large_says_what_was_done_and_leaves_no_lock(three, long) -> None:
+    client = connect(three, 7, 0)
+    assert ask(client, f"SETRANGE {long} 1999 x") == 2000
+    for replica in three.replicas.values():
+        replica.follow_settings(replace(replica.group.settings, frame_bytes_max=FRAME_SLACK_BYTES + 1000))
+    assert ask(client, "MGET b c") == TOO_LARGE
+    locking_read = pipeline(client, "MULTI", "EVAL_RO return(1) 1 b", "MGET b c", "EXEC")[-1]
+    assert says(locking_read, "EXECABORT", "too large for several groups")
+    write = pipeline(client, "MULTI", "MGET b c", "MSET b 1 c 1", "CLIENT SETNAME done", "EXEC")[-1]
+    assert write == REPLY_TOO_LARGE
+    assert not three.replicas[1].machine.keyspace.locks
+    assert pipeline(client, "MGET b c", "CLIENT GETNAME") == [[b"1", b"1"], b"done"]
 
 
 def test_rights_are_checked_by_the_commands_of_the_client(three, gate) -> None:

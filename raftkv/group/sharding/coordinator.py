@@ -147,12 +147,12 @@ class Coordinator:
             if isinstance(failure, Refused) and failure.reply == LOCKED:
                 return None
             raise
-        committed = yield WRITE, dict.fromkeys(others, groups_command(Commit(id_)))
-        if self._request.kind is READ and REPLY_TOO_LARGE in map(error_in, committed.values()):
-            raise Refused(TOO_LARGE)  # to try again would not help
-        for number in (number for number, reply in committed.items() if error_in(reply) is not None):
+        replies = (yield WRITE, dict.fromkeys(others, groups_command(Commit(id_)))) | decided
+        if REPLY_TOO_LARGE in map(error_in, replies.values()):
+            raise Refused(TOO_LARGE) if self._request.kind is READ else _MayBeDone(REPLY_TOO_LARGE)
+        for number in (number for number, reply in replies.items() if error_in(reply) is not None):
             raise _MayBeDone(Error(f"UNKNOWN The command takes effect, but its reply from group {number} is lost"))
-        return committed | decided
+        return replies
 
     def _check_size(self, commands: Iterable[list[bytes]]) -> None:
         if max(map(command_bytes, commands)) > self._group.settings.message_bytes_max:
@@ -160,7 +160,9 @@ class Coordinator:
 
     def _check_decision(self, decider: int, reply: Reply) -> None:
         """Raises unless the transaction is committed. In doubt, the leaders finish it."""
-        if (error := error_in(reply)) is not None and error.text.startswith(NO_REFUSALS):
+        if (error := error_in(reply)) == REPLY_TOO_LARGE:
+            return  # only a branch that was executed has such a reply
+        if error is not None and error.text.startswith(NO_REFUSALS):
             raise _MayBeDone(error)
         _check_votes([reply])
         if not is_array(reply):
