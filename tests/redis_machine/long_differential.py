@@ -1,5 +1,6 @@
 """`make differential` compares raftkv with a real server: many random sequences of each family in each mode, their
-notifications, and all tables of cases. The server is Redis 7.0, Redis 8 or Valkey 9.
+notifications, and all tables of cases. The server is Redis 7.0, Redis 8 or Valkey 9. The families are shared
+among the processors, and each has a server of its own.
 
 Prints how many sequences and commands there were, and for each difference the shortest sequence that shows it. Another
 seed gives other sequences. The exit code is 1 if there was any difference.
@@ -8,7 +9,11 @@ seed gives other sequences. The exit code is 1 if there was any difference.
 from __future__ import annotations
 
 import argparse
+import multiprocessing
+import os
+import signal
 import sys
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -28,6 +33,9 @@ from tests.support.redis_server import RespConnection, start_redis_server
 from tests.support.server_programs import server_program
 
 Sequence = list[tuple[int, Argv]]
+
+TABLES = "tables of cases"
+SERVER = "server"
 
 
 class Tally:
@@ -116,47 +124,60 @@ def play_server_commands(program: str, server: Server, seed_number: int, most: i
     return tally
 
 
+def play_family(program: str, seed_number: int, most: int, family: str) -> dict[str, Tally]:
+    """Return a tally for each mode. `family` may also be TABLES or SERVER."""
+    with start_redis_server("--databases", str(DATABASES), "--hz", "500", program=program) as port:
+        server, tallies = Server.at(port), dict[str, Tally]()
+        with RespConnection(port) as connection:
+            for name, text in OPTIONS.items() if server.kind != "redis7" else ():
+                connection.call(b"CONFIG", b"SET", name.encode(), text.encode())
+        if family == TABLES:
+            tallies = {f"RESP{protocol}": play_cases(port, server, protocol) for protocol in (2, 3)}
+        elif family != SERVER:
+            for number, mode in enumerate(MODES):
+                tallies[mode.name] = play_random(port, server, mode, family, seed_number * len(MODES) + number, most)
+            tallies["notifications"] = play_notifications(port, server, family, seed_number, most)
+        elif server.kind != "redis7":
+            for name, in_cluster in (("alone", False), ("in a cluster", True)):
+                tallies[name] = play_server_commands(program, server, seed_number, most, in_cluster=in_cluster)
+    return tallies
+
+
+def _begin_worker() -> None:
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # a worker that is ended must stop its server
+    collect_rarely()
+
+
 def main() -> int:
     options = argparse.ArgumentParser(description=__doc__)
     options.add_argument("--seed", type=int, default=1)
     options.add_argument("--sequences", type=int, default=100, help="of each family in each mode")
-    options.add_argument("--family", choices=[*FAMILIES, "server"], help="this one alone")
+    options.add_argument("--family", choices=[*FAMILIES, SERVER], help="this one alone")
     options.add_argument("--against", default="redis-server", help="redis8, valkey, or the path of a server")
     options.add_argument("--cache", type=Path, default=Path.home() / ".cache/raftkv", help="for installed servers")
     given_options = options.parse_args()
     program = server_program(given_options.against, given_options.cache)
-    total, most = Tally(), given_options.sequences
-    print(f"{'family':16} {'mode':15} {'sequences':>9} {'commands':>9} {'failures':>8}")
-    with start_redis_server("--databases", str(DATABASES), "--hz", "500", program=program) as port:
-        server = Server.at(port)
-        with RespConnection(port) as connection:
-            for name, text in OPTIONS.items() if server.kind != "redis7" else ():
-                connection.call(b"CONFIG", b"SET", name.encode(), text.encode())
-        for protocol in (2, 3) if given_options.family is None else ():
-            _show("tables of cases", f"RESP{protocol}", play_cases(port, server, protocol), total)
-        for family in FAMILIES:
-            if given_options.family not in (None, family):
-                continue
-            for number, mode in enumerate(MODES):
-                seed_number = given_options.seed * len(MODES) + number
-                _show(family, mode.name, play_random(port, server, mode, family, seed_number, most), total)
-            _show(family, "notifications", play_notifications(port, server, family, given_options.seed, most), total)
-    if server.kind != "redis7" and given_options.family in (None, "server"):
-        for mode_name, in_cluster in (("alone", False), ("in a cluster", True)):
-            tally = play_server_commands(program, server, given_options.seed, most, in_cluster=in_cluster)
-            _show("server", mode_name, tally, total)
-    _show(server.kind, f"seed {given_options.seed}", total, Tally())
+    chosen = [given_options.family] if given_options.family else [*FAMILIES, SERVER, TABLES]
+    play, total = partial(play_family, program, given_options.seed, given_options.sequences), Tally()
+    print(f"{'family':16} {'mode':15} {'sequences':>9} {'commands':>9} {'failures':>8}", flush=True)
+    workers = min(len(chosen), len(os.sched_getaffinity(0)))
+    with multiprocessing.get_context("spawn").Pool(workers, _begin_worker) as pool:
+        for family, tallies in zip(chosen, pool.imap(play, chosen), strict=True):
+            for mode, tally in tallies.items():
+                _show(family, mode, tally)
+                total.add(tally)
+        pool.close()
+        pool.join()
+    _show(Path(given_options.against).name, f"seed {given_options.seed}", total)
     for failure in total.failures:
         print(f"\n{failure}")
     return 1 if total.failures else 0
 
 
-def _show(family: str, mode: str, tally: Tally, total: Tally) -> None:
-    total.add(tally)
+def _show(family: str, mode: str, tally: Tally) -> None:
     numbers = f"{tally.sequences:9,} {tally.commands:9,} {len(tally.failures):8}"
     print(f"{family:16} {mode:15} {numbers}", flush=True)
 
 
 if __name__ == "__main__":
-    collect_rarely()
     sys.exit(main())
