@@ -15,6 +15,7 @@ from math import inf
 from operator import itemgetter
 from typing import Final, cast
 
+from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.replies import stream_id_text
 from raftkv.migration.rdb_file import CUT_DEADLINES, Key, Value
 from raftkv.redis.engine.thresholds import Thresholds
@@ -217,7 +218,8 @@ def _parts_of_stream(name: bytes, stream: Stream) -> Iterator[Arguments]:
             yield [b"XADD", name, stream_id_text(entry_id), *fields]
     for group_name, group in stream.groups.items():
         yield from _parts_of_group(name, group_name, group)
-    counters = [b"ENTRIESADDED", b"%d" % stream.entries_added, b"MAXDELETEDID", stream_id_text(stream.max_deleted_id)]
+    added = min(stream.entries_added, INT64_MAX)  # XSETID takes no more
+    counters = [b"ENTRIESADDED", b"%d" % added, b"MAXDELETEDID", stream_id_text(stream.max_deleted_id)]
     yield [b"XSETID", name, stream_id_text(stream.last_id), *counters]
     if (producers := stream.producers) is not None:
         settings = [b"IDMP-DURATION", b"%d" % producers.duration_s, b"IDMP-MAXSIZE", b"%d" % producers.size_max]
@@ -225,7 +227,7 @@ def _parts_of_stream(name: bytes, stream: Stream) -> Iterator[Arguments]:
 
 
 def _parts_of_group(stream_name: bytes, name: bytes, group: ConsumerGroup) -> Iterator[Arguments]:
-    entries_read = -1 if group.entries_read is None else group.entries_read
+    entries_read = -1 if group.entries_read is None else min(group.entries_read, INT64_MAX)
     counter = [b"ENTRIESREAD", b"%d" % entries_read]
     yield [b"XGROUP", b"CREATE", stream_name, name, stream_id_text(group.last_id), b"MKSTREAM", *counter]
     for consumer in group.consumers:

@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from raftkv.commands.numbers import shortest_text
-from raftkv.commands.replies import SpelledDouble
+from raftkv.commands.replies import OK, Error, SpelledDouble
 from raftkv.machine.interface import Context, changes_of
 from raftkv.machine.internal_commands import configure_command, limited_command
+from raftkv.migration.values import _parts_of_stream
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.casework import NOT_INTEGER, START_MS, SYNTAX, context, error, words
 
@@ -41,6 +42,7 @@ def execute(machine: RedisMachine, lines: str, version: int = 12, time_ms: int =
         ("BITCOUNT none 0 1 hello", 0, SYNTAX),
         ("BITCOUNT none 0", 0, SYNTAX),
         ("BITPOS none 1 a", -1, NOT_INTEGER),
+        ("EVAL return(redis.error_reply(string.char(10,120)).err) 0", b"ERR \nx", b"ERR x"),
         ('SCAN ""', [b"0", []], error("invalid cursor")),
         ("SSCAN none -1", [b"0", []], error("invalid cursor")),
         ("XREAD STREAMS a b c", error(UNBALANCED.format("XREAD", "")), error(UNBALANCED.format("'xread'", ", '+',"))),
@@ -72,6 +74,27 @@ def test_replies_by_version(lines: str, older: Any, newer: Any) -> None:
 def test_entries_read_and_lag_by_version(lines: str, older: tuple[int, int], newer: tuple[int, int]) -> None:
     groups = [execute(RedisMachine(), f"{GROUP}; {lines}; XINFO GROUPS s", version)[0][0] for version in (11, 12)]
     assert [(group[b"entries-read"], group[b"lag"]) for group in groups] == [older, newer]
+
+
+OVERFLOWN = f"{GROUP}; XSETID s 3 ENTRIESADDED {2**63 - 1}; XADD s 4 a b; XREADGROUP GROUP g c STREAMS s >"
+
+
+@pytest.mark.parametrize(("version", "shown", "restored"), [(11, 2**63, error("Bad data format")), (12, LOWEST, OK)])
+def test_counters_of_a_stream_beyond_63_bits(version: int, shown: int, restored: Any) -> None:
+    """Clients cannot parse a larger integer."""
+    machine = RedisMachine()
+    assert execute(machine, f"{OVERFLOWN}; XINFO STREAM s", version)[0][b"entries-added"] == shown
+    assert execute(machine, "XINFO GROUPS s", version)[0][0][b"entries-read"] == shown
+    payload = execute(machine, "DUMP s", version)[0]
+    assert machine.handle_write(entry_of(version), [[b"RESTORE", b"copy", b"0", payload]]) == [restored]
+
+
+def test_such_a_stream_can_be_imported_in_parts() -> None:
+    source, target = RedisMachine(), RedisMachine()
+    execute(source, OVERFLOWN)
+    commands = list(_parts_of_stream(b"s", source.keyspace.databases[0].values[b"s"]))
+    assert not any(isinstance(reply, Error) for reply in target.handle_write(entry_of(12), commands))
+    assert execute(target, "XINFO STREAM s")[0][b"entries-added"] == 2**63 - 1
 
 
 @pytest.mark.parametrize(

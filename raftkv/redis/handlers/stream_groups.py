@@ -36,7 +36,7 @@ from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.handlers.stream_ids import counted_ids, parse_id, parse_interval
 from raftkv.redis.handlers.stream_reading import range_reply
-from raftkv.redis.types.stream import ID_MAX, Stream
+from raftkv.redis.types.stream import ID_MAX, Stream, as_int64
 from raftkv.redis.types.stream_groups import Consumer, ConsumerGroup, Pending, PendingTable
 
 command: Final = Specs("stream", acl="stream", version=SECOND_RELEASE)
@@ -436,7 +436,7 @@ def info_stream(db: Database, argv: list[bytes]) -> Reply:
         b"radix-tree-nodes": stream.node_count + 1,
         b"last-generated-id": stream_id_text(stream.last_id),
         b"max-deleted-entry-id": stream_id_text(stream.max_deleted_id),
-        b"entries-added": stream.entries_added,
+        b"entries-added": _shown_counter(stream.entries_added, db.keyspace.version),
         b"recorded-first-entry-id": stream_id_text(stream.first_id),
     }
     if (producers := stream.producers) is not None:
@@ -504,8 +504,7 @@ def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, v
     return {
         b"name": name,
         b"last-delivered-id": stream_id_text(group.last_id),
-        b"entries-read": group.entries_read,
-        b"lag": _lag(stream, group, version),
+        **_progress(stream, group, version),
         b"pel-count": len(group.pending),
         b"pending": [
             [stream_id_text(at), each.consumer or b"", each.date_ms(ahead_ms), each.deliveries]
@@ -517,6 +516,18 @@ def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, v
             lambda group: (full_consumer(*item) for item in sorted(group.consumers.items())),
         ),
     }
+
+
+def _progress(stream: Stream, group: ConsumerGroup, version: int) -> dict[bytes, Reply]:
+    return {
+        b"entries-read": _shown_counter(group.entries_read, version),
+        b"lag": _shown_counter(_lag(stream, group, version), version),
+    }
+
+
+def _shown_counter(number: int | None, version: int) -> int | None:
+    """After XSETID, a counter can outgrow the integers of the protocol. It then overflows, as in Redis."""
+    return number if number is None or version < NEWER_REPLIES_SINCE else as_int64(number)
 
 
 def _lag(stream: Stream, group: ConsumerGroup, version: int) -> int | None:
@@ -545,8 +556,7 @@ def info_groups(db: Database, argv: list[bytes]) -> Reply:
                 b"consumers": len(group.consumers),
                 b"pending": len(group.pending),
                 b"last-delivered-id": stream_id_text(group.last_id),
-                b"entries-read": group.entries_read,
-                b"lag": _lag(stream, group, version),
+                **_progress(stream, group, version),
             }
             for name, group in sorted(stream.groups.items())
         ),

@@ -39,7 +39,7 @@ from itertools import chain
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX, parse_integer
-from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, REDIS_7_4_SINCE
+from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, NEWER_REPLIES_SINCE, REDIS_7_4_SINCE
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
 from raftkv.redis.types.stream import SEQUENCE_BITS, SEQUENCE_MAX, Entry, Stream, StreamNode, packed_node, relative_id
@@ -186,7 +186,7 @@ def read_stream(reader: FieldReader, type_number: int) -> Stream:
         if first_id != stream.first_id and not is_counted and nodes:
             raise Malformed("the first ID of a stream is wrong")
         stream.max_deleted_id = _id(reader)
-        stream.entries_added = _counter(reader)
+        stream.entries_added = _counter(reader, _entries_max(reader))
     for _ in range(reader.count()):
         name = reader.string()
         if name in stream.groups:
@@ -217,11 +217,16 @@ def _id(reader: FieldReader) -> int:
     return reader.number() << SEQUENCE_BITS | reader.number()
 
 
-def _counter(reader: FieldReader) -> int:
+def _entries_max(reader: FieldReader) -> int:
+    """XSETID can set the number of added entries to INT64_MAX, and XADD goes on counting."""
+    return INT64_MAX if reader.machine_version < NEWER_REPLIES_SINCE else INT64_MAX + 2**62
+
+
+def _counter(reader: FieldReader, highest: int = INT64_MAX) -> int:
     """Read a number that the next commands may increase. A snapshot has room for 64 bits, so it must not be near that
     limit."""
     number = reader.length()
-    if number > INT64_MAX:
+    if number > highest:
         raise Malformed("a counter of a stream is too high")
     return number
 
@@ -300,7 +305,7 @@ def _group_from(reader: FieldReader, stream: Stream, type_number: int) -> Consum
         entries_read = stream.entries_up_to(last_id)
     else:
         number = reader.number()
-        if INT64_MAX < number < _NOT_KNOWN:
+        if _entries_max(reader) < number < _NOT_KNOWN:
             raise Malformed("a counter of a group is too high")
         entries_read = None if number == _NOT_KNOWN else number
     group = ConsumerGroup(last_id, entries_read)

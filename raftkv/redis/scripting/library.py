@@ -192,7 +192,10 @@ class Caller:
             return Table({b"err": _WRONG_REPLY})
         self.runtime.spend_bytes(len(text))
         text = text.removeprefix(b"-")
-        return Table({b"err": text if b" " in text else b"ERR " + text})
+        code, message = text.split(b" ", 1) if b" " in text else (b"ERR", text)
+        if not self.database.keyspace.is_before(NEWER_SCRIPTS_SINCE):
+            message = message.strip(b"\r\n")
+        return Table({b"err": code + b" " + message})
 
     def acl_check_cmd(self, *arguments: Value) -> bool:
         """`redis.acl_check_cmd`: whether the user who runs the script may send this command."""

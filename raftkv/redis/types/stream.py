@@ -72,12 +72,12 @@ def relative_id(first: int, entry_id: int) -> tuple[int, int]:
     """Return the time and the sequence number that Redis stores for an ID, in a node that begins with the ID
     `first`."""
     time_ms = (entry_id >> SEQUENCE_BITS) - (first >> SEQUENCE_BITS)
-    return _signed(time_ms), _signed((entry_id & SEQUENCE_MAX) - (first & SEQUENCE_MAX))
+    return as_int64(time_ms), as_int64((entry_id & SEQUENCE_MAX) - (first & SEQUENCE_MAX))
 
 
-def _signed(difference: int) -> int:
-    """Return a difference of two unsigned integers as Redis computes it, with signed integers of 64 bits."""
-    return (difference + 2**63) % 2**64 - 2**63
+def as_int64(number: int) -> int:
+    """Return a number as Redis computes it, with signed integers of 64 bits."""
+    return (number + 2**63) % 2**64 - 2**63
 
 
 class StreamNode(msgspec.Struct, frozen=True, gc=False):
@@ -306,8 +306,8 @@ def _sizes_that_fit(first: int, names: list[bytes], entries: list[Entry], before
     sizes: list[int] = []
     for entry_id, fields in entries:
         time_ms, sequence = (entry_id >> SEQUENCE_BITS) - first_ms, (entry_id & SEQUENCE_MAX) - first_sequence
-        size = 4 if time_ms <= _SMALL else 2 + _integer_bytes(_signed(time_ms))
-        size += 2 if 0 <= sequence <= _SMALL else _integer_bytes(_signed(sequence))
+        size = 4 if time_ms <= _SMALL else 2 + _integer_bytes(as_int64(time_ms))
+        size += 2 if 0 <= sequence <= _SMALL else _integer_bytes(as_int64(sequence))
         if fields[::2] == names:
             texts = fields[1::2]
             size += 2 if len(texts) < _SMALL - 3 else _integer_bytes(len(texts) + 3)
