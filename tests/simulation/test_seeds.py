@@ -49,6 +49,10 @@ def test_a_pipeline_of_reads_goes_one_by_one_if_a_group_cannot_send_all_replies_
     assert first_run(2026122702817).operations["ok"] > 0
 
 
+def test_one_write_may_have_a_snapshot_and_the_entries_behind_it() -> None:
+    assert first_run(2026122701291).operations["ok"] > 0
+
+
 def test_full_disks_let_in_a_part_of_a_pipeline_whose_outcome_is_unknown() -> None:
     assert first_run(2026122700252).operations["unknown"] > 0
 

@@ -63,7 +63,7 @@ class Observer:
         """The member's process has started, with what its disk had."""
 
     def on_write(self, member: SimulatedMember, write: Write) -> None:
-        """The member hands `write` to its disk. `member.log` does not have it yet."""
+        """The member hands `write` to its disk. `member.log` has its snapshot, but not yet its entries."""
 
     def on_send(self, member: SimulatedMember, peer: int, message: PeerMessage) -> None:
         """The member sends `message` to `peer`."""
@@ -442,12 +442,12 @@ class SimulatedMember:
 
     def _execute(self, turn: Turn) -> None:
         if turn.write is not None:
-            for observer in self._observers:
-                observer.on_write(self, turn.write)
             if turn.write.snapshot_position is not None:
                 index, term = turn.write.snapshot_position
                 if index > len(self.log) or self.log[index - 1].term != term:
                     self.log = self._committed[:index]
+            for observer in self._observers:
+                observer.on_write(self, turn.write)
             if turn.write.entries:
                 self.log[turn.write.entries[0].index - 1 :] = turn.write.entries
             self.disk.submit(turn.sequence, turn.write)
