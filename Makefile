@@ -38,6 +38,7 @@ CORES ?= $(shell cores=$$(nproc); echo $$((cores < 6 ? cores : 6)))
 WORKERS ?= $(shell echo $$((2 * $(CORES))))
 PARALLEL = --dist worksteal -n
 
+DEPTH = not deep
 SEED ?= 1
 SEEDS ?= 2000
 SEQUENCES ?= 100
@@ -68,8 +69,8 @@ test: env ## run all but the long tests; or any that you name: make test ARGS="t
 # Some long tests assert how long real members let a client wait. So they run alone, after those that compute.
 # The exit code 5 means that ARGS has left no test.
 test-long: env ## run the long tests: random runs, killed members, hostile clients
-	@$(PYTEST) $(PARALLEL) $(CORES) -m "long and not (processes or deep)" $(ARGS); first=$$?; \
-		$(PYTEST) -m "long and processes and not deep" $(ARGS); [[ $$first$$? =~ ^(00|05|50)$$ ]]
+	@$(PYTEST) $(PARALLEL) $(CORES) -m "long and not processes and $(DEPTH)" $(ARGS); first=$$?; \
+		$(PYTEST) -m "long and processes and $(DEPTH)" $(ARGS); [[ $$first$$? =~ ^(00|05|50)$$ ]]
 
 test-pure: env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled.py)
 	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) -m "not long" $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
@@ -79,7 +80,7 @@ test-pure: env ## run all tables of cases, the parsers and the fast path without
 test-deep: SEED = $(shell date -u +%Y%m%d)00000
 test-deep: ## run the deep tests, the applications and sanitize; try today's seeds in the simulator and against three servers
 	@seed=$(SEED) failed=; echo "to repeat this run: make test-deep SEED=$$seed"; \
-	for part in "test ARGS=-mdeep" sim-long "differential AGAINST="{redis-server,redis8,valkey} \
+	for part in "test-long DEPTH=deep" sim-long "differential AGAINST="{redis-server,redis8,valkey} \
 		applications "applications ARGS=--"{groups,spread} sanitize; do \
 		$(MAKE) --no-print-directory $$part SEED=$$seed || failed+=$$'\n'"failed: make $$part SEED=$$seed"; \
 	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
