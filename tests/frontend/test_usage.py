@@ -95,6 +95,12 @@ def test_hot_keys_of_some_slots_are_sampled(make_cluster: Callable[..., Cluster]
     assert b"by-cpu-time-us" not in shown
 
 
+def test_the_first_wrong_slot_is_named(make_cluster: Callable[..., Cluster]) -> None:
+    client = make_cluster(client_routing="redirect").connect()
+    assert client.ask("hotkeys start metrics 1 net slots 3 1 1 x") == Error("ERR duplicate slot number")
+    assert client.ask("hotkeys start metrics 1 net slots 3 1 x 1") == Error("ERR Invalid or out of range slot")
+
+
 def test_hot_keys_take_bounded_memory_and_cost_nothing_after_their_duration(
     cluster: Cluster, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

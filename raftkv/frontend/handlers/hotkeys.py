@@ -86,10 +86,13 @@ def _check_may_choose_slots(client: ClientState, run: HotKeys) -> None:
 def _take_slots(left: deque[bytes], count: int) -> frozenset[int]:
     if len(left) < count:
         raise _refused("not enough slot numbers provided")
-    slots = frozenset(slot_in(left.popleft()) for _ in range(count))
-    if len(slots) < count:
-        raise _refused("duplicate slot number")
-    return slots
+    slots: set[int] = set()
+    for _ in range(count):
+        slot = slot_in(left.popleft())
+        if slot in slots:
+            raise _refused("duplicate slot number")
+        slots.add(slot)
+    return frozenset(slots)
 
 
 @command("hotkeys|stop", 2, "admin noscript")
