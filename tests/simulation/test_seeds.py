@@ -53,6 +53,10 @@ def test_one_write_may_have_a_snapshot_and_the_entries_behind_it() -> None:
     assert first_run(2026122701291).operations["ok"] > 0
 
 
+def test_the_time_for_the_recovery_begins_after_the_last_slow_sync() -> None:
+    assert first_run(2026122701732).operations["ok"] > 0
+
+
 def test_full_disks_let_in_a_part_of_a_pipeline_whose_outcome_is_unknown() -> None:
     assert first_run(2026122700252).operations["unknown"] > 0
 

@@ -38,6 +38,7 @@ class Disk:
     def __post_init__(self) -> None:
         self.slow_factor = 1
         self.fails_next = False
+        self._sync_ends_us = 0
         self.store = MemoryLogStore()
         self.hard_state = HardState()
         self.snapshot_position: LogPosition = (0, 0)
@@ -85,9 +86,14 @@ class Disk:
         """Return whether the entry is durable here."""
         return index <= len(self.entries) and self.entries[index - 1].term == term
 
+    def sync_left_us(self) -> int:
+        """Return how long the current sync will still take. One that began on a slow disk stays slow."""
+        return self._sync_ends_us - self._schedule.now_us if self._in_flight else 0
+
     def _start(self) -> None:
         self._in_flight, self._waiting = self._waiting, []
         delay_us = self._random.randint(*self._sync_us) * self.slow_factor
+        self._sync_ends_us = self._schedule.now_us + delay_us
         self._schedule.after(delay_us, self._finish, self._incarnation)
 
     def _finish(self, incarnation: int) -> None:

@@ -283,7 +283,8 @@ class Simulation:
     def converge(self) -> None:
         """After the faults: wait until the cluster has recovered, then write and read through every member."""
         within_ms = self.scenario.converge_ms_max
-        catching_up_ms = within_ms + self._snapshot_transfer_ms()
+        slow_sync_ms = max(member.disk.sync_left_us() for member in self.members.values()) // 1000
+        catching_up_ms = slow_sync_ms + within_ms + self._snapshot_transfer_ms()
         if AUTO_FAULTS.keys() & self.scenario.faults.keys():
             for group in self.groups.values():
                 self.run_until(group.auto.are_settled, catching_up_ms, "replacing the members without data")
