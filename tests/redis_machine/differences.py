@@ -719,7 +719,8 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "some error texts of scripts",
-        "have the words of Redis 7.0, with the same code. Valkey's errors of scripts do not name the script",
+        "have the words of Redis 7.0, with the same code. Valkey's errors of scripts do not name the script, and its "
+        "`error_reply` keeps the line ends around a text without a code",
         _STORED,
     ),
     KeyDifference(

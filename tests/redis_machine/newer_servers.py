@@ -216,6 +216,8 @@ def _other_checks(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
             is_known |= here.startswith("ERR Mandatory argument FIELDS") and isinstance(theirs, list)
         case [b"scan", *_] if kind == "valkey":
             is_known = re.fullmatch("ERR unknown type name '(x|nothing)'", said) is not None
+        case [b"eval" | b"evalsha", *_, text] if kind == "valkey" and here and text != text.strip(b"\r\n"):
+            is_known = here.split() == said.split()
         case [b"eval" | b"eval_ro", script, *_]:
             is_known = re.search(rb"redis_version", script) is not None
         case _:

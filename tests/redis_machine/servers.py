@@ -87,16 +87,18 @@ class Server(NamedTuple):
 
     def lines_of(self, sequence: list[tuple[int, list[bytes]]]) -> Iterator[tuple[int, list[bytes]]]:
         """Yield the (database, line) that may be sent to the server. Once there are many places, it gets no search that
-        picks among equally far ones. Once a set may have an order of its own, it gets no SORT that shows it
-        (differences.py)."""
-        has_many_places = has_own_order = False
+        picks among equally far ones. Once a set may have an order of its own, it gets no SORT that shows it. Once
+        a stream may have a deleted entry, Redis 7.0 gets no XSETID (differences.py)."""
+        has_many_places = has_own_order = has_deleted_entry = False
         for database, argv in sequence:
             name, *rest = (word.lower() for word in argv)
             has_many_places |= name == b"geoadd" and len(rest) // 3 > LIKE_REDIS_MAX
             may_pick = has_many_places and name.startswith(b"geo") and b"count" in rest and b"any" not in rest
             has_own_order |= name == b"restore" or (b"sadd" in (name, *rest) and not _is_small_intset(rest[1:]))
             may_show_order = has_own_order and any(word == b"by" and b"*" not in text for word, text in pairwise(rest))
-            if self.has(argv) and not may_show_order and not may_pick:
+            may_reuse_id = has_deleted_entry and name == b"xsetid" and self.kind == "redis7"
+            has_deleted_entry |= name in (b"xdel", b"restore") or b"maxdeletedid" in rest
+            if self.has(argv) and not (may_show_order or may_pick or may_reuse_id):
                 yield database, argv
 
 

@@ -155,11 +155,14 @@ CASES = cases(
             ),
             ("GET a", b"x"),
         ],
+        "an error without a code loses its line ends": [
+            ("@only redis7 redis8", None),
+            script("return redis.error_reply(string.char(13, 10, 120, 13)).err", b"ERR x"),
+        ],
         "functions of the library": [
             script("return redis.error_reply('My error')", Error("My error")),
             script("return redis.error_reply('CODE')", error("CODE")),
             script("return redis.error_reply('-MY error')", Error("MY error")),
-            script("return redis.error_reply(string.char(13, 10, 120, 13)).err", b"ERR x"),
             script("return redis.error_reply('MY ' .. string.char(10, 120, 10)).err", b"MY x"),
             script("return redis.error_reply()", WRONG_REPLY),
             script("return redis.status_reply('fine')", Simple("fine")),

@@ -46,6 +46,12 @@ def test_no_server_gets_a_search_that_picks_among_many_places() -> None:
     assert list(REDIS_7.lines_of(sequence)) == sequence[:-1]
 
 
+def test_only_newer_servers_get_xsetid_after_an_entry_was_deleted() -> None:
+    sequence = [(0, words(line)) for line in ("XSETID s 1", "XDEL s 5", "XSETID s 1")]
+    assert list(VALKEY.lines_of(sequence)) == sequence
+    assert list(REDIS_7.lines_of(sequence)) == sequence[:-1]
+
+
 def test_a_case_that_moves_the_time_is_for_no_real_server() -> None:
     assert not Case("later", [("@advance 1000", None)]).is_for(VALKEY)
 
@@ -68,6 +74,7 @@ def test_a_case_can_name_its_servers() -> None:
         ("HEXPIRE h -1 FIELDS 1 f", NEGATIVE_TIME, error("invalid expire time in 'hexpire' command"), WRONG_TYPE),
         ("HGETEX s EX x FIELDS 1 f", WRONG_TYPE, error("value is not an integer"), error("syntax error")),
         ("HSETEX h XX EX -1 FIELDS 1 f v", NEGATIVE_TIME, 0, 1),
+        (r"EVAL return(redis.error_reply(ARGV[1])) 0 \r\nx", error("x"), error("  x"), error("  y")),
     ],
 )
 def test_a_known_difference_hides_no_other(line: str, ours: Any, known: Any, wrong: Any) -> None:
