@@ -16,7 +16,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping
-from concurrent.futures import Future
+from concurrent.futures import Future, as_completed
 from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -40,7 +40,8 @@ from raftkv.cli.source import Source, exists, is_folder
 from raftkv.cli.status import Status, as_ranges, fetch, fetch_all
 from raftkv.cli.tables import print_facts, print_line, spinner, warn
 from raftkv.client.blocking import BlockingConnection
-from raftkv.client.protocol import Unreachable
+from raftkv.client.protocol import NOT_DONE_CODES, Unreachable
+from raftkv.commands.refusals import SNAPSHOT_FAILED
 from raftkv.datadir.backup import Backup, OnBytes, examine
 from raftkv.errors import CommandError, NotDone, StorageCorrupt, YourFault
 from raftkv.raft.membership import decode_membership
@@ -213,13 +214,14 @@ def _at_one_moment(addresses: Mapping[int, str], password: str) -> dict[int, int
     for ahead_s in AHEAD_S:
         now_us = max((fetch(each, password, TIMEOUT_S)["moment_us"] for each in addresses.values()), default=0)
         moment = str(now_us + int(ahead_s * 1_000_000))
-        taken = {number: _in_thread(address, password, moment) for number, address in addresses.items()}
+        taken = {_in_thread(address, password, moment): number for number, address in addresses.items()}
         try:
-            return {number: each.result() for number, each in taken.items()}
-        except CommandError as error:
-            if not str(error).startswith(("TRYAGAIN", "CLUSTERDOWN")):
+            return {taken[each]: each.result() for each in as_completed(taken)}  # a refusal waits for no snapshot
+        except NotDone as error:
+            code, _, text = str(error).partition(" ")
+            if code not in NOT_DONE_CODES:
                 raise
-            failure = str(error).partition(" ")[2].partition(";")[0]
+            failure = text.partition(";")[0]
     raise NotDone(
         f"the groups could not take snapshots of one moment ({failure}). No backup was made. Try again when `raftkv"
         " status` shows a leader for each group, and no `raftkv member verify` runs"
@@ -257,7 +259,7 @@ def _take_snapshot(address: str, password: str, *when: str) -> int:
                 "RAFT.SNAPSHOT", *when, look=lambda: fetch(address, password, TIMEOUT_S)
             )
     except CommandError as error:
-        if "snapshot failed" not in str(error):
+        if SNAPSHOT_FAILED not in str(error):
             raise
         raise NotDone(
             f"{str(error).removeprefix('ERR ')}. This happened at {address}, perhaps because its disk is full. No"

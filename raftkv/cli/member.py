@@ -21,6 +21,7 @@ from raftkv.cli.status import Groups, Status, fetch, groups_of, print_json
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
+from raftkv.commands.refusals import NO_MEMBER
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, YourFault
 from raftkv.settings import FIRST_GROUP
 from raftkv.wording import counted
@@ -57,7 +58,7 @@ def change(action: str, member_id: int, at: str, password: str) -> None:
             _change(command, member_id, address_in(group) if group else at, password)
             break
         except CommandError as error:
-            if group is asked[-1] or f"there is no member {member_id}" not in str(error):
+            if group is asked[-1] or f"{NO_MEMBER} {member_id}" not in str(error):
                 raise
     typer.echo(f"member {member_id} {OUTCOMES[action]}")
 

@@ -66,6 +66,15 @@ def wrong_words(container: str, subcommand: bytes) -> Error:
     return Error(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.")
 
 
+# The command line finds these words in replies, also in those of older members.
+NO_MEMBER: Final = "there is no member"
+SNAPSHOT_FAILED: Final = "the snapshot failed"
+
+
+def snapshot_failed(reason: str) -> Error:
+    return Error(f"ERR {SNAPSHOT_FAILED}: {reason}")
+
+
 CROSS_SLOT: Final = Error("CROSSSLOT Keys in request don't hash to the same slot")
 IS_SPREAD: Final = "is spread over groups"
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX
+from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX, snapshot_failed
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.errors import StorageCorrupt
 from raftkv.frontend.frontend import ClientState, Frontend
@@ -51,7 +51,7 @@ def _when_taken(client: ClientState, reply: Reply = None) -> Reply | NoReply:
         outcome = snapshots.outcome_of(number)
         if outcome is None:
             return NO_REPLY
-        return Error(f"ERR the snapshot failed: {outcome}") if isinstance(outcome, str) else reply or outcome
+        return snapshot_failed(outcome) if isinstance(outcome, str) else reply or outcome
 
     return client.answer_when(poll)
 

@@ -25,6 +25,7 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NO_MEMBER
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.errors import InvalidMembership, LastServer, NotDone, RaftkvError, UnstableLeader, YourFault
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
@@ -318,7 +319,7 @@ def _check_not_removed(present: Membership, member_id: int) -> None:
 
 def _remove(present: Membership, member_id: int) -> Membership:
     if member_id not in present.voters and member_id not in present.learners:
-        raise InvalidMembership(f"there is no member {member_id}")
+        raise InvalidMembership(f"{NO_MEMBER} {member_id}")
     if present.voters == (member_id,):
         raise LastServer("the only voter cannot be removed")
     return msgspec.structs.replace(
@@ -341,7 +342,7 @@ def _demote(present: Membership, member_id: int) -> Membership:
     if member_id in present.learners:
         return msgspec.structs.replace(present, joining=_without(present.joining, member_id))
     if member_id not in present.voters:
-        raise InvalidMembership(f"there is no member {member_id}")
+        raise InvalidMembership(f"{NO_MEMBER} {member_id}")
     if present.voters == (member_id,):
         raise LastServer("the only voter cannot be made a learner")
     return msgspec.structs.replace(

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.refusals import snapshot_failed
 from raftkv.commands.replies import Error
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
@@ -72,7 +73,7 @@ class MomentSnapshots(Part):
         """The last entry of the snapshot, or why there is none. None: it is not finished."""
         outcome = self._snapshots.outcome_of(planned.number) if planned.number else planned.error
         if isinstance(outcome, str):
-            return Error(f"ERR the snapshot failed: {outcome}")
+            return snapshot_failed(outcome)
         return MISSED if isinstance(outcome, int) and outcome != planned.index else outcome
 
     def _before_entry(self, moment_us: int) -> None:
