@@ -59,7 +59,7 @@ run: ## start three members on this machine; then: redis-cli -p 7001
 	@.ci/make-env "$(PYTHON)" "$(VENV)"
 	@"$(VENV)/bin/python" -m raftkv dev --data "$(DATA)" $(ARGS)
 
-# The tiers of the tests (docs/testing.md).
+# The tiers of the tests (docs/internals/testing.md).
 quick: env ## run the quick tests, in about a minute; or some of them: make quick ARGS=tests/raft
 	@$(PYTEST) $(PARALLEL) $(CORES) -m "not (slow or processes or long)" $(ARGS)
 
@@ -136,7 +136,7 @@ fix: env ## correct what a tool can correct, and write the generated files
 	@"$(VENV)/bin/ruff" format .
 	@"$(VENV)/bin/ruff" check --fix .
 	@"$(VENV)/bin/python" -m raftkv settings > conf/raftkv.toml
-	@"$(VENV)/bin/python" -m tests.support.compatibility > docs/redis-compatibility.md
+	@"$(VENV)/bin/python" -m tests.support.compatibility > docs/reference/redis-compatibility.md
 
 # Packages of other versions go, because `pip install dist/raftkv-*.whl` can take only one.
 package: override VENV := $(VENV)-package

@@ -56,7 +56,7 @@ def test_the_chart_has_the_version_of_the_package():
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
     assert chart["version"] == chart["appVersion"] == version
-    assert f"raftkv:{version}" in (ROOT / "docs" / "kubernetes.md").read_text()
+    assert f"raftkv:{version}" in (ROOT / "docs" / "operations/kubernetes.md").read_text()
 
 
 def test_the_default_settings():

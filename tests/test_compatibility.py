@@ -1,4 +1,4 @@
-"""docs/redis-compatibility.md tells the truth."""
+"""docs/reference/redis-compatibility.md tells the truth."""
 
 from __future__ import annotations
 

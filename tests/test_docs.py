@@ -56,10 +56,10 @@ def test_the_index_has_all_decisions() -> None:
 
 
 def test_the_page_about_the_protocol_has_all_messages() -> None:
-    listed = dict(re.findall(r"(?m)^\| `(\w+)` \| (\d+) \|", page("peer-protocol.md")))
+    listed = dict(re.findall(r"(?m)^\| `(\w+)` \| (\d+) \|", page("internals/peer-protocol.md")))
     assert listed == {kind.__name__: str(kind.__struct_config__.tag) for kind in PeerMessage.__args__}
 
 
 def test_the_page_about_releases_has_all_public_modules() -> None:
     public = {name for name in (*WHOLE_MODULES, *REDIS_MACHINE) if not name.startswith("raftkv.machines.")}
-    assert set(re.findall(r"`(raftkv\.[\w.]+)`", page("releases.md"))) == {*public, "raftkv.config"}
+    assert set(re.findall(r"`(raftkv\.[\w.]+)`", page("reference/releases.md"))) == {*public, "raftkv.config"}

@@ -18,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Too few members{{ with $labels.group }} of group {{ . }}{{ end }} are up: writes and reads wait"
-          description: "Start the missing members. If their data is lost, see docs/troubleshooting.md, \"When a majority is lost\"."
+          description: "Start the missing members. If their data is lost, see docs/operations/troubleshooting.md, \"When a majority is lost\"."
 
       - alert: RaftkvNoLeader
         # If all members of a group are down, only the other groups tell of it.
@@ -58,7 +58,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A lock in group {{ $labels.group }} has waited for group {{ $labels.other_group }} for {{ $value | humanizeDuration }}"
-          description: "Commands for its keys fail. See docs/troubleshooting.md, \"Keys stay locked\"."
+          description: "Commands for its keys fail. See docs/operations/troubleshooting.md, \"Keys stay locked\"."
 
       - alert: RaftkvFollowerBehind
         expr: raftkv_follower_lag_entries > 10000

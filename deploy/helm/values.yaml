@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how to install, scale, back up and recover.
+# docs/operations/kubernetes.md explains how to install, scale, back up and recover.
 
 # Three survive the loss of one, and five the loss of two. More members give no more room.
 replicas: 3

@@ -29,7 +29,7 @@ tests:
           - exp_labels: {severity: critical, job: raftkv}
             exp_annotations:
               summary: "Too few members are up: writes and reads wait"
-              description: "Start the missing members. If their data is lost, see docs/troubleshooting.md, \"When a majority is lost\"."
+              description: "Start the missing members. If their data is lost, see docs/operations/troubleshooting.md, \"When a majority is lost\"."
       - eval_time: 17m
         alertname: RaftkvNoLeader
         exp_alerts:
@@ -190,7 +190,7 @@ tests:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
               summary: "Too few members of group 2 are up: writes and reads wait"
-              description: "Start the missing members. If their data is lost, see docs/troubleshooting.md, \"When a majority is lost\"."
+              description: "Start the missing members. If their data is lost, see docs/operations/troubleshooting.md, \"When a majority is lost\"."
       - eval_time: 15m
         alertname: RaftkvNoLeader
         exp_alerts: &no_leader
@@ -237,7 +237,7 @@ tests:
           - exp_labels: {severity: warning, job: raftkv, instance: a, group: "1", other_group: "2"}
             exp_annotations:
               summary: "A lock in group 1 has waited for group 2 for 3m 0s"
-              description: "Commands for its keys fail. See docs/troubleshooting.md, \"Keys stay locked\"."
+              description: "Commands for its keys fail. See docs/operations/troubleshooting.md, \"Keys stay locked\"."
       - {eval_time: 16m, alertname: RaftkvOldLock}
 
   - name: one member does not reach group 2, whose leaders change often, and whose archive is gone

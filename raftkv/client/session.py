@@ -1,4 +1,4 @@
-"""A client's exactly-once session: it numbers the writes, and is kept open (docs/exactly-once.md)."""
+"""A client's exactly-once session: it numbers the writes, and is kept open (docs/guides/exactly-once.md)."""
 
 from __future__ import annotations
 

@@ -8,8 +8,8 @@ changed it since. After any failure, the key tells what has happened:
     the text of the batch before   it was not. If it still comes, the next attempt fails, and we look again
     anything else                  another import has taken over
 
-Exactly-once sessions (docs/exactly-once.md) do not suffice here: they number single commands. A command that has to be
-repeated would be executed after commands that should follow it.
+Exactly-once sessions (docs/guides/exactly-once.md) do not suffice here: they number single commands. A command that
+has to be repeated would be executed after commands that should follow it.
 
 The key also survives this process. So the next one knows where to go on.
 

@@ -13,8 +13,8 @@ def require_linux() -> None:
     """Raise Unsupported on any other system."""
     if sys.platform != "linux":
         raise Unsupported(
-            f"this part of raftkv needs Linux, not {sys.platform}: run it in a container (see docs/install.md) or on a"
-            " machine with Linux"
+            f"this part of raftkv needs Linux, not {sys.platform}: run it in a container"
+            " (see docs/getting-started/install.md) or on a machine with Linux"
         )
 
 

@@ -103,7 +103,7 @@ def test_the_list_of_commands_is_complete_and_in_order() -> None:
 def in_documents() -> list[tuple[str, str]]:
     """Each command line of this program in the documents, and the name of its document."""
     found = []
-    for path in [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]:
+    for path in [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]:
         text = path.read_text().replace("\\\n", " ")
         lines = re.findall(r"^ *(?:\$ )?(?:\S+/)?raftkv ([a-z-].*)$", text, re.MULTILINE)
         found += [(path.name, line.partition(" #")[0]) for line in [*lines, *re.findall(r"`raftkv ([^`]*)`", text)]]

@@ -138,7 +138,7 @@ def test_certificates_of_the_manual(
 ) -> None:
     """They suit clients that check as strictly as Python 3.13. raftkv's own client also takes a CA without
     `keyUsage`, as many tools make it."""
-    manual = (Path(__file__).parents[2] / "docs/security.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs/operations/security.md").read_text()
     commands = manual.split("```sh\n")[1].partition("```")[0]
     usage = "-addext keyUsage=critical,keyCertSign,cRLSign"
     assert usage in commands

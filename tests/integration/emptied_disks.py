@@ -1,5 +1,5 @@
 """What happens when members start with emptied data directories. ``python -m tests.integration.emptied_disks`` runs all
-cases with real processes, in a few minutes, and prints a table. docs/troubleshooting.md has its summary.
+cases with real processes, in a few minutes, and prints a table. docs/operations/troubleshooting.md has its summary.
 
 In each case, three members have a key. Some are killed, emptied and started with their usual flags. The others run, or
 are down or paused for a while. No member may exit. If the cluster does not heal by itself, the case does what the docs

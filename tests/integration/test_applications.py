@@ -1,4 +1,4 @@
-"""Libraries that people build on, at their normal job: django-redis, huey and rq (docs/applications.md).
+"""Libraries that people build on, at their normal job: django-redis, huey and rq (docs/guides/applications.md).
 
 Each job runs three times: on a real redis-server, which proves that the test asks the right thing, on the leader and on
 a follower.

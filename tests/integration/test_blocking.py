@@ -76,6 +76,6 @@ def test_no_job_is_lost_when_the_leader_dies(cluster: Cluster, leader: Member) -
 
 
 def test_the_program_of_the_documentation_works(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    [program] = re.findall(r"```python\n(.*?)```", Path("docs/queues.md").read_text("utf-8"), re.DOTALL)
+    [program] = re.findall(r"```python\n(.*?)```", Path("docs/guides/queues.md").read_text("utf-8"), re.DOTALL)
     exec(program.replace("7001", str(next(iter(cluster)).port)), {})
     assert capsys.readouterr().out == "done: first\ndone: second\ndone: third\n"

@@ -62,8 +62,8 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 @pytest.mark.parametrize("words", [(PROGRAM, "serve"), (PROGRAM, "dev"), (EMBEDDED,)], ids=["serve", "dev", "embedded"])
 def test_no_member_starts(system: str, words: tuple[str, ...], tmp_path: Path) -> None:
     sentence = (
-        f"this part of raftkv needs Linux, not {system}: run it in a container (see docs/install.md) or on a machine"
-        " with Linux\n"
+        f"this part of raftkv needs Linux, not {system}: run it in a container"
+        " (see docs/getting-started/install.md) or on a machine with Linux\n"
     )
     assert run_on(system, tmp_path, *words) == (2, sentence)
     assert not list(tmp_path.iterdir())

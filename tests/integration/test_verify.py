@@ -61,7 +61,7 @@ def test_members_are_equal_under_load(cluster: Cluster, leader: Member) -> None:
 
 
 def test_members_are_equal_after_scripts(cluster: Cluster, leader: Member) -> None:
-    """They call all functions of Lua. The members may have different Pythons: see TEST_PYTHONS in docs/testing.md."""
+    """They call all functions of Lua. Members may differ in Python: see TEST_PYTHONS in docs/internals/testing.md."""
     with leader.client() as client:
         client("CONFIG", "SET", "script-steps-max", 500_000)  # some never end
         for text in scripts(Random(1)):

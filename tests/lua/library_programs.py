@@ -3,7 +3,7 @@
     python -m tests.lua.library_programs 200      compares the programs 0 to 199 with redis-server
     python -m tests.lua.library_programs 7 8      compares the program 7 only, and prints it
 
-They leave out what docs/redis-compatibility.md lists as different, such as the order of fields.
+They leave out what docs/reference/redis-compatibility.md lists as different, such as the order of fields.
 """
 
 from __future__ import annotations

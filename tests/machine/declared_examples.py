@@ -132,7 +132,7 @@ class Order(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Orders(raftkv.Machine):
-    """Takes JSON as docs/state-machines.md advises: into a type that ends."""
+    """Takes JSON as docs/guides/state-machines.md advises: into a type that ends."""
 
     orders: raftkv.Map[int, Order]
 

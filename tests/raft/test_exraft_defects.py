@@ -364,7 +364,7 @@ def test_an_answer_to_an_old_append_tells_nothing_about_the_log() -> None:
 
 def test_a_member_with_a_new_disk_gets_everything_again() -> None:
     """A follower got a new, empty disk. The leader sends everything again, without waiting for the next election.
-    docs/troubleshooting.md tells what is dangerous about new disks."""
+    docs/operations/troubleshooting.md tells what is dangerous about new disks."""
     cluster = elected()
     for number in range(5):
         cluster.propose(1, b"%d" % number)

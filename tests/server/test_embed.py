@@ -667,7 +667,7 @@ async def test_a_failed_disk_cancels_the_body_and_is_raised(
 @pytest.mark.slow
 @pytest.mark.parametrize(("number", "shown"), [(0, "b'hello'\nredis-cli -p"), (1, "leads; b'1'")])
 def test_the_examples_of_the_page_can_be_pasted(tmp_path: Path, number: int, shown: str) -> None:
-    page = (Path(__file__).parent.parent.parent / "docs" / "embedding.md").read_text("utf-8")
+    page = (Path(__file__).parent.parent.parent / "docs" / "guides/embedding.md").read_text("utf-8")
     example = page.split("```python\n")[number + 1].split("```")[0]
     ran = subprocess.run([sys.executable, "-c", example], cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert shown in ran.stdout, ran.stderr

@@ -1,4 +1,4 @@
-"""Makes docs/redis-compatibility.md from the command table: `python -m tests.support.compatibility` prints it.
+"""Makes docs/reference/redis-compatibility.md: `python -m tests.support.compatibility` prints it.
 
 redis_commands.txt lists every command of Redis 7.0 with its group and version. Commands in raftkv's table are marked as
 done, or as different if differences.py says so. All others are refused for a reason given there, or not written yet.
@@ -15,7 +15,7 @@ from raftkv.redis.registry import SPECS
 from tests.redis_machine.differences import DIFFERENCES, NEWER_DIFFERENCES, NEWER_LEFT_OUT
 
 LIST = Path(__file__).with_name("redis_commands.txt")
-DOCUMENT = Path(__file__).parents[2] / "docs" / "redis-compatibility.md"
+DOCUMENT = Path(__file__).parents[2] / "docs" / "reference/redis-compatibility.md"
 
 
 class Entry(NamedTuple):
@@ -110,7 +110,10 @@ def document() -> str:
     for title, table in tables.items():
         lines += ["", f"## {title}", "", "| about | here | why |", "|---|---|---|"]
         lines += [f"| {each.about} | {each.here} | {each.reason} |" for each in table]
-    lines += ["", "[Several groups](groups.md#what-changes-for-an-application) have differences of their own."]
+    lines += [
+        "",
+        "[Several groups](../operations/sharding.md#what-changes-for-an-application) have differences of their own.",
+    ]
     return "\n".join(lines) + "\n"
 
 

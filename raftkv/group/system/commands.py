@@ -1,4 +1,4 @@
-"""RAFT.SESSION and RAFT.ONCE: the commands for exactly-once writes. docs/exactly-once.md explains them to clients.
+"""RAFT.SESSION and RAFT.ONCE: the commands for exactly-once writes (docs/guides/exactly-once.md).
 
 A handler is a function (system, context, position, argv) -> reply. The `..._refusal` functions are called twice: by the
 leader before the command enters the log, and by every member that applies it. Their answer depends on `argv` alone.

@@ -72,9 +72,9 @@ def effect(function: Function | None = None, /, *, durable: bool = False, before
     """Make the method an action outside the state, such as sending a mail.
 
     If a write handler calls the method, it only requests the effect. The leader runs the method after the entry is
-    committed (docs/effects.md). MessagePack must be able to encode the arguments of a durable effect. The method may be
-    async. If it has a keyword-only parameter `effect_id`, it gets an id that is the same each time a durable effect
-    runs.
+    committed (docs/guides/effects.md). MessagePack must be able to encode the arguments of a durable effect.
+    The method may be async. If it has a keyword-only parameter `effect_id`, it gets an id that is the same each
+    time a durable effect runs.
 
     durable: the effect runs at least once, even if the leader dies. Otherwise it runs at most once.
     before_reply: the client's reply waits until the effect has ended.

@@ -1,4 +1,4 @@
-"""Simulated clients that number their writes, so that each write is applied exactly once (docs/exactly-once.md).
+"""Simulated clients that number their writes, so that each write is applied exactly once (docs/guides/exactly-once.md).
 
 Such a client sends one to three numbered writes in a pipeline. It sends them again, through any member, until each one
 is answered, and sometimes once more after that. Two rules are checked:

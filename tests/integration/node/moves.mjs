@@ -7,7 +7,7 @@ import { Cluster } from "ioredis";
 import { createCluster, DisconnectsClientError } from "redis";
 
 const port = Number(process.argv[2]);
-const ioredis = new Cluster([{ host: "127.0.0.1", port }], { retryDelayOnMoved: 100 }); // docs/client.md says why
+const ioredis = new Cluster([{ host: "127.0.0.1", port }], { retryDelayOnMoved: 100 }); // docs/guides/clients.md says why
 const nodeRedis = await createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${port}` }] }).connect();
 process.stdin.on("end", () => process.exit()).resume();
 
