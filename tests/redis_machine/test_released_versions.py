@@ -76,10 +76,11 @@ COMMANDS_OF_VERSION: Final = {
         Kind.READ: "digest hexpiretime hpexpiretime hpttl httl sdiffcard sunioncard",
     },
     12: {},
+    13: {},
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 
-RELEASED: Final = 11
+RELEASED: Final = 12
 """The version of the last release. Whoever makes a release raises it, and lists the new commands above."""
 
 PINNED: Final = {

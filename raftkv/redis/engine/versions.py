@@ -69,5 +69,5 @@ NEWER_REPLIES_SINCE: Final = 12
 GROUPS_SINCE: Final = 12
 """A cluster can have several groups."""
 
-NEWEST: Final = 12
-"""Version 11 is that of raftkv 0.3.0. No release has version 12 yet."""
+NEWEST: Final = 13
+"""Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""
