@@ -9,8 +9,13 @@ SHELL := /bin/bash
 
 PYTHON ?= python3
 OWN := $(shell [ -O . ] && [ -w . ] && { [ ! -e .venv ] || [ -O .venv ]; } && echo yes)
-CACHE = $(shell cache="$${XDG_CACHE_HOME:-$$HOME/.cache}/raftkv"; mkdir -p "$$cache" 2>/dev/null && [ -w "$$cache" ] \
-	&& echo "$$cache" || echo "$${TMPDIR:-/tmp}/raftkv-$$(id -u)")
+CACHE := $(shell for cache in "$${XDG_CACHE_HOME:-$$HOME/.cache}/raftkv" "$${TMPDIR:-/tmp}/raftkv-$$(id -u)"; do \
+	mkdir -p "$$cache" 2>/dev/null && [ -O "$$cache" ] && [ -w "$$cache" ] && echo "$$cache" && exit; done; mktemp -d)
+
+# Programs that this machine lacks are unpacked into the cache (tests/support/programs.py).
+export TEST_PROGRAMS := $(CACHE)/programs
+export PATH := $(TEST_PROGRAMS)/bin:$(PATH)
+PROVIDE = "$(PYTHON)" -m tests.support.programs
 
 # Many container images switch the cache of bytecode off. Then each process of a test would compile raftkv again.
 ifeq ($(OWN),yes)
@@ -47,7 +52,7 @@ INPUTS ?= 20000
 IMAGE ?= raftkv
 DOCKER ?= docker
 
-.PHONY: help env run quick test test-long test-pure test-deep test-kubernetes image coverage applications differential hostile sanitize try-pythons try-lowest lint verify fix package bench sim sim-long clean
+.PHONY: help env programs run quick test test-long test-pure test-deep test-kubernetes image coverage applications differential hostile sanitize try-pythons try-lowest lint verify fix package bench sim sim-long clean
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 21
@@ -55,24 +60,29 @@ help: ## show this list
 env: ## make the virtual environment with everything for development
 	@.ci/make-env "$(PYTHON)" "$(VENV)" dev
 
+# It precedes env in the lists of prerequisites, because env uses the compiler.
+programs: ## download the programs that the tests need and this machine lacks, such as Redis; needs no root
+	@$(PROVIDE) cc redis promtool openssl age
+
 run: ## start three members on this machine; then: redis-cli -p 7001
 	@.ci/make-env "$(PYTHON)" "$(VENV)"
 	@"$(VENV)/bin/python" -m raftkv dev --data "$(DATA)" $(ARGS)
 
 # The tiers of the tests (docs/internals/testing.md).
-quick: env ## run the quick tests, in about a minute; or some of them: make quick ARGS=tests/raft
+quick: programs env ## run the quick tests, in about a minute; or some of them: make quick ARGS=tests/raft
 	@$(PYTEST) $(PARALLEL) $(CORES) -m "not (slow or processes or long)" $(ARGS)
 
-test: env ## run all but the long tests; or any that you name: make test ARGS="tests/raft -k vote"
+test: programs env ## run all but the long tests; or any that you name: make test ARGS="tests/raft -k vote"
 	@$(PYTEST) $(or $(ARGS),$(PARALLEL) $(WORKERS) -m "not long")
 
 # Some long tests assert how long real members let a client wait. So they run alone, after those that compute.
 # The exit code 5 means that ARGS has left no test.
-test-long: env ## run the long tests: random runs, killed members, hostile clients
+test-long: programs env ## run the long tests: random runs, killed members, hostile clients
+	@$(if $(ARGS),,$(PROVIDE) node helm minio)
 	@$(PYTEST) $(PARALLEL) $(CORES) -m "long and not processes and $(DEPTH)" $(ARGS); first=$$?; \
 		$(PYTEST) -m "long and processes and $(DEPTH)" $(ARGS); [[ $$first$$? =~ ^(00|05|50)$$ ]]
 
-test-pure: env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled.py)
+test-pure: programs env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled.py)
 	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) -m "not long" $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
 		tests/frontend/test_fast_path.py $(ARGS)
 
@@ -86,13 +96,13 @@ test-deep: ## run the deep tests, the applications and sanitize; try today's see
 	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
 
 # MinIO is installed first, because the node's network has no way out.
-test-kubernetes: env ## as root: start a Kubernetes without Docker, and scale, break and recover the chart's pods
-	@"$(VENV)/bin/python" -c 'from tests.support.server_programs import minio_program; minio_program()'
+test-kubernetes: programs env ## as root: start a Kubernetes without Docker, and scale, break and recover the chart's pods
+	@$(PROVIDE) minio
 	@tests/kubernetes/lab up && trap 'tests/kubernetes/lab down' EXIT && tests/kubernetes/lab image . raftkv:test && \
 		tests/kubernetes/lab run "$(VENV)/bin/python" -m tests.kubernetes $(ARGS)
 
 # A failed test must not hide the report.
-coverage: env ## run all tests, or some, and list the lines and branches of raftkv that no test reaches
+coverage: programs env ## run all tests, or some, and list the lines and branches of raftkv that no test reaches
 	@$(COVERAGE) erase
 	@$(COVERED_PYTEST) $(or $(ARGS),$(PARALLEL) $(CORES)); code=$$?; \
 		$(COVERAGE) combine --quiet && $(COVERAGE) report && exit $$code
@@ -100,25 +110,25 @@ coverage: env ## run all tests, or some, and list the lines and branches of raft
 # arq asks for redis-py 5, but also works with the current one. Of bullmq, only the scripts are read. So both are installed
 # without what they ask for.
 applications: override VENV := $(VENV)-applications
-applications: ## kill members while libraries for Redis work: make applications ARGS="-k celery"
+applications: programs ## kill members while libraries for Redis work: make applications ARGS="-k celery"
 	@.ci/make-env "$(PYTHON)" "$(VENV)" dev tests/applications/requirements.txt
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check --no-deps arq==0.28.0 bullmq==3.4.4
 	@$(PYTEST) tests/applications $(ARGS)
 
-differential: env ## compare random commands with a real server: make differential AGAINST=valkey SEED=1 SEQUENCES=100
+differential: programs env ## compare random commands with a real server: make differential AGAINST=valkey SEED=1 SEQUENCES=100
 	@"$(VENV)/bin/python" -m tests.redis_machine.long_differential --seed "$(SEED)" --sequences "$(SEQUENCES)" \
 		--against "$(AGAINST)" --cache "$(CACHE)" $(ARGS)
 
 hostile: env ## send absurd commands to three members, and show how long other clients wait
 	@"$(VENV)/bin/python" -m tests.hostile --seed "$(SEED)" --inputs "$(INPUTS)"
 
-sanitize: env ## look for memory errors in the compiled code
+sanitize: programs env ## look for memory errors in the compiled code
 	@directory=$$(mktemp -d) && trap 'rm -rf "$$directory"' EXIT && \
 		"$(VENV)/bin/python" hatch_build.py "$$directory" -g -fsanitize=address && \
 		LD_PRELOAD=$$(cc -print-file-name=libasan.so) ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc \
 		PYTHONPATH="$$directory" $(PYTEST) tests/test_compiled*.py tests/wire
 
-try-pythons: ## build a wheel with each Python at hand, use it with another one, and compare their states
+try-pythons: programs ## build a wheel with each Python at hand, use it with another one, and compare their states
 	@.ci/try-pythons "$(PYTHON)"
 
 try-lowest: env ## use raftkv with the lowest versions of its dependencies that pyproject.toml allows

@@ -8,7 +8,6 @@ once, in the versions of node/package-lock.json.
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -21,23 +20,8 @@ from tests.support.certificates import CertificateAuthority
 from tests.support.node import install
 
 SCRIPTS = Path(__file__).parent / "node"
-NODE_MAJOR_MIN = 20
-"""Both clients need this version."""
 
-
-def missing() -> str | None:
-    """Return why these tests cannot run on this machine, or None."""
-    node, npm = shutil.which("node"), shutil.which("npm")
-    if node is None or npm is None:
-        return "node and npm are not installed"
-    version = subprocess.run([node, "--version"], capture_output=True, text=True, check=True).stdout.strip()
-    if int(version.removeprefix("v").split(".")[0]) < NODE_MAJOR_MIN:
-        return f"the clients need node {NODE_MAJOR_MIN} or later, here is {version}"
-    return None
-
-
-REASON = missing()
-pytestmark = [pytest.mark.processes, pytest.mark.skipif(REASON is not None, reason=REASON or ""), pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

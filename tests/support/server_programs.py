@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-import os
+import functools
 import re
 import shutil
 import subprocess
 from pathlib import Path
 from typing import Final
+
+from tests.support.package_sources import Unavailable, install_from_conda_forge
+from tests.support.programs import provide
 
 NAMED: Final = {"redis8": ("redis-server", 8), "valkey": ("valkey-server", 9)}
 """Name -> the program, which is also its package in conda-forge, and its major version."""
@@ -30,35 +33,25 @@ def server_program(against: str, cache: Path) -> str:
             f"{name} {major} is not on PATH, and there is no micromamba to install it. Install one of them, or give "
             f"the path of the server: make differential AGAINST=/path/to/{name}"
         )
-    _install(f"{name}={major}", prefix)
+    print(f"installing {name} {major} from conda-forge into {prefix}", flush=True)
+    try:
+        install_from_conda_forge(f"{name}={major}", prefix)
+    except Unavailable as error:
+        raise SystemExit(f"Install {name} {major}, and put it on PATH: {error}") from error
     return installed
 
 
+@functools.cache
 def minio_program() -> str:
     """Return the S3 server."""
-    return _installed("minio", "minio-server")
+    provide("minio")
+    return str(shutil.which("minio"))
 
 
+@functools.cache
 def helm_program() -> str:
-    return _installed("helm", "kubernetes-helm=4")
-
-
-def _installed(name: str, package: str) -> str:
-    """Return a program on PATH, or one from conda-forge. Raises SystemExit with advice if there is none."""
-    prefix = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "raftkv", name)
-    if found := shutil.which(name) or shutil.which(prefix / "bin" / name):
-        return str(found)
-    if shutil.which("micromamba") is None:
-        raise SystemExit(f"{name} is not on PATH, and there is no micromamba to install it. Install one of them.")
-    _install(package, prefix)
-    return str(prefix / "bin" / name)
-
-
-def _install(package: str, prefix: Path) -> None:
-    print(f"installing {package} from conda-forge into {prefix}", flush=True)
-    create = ["micromamba", "create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]
-    if subprocess.run([*create, "--prefix", prefix, package], check=False).returncode != 0:
-        raise SystemExit(f"micromamba has not installed {package}. Install it, and put it on PATH.")
+    provide("helm")
+    return str(shutil.which("helm"))
 
 
 def _major_version(program: str) -> int | None:
