@@ -96,9 +96,9 @@ class NodeSettings:
 
     id: int = _setting(
         1,
-        "Number of this member in cluster.members. It belongs to the data directory, and never changes. auto: keep the"
-        " number of the directory. If that is empty or damaged, join the members in cluster.join under a new number, in"
-        " the place of the member that had this peer address.",
+        "ID of this member in cluster.members. It is tied to the data directory and never changes. auto: use the ID"
+        " stored in the directory. If the directory is empty or corrupt, join through cluster.join with a new ID and"
+        " replace the member that had this peer address.",
         ge=1,
         le=ID_MAX,
         alias="id",
@@ -114,7 +114,7 @@ class NodeSettings:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClientSettings:
-    """The port for Redis clients, and limits for one client."""
+    """The port for Redis clients, and per-client limits."""
 
     host: str = _setting(
         "127.0.0.1",
@@ -134,48 +134,48 @@ class ClientSettings:
     )
     clients_max: int = _setting(
         10_000,
-        "How many clients can be connected at the same time. One more gets an error and is disconnected. The limit is"
-        " lower if the system allows fewer open files.",
+        "Maximum number of connected clients. Further clients get an error and are disconnected. The system's limit"
+        " on open files may lower it.",
         "connections",
         ge=1,
         set_for="member",
     )
     memory_max: str = _setting(
         "25%",
-        "Memory for all clients together. Above it, the clients that use most are disconnected. A percentage means a"
-        " part of redis.memory_bytes_max, and at least 256 MiB. If that setting is 0, it means a part of the memory of"
-        " the machine or the container. 0: no limit.",
+        "Memory limit for all clients together. Above it, the clients that use the most are disconnected. A"
+        " percentage refers to redis.memory_bytes_max (with a minimum of 256 MiB) or, if that is 0, to the memory of"
+        " the machine or container. 0: no limit.",
         pattern=MEMORY_PATTERN,
         set_for="member",
     )
     query_buffer_bytes_max: int = _setting(
         GIB,
-        "How much one client may send before its commands are carried out: an unfinished command, and all that it"
-        " sends without reading replies. A client above the limit is disconnected.",
+        "Maximum size of a client's query buffer, which holds incomplete commands and pipelined commands that have"
+        " not run yet. A client above the limit is disconnected.",
         "bytes",
         ge=64 * KIB,
         set_for="member",
     )
     pubsub_buffer_limit: str = _setting(
         "33554432 8388608 60",
-        "When a subscriber that does not read its messages is disconnected: at once if more than the first number of"
-        " bytes wait for it, or if more than the second number wait for so many seconds. 0: no limit. Replies need no"
-        " limit: a client's next commands wait until it has read them.",
+        "Output buffer limit for subscribers: hard limit, soft limit and seconds. A subscriber is disconnected when"
+        " it exceeds the hard limit, or stays above the soft limit for that many seconds. 0: no limit. Ordinary"
+        " replies need no limit, because a client's next commands wait until it has read them.",
         "bytes bytes seconds",
         pattern=BUFFER_LIMIT_PATTERN,
         set_for="member",
     )
     turn_commands_max: int = _setting(
         1024,
-        "How many commands of one client are carried out before other clients have their turn. Lower it if clients"
-        " with long pipelines delay others. In a spread database, it counts for each of up to four groups.",
+        "Maximum number of commands executed for one client before other clients are served. Lower it if long"
+        " pipelines delay other clients. In a sharded database, it applies per shard, for up to four shards.",
         "commands",
         ge=1,
         set_for="member",
     )
     turn_bytes: int = _setting(
         256 * KIB,
-        "How much is read from one client before other clients have their turn.",
+        "Maximum amount of data read from one client before other clients are served.",
         "bytes",
         ge=KIB,
         le=64 * MIB,
@@ -183,77 +183,75 @@ class ClientSettings:
     )
     requirepass: str = _setting(
         "",
-        "Password that clients must give with AUTH or HELLO. Empty: no password. A hash is allowed, too, as CONFIG"
-        " GET requirepass shows it.",
+        "Password that clients must send with AUTH or HELLO, or its hash as shown by CONFIG GET requirepass. Empty:"
+        " no password.",
         secret=True,
         set_for="cluster",
     )
     user: str = _setting(
         "",
-        "The user as which this member logs in to the others when it joins them. Its password is requirepass. Empty:"
-        " default. raftkv's own commands use this variable, too.",
+        "ACL user that this member authenticates as when it joins a cluster, with requirepass as the password. Empty:"
+        " default. The command-line tools read the same environment variable.",
     )
     users_file: str = _setting(
         "",
-        "File with users, as ACL SAVE writes it and ACL LOAD reads it. A new cluster begins with the users in this"
-        " file. After that, the cluster keeps its users without it, and the file only matters for the two commands.",
+        "ACL file for ACL SAVE and ACL LOAD. It also provides the initial users of a new cluster. After that, users"
+        " are replicated, and only these two commands use the file.",
         "path",
     )
     routing: Literal["forward", "redirect"] = _setting(
         "forward",
-        "What a member does with a command for the leader. forward: send it to the leader, and pass on the reply."
-        " redirect: answer -MOVED with the leader's address. Choose redirect for clients that follow it, to save one"
-        " network trip.",
+        "How a follower handles a command that needs the leader. forward: proxy it to the leader. redirect: reply"
+        " -MOVED with the leader's address, which saves a network hop for clients that follow redirects.",
         set_for="member",
     )
     failover_reply: Literal["error", "disconnect"] = _setting(
         "error",
-        "What a client gets if the cluster cannot carry out its command, because no majority answers. error: a reply"
-        " that says what is certain: -UNKNOWN, -TRYAGAIN or -CLUSTERDOWN. disconnect: its connection ends, as when a"
-        " Redis server dies.",
+        "What a client gets when its command fails for lack of a quorum. error: -UNKNOWN, -TRYAGAIN or -CLUSTERDOWN,"
+        " which say whether the command may have run. disconnect: the connection is closed, as when a Redis server"
+        " crashes.",
         set_for="member",
     )
     follower_reads: Literal["local", "forward"] = _setting(
         "local",
-        "Has no effect. A follower answers reads from its own data, after asking the leader how new they must be.",
+        "Has no effect. A follower always serves reads locally, after getting the read index from the leader.",
         set_for="member",
     )
     transaction_commands_max: int = _setting(
         100_000,
-        "How many commands MULTI and EXEC may enclose. Nothing else is carried out meanwhile: 100,000 simple commands"
-        " take about 0.1 s.",
+        "Maximum number of commands between MULTI and EXEC. A transaction blocks all other commands: 100,000 simple"
+        " commands take about 0.1 s.",
         "commands",
         ge=1,
         set_for="cluster",
     )
     dirty_reads: bool = _setting(
         True,
-        "Allow DIRTYGET, which answers at once from the member's own data, and may give an old value.",
+        "Allow DIRTYGET, which answers immediately from the member's local data and may return a stale value.",
         set_for="member",
     )
     tracking_keys_max: int = _setting(
         1_000_000,
-        "How many keys a member remembers for clients that cache what they read (CLIENT TRACKING). With more, clients"
-        " have to drop the oldest ones. 0: no limit but the memory, 256 MiB.",
+        "Maximum number of keys tracked for client-side caching (CLIENT TRACKING). Above it, the oldest keys are"
+        " invalidated. 0: only the memory limit of 256 MiB applies.",
         "keys",
         ge=0,
         set_for="member",
     )
     staleness_interval_ms: int = _setting(
         50,
-        "How often a follower asks the leader how old its own data are, while clients use DIRTYGET MAXLAG or"
-        " RAFT.STALENESS.",
+        "How often a follower measures its replication lag while clients use DIRTYGET MAXLAG or RAFT.STALENESS.",
         "milliseconds",
         ge=10,
         set_for="member",
     )
     idle_timeout_ms: int = _setting(
-        0, "Disconnect a client that has sent nothing for this time. 0: never.", "milliseconds", ge=0, set_for="member"
+        0, "Disconnect a client that has been idle for this long. 0: never.", "milliseconds", ge=0, set_for="member"
     )
     login_timeout_ms: int = _setting(
         60_000,
-        "If there is a password, disconnect a client that has not logged in within this time. 0: never. At most half"
-        " of client.clients_max may be such clients.",
+        "If a password is set, disconnect a client that has not authenticated within this time. 0: never."
+        " Unauthenticated clients may use at most half of client.clients_max.",
         "milliseconds",
         ge=0,
         set_for="member",
@@ -267,7 +265,7 @@ class ClientSettings:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class PeerSettings:
-    """The port for the other members. Members on several machines need a common secret: see secret_file."""
+    """The port for traffic between members. Members on different machines need a shared secret: see secret_file."""
 
     host: str = _setting("127.0.0.1", "Address to listen on. Set it if members run on several machines.", pattern=".")
     port: int = _setting(8001, "Port to listen on. 0: the system chooses one.", ge=0, le=65535)
@@ -278,43 +276,41 @@ class PeerSettings:
     )
     secret_file: str = _setting(
         "",
-        "File with the secret that all members share. `raftkv secret` makes one. Empty is enough if only this machine"
-        " can reach the members, and one user runs them all. Others need this setting, or peer.trust_network.",
+        "File with the secret that members authenticate each other with. `raftkv secret` generates one. It may be"
+        " empty if all members listen on loopback and run as the same user. Otherwise set it, or peer.trust_network.",
         "path",
     )
     trust_network: bool = _setting(
         False,
-        "Accept members without the secret. Then everybody who reaches the peer port can read and change all data."
-        " Set it together with peer.secret_file while a running cluster gets its first secret, or a new one: this"
-        " member then still proves that it knows the secret.",
+        "Accept members without the secret. Anyone who can reach the peer port can then read and change all data. Set"
+        " it together with peer.secret_file while you introduce or rotate the secret in a running cluster: this member"
+        " then still authenticates itself to the others.",
     )
     frame_bytes_max: int = _setting(
         72 * MIB,
-        "Largest message between members. It also limits the largest command: 64 MiB for a value, and some more for"
-        " the rest. All members need the same value.",
+        "Maximum size of a message between members, and therefore of a command. The default fits a 64 MiB value. Must"
+        " be the same on all members.",
         "bytes",
         ge=192 * KIB,
         le=GIB,
     )
     queue_bytes_max: int = _setting(
         128 * MIB,
-        "How much may wait to be sent to a member that is slow or away. More is dropped, and sent again later."
-        " A value from 64 MiB up to the default of peer.frame_bytes_max is raised to that default.",
+        "Size of the send queue for a slow or unreachable member. Excess messages are dropped and sent again later. A"
+        " value between 64 MiB and the default of peer.frame_bytes_max is raised to that default.",
         "bytes",
         ge=64 * KIB,
     )
     reconnect_ms_min: int = _setting(
         50,
-        "First pause before this member tries again to reach another one. The pauses grow up to reconnect_ms_max.",
+        "Initial delay before reconnecting to a member. The delay grows up to reconnect_ms_max.",
         "milliseconds",
         ge=1,
     )
-    reconnect_ms_max: int = _setting(
-        500, "Longest pause before this member tries again to reach another one.", "milliseconds", ge=1
-    )
+    reconnect_ms_max: int = _setting(500, "Maximum delay before reconnecting to a member.", "milliseconds", ge=1)
     handshake_timeout_ms: int = _setting(
         2000,
-        "Close a new connection if the other side has not said within this time which member it is.",
+        "Close a new connection that has not completed the handshake within this time.",
         "milliseconds",
         ge=100,
     )
@@ -327,28 +323,27 @@ class PeerSettings:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TlsSettings:
-    """Encrypted connections. Clients with and without TLS use the same port, and so do members."""
+    """Encryption in transit. TLS and plaintext connections share the same ports."""
 
     clients: Literal["off", "optional", "required"] = _setting(
         "off",
-        "Whether clients use TLS. optional: each client does as it likes. required: clients without TLS are refused.",
+        "Whether clients use TLS. optional: accept both TLS and plaintext. required: refuse plaintext.",
         set_for="member",
     )
     members: Literal["off", "optional", "required"] = _setting(
         "off",
-        "Whether members use TLS with each other. They then prove by their certificates that they are members, and"
-        " need no peer.secret_file. optional: only with members that can do it, so that a running cluster can change,"
-        " one member at a time.",
+        "Whether members use mutual TLS. Their certificates then authenticate them, so peer.secret_file is not"
+        " needed. optional: use TLS with members that support it, so that you can enable it with a rolling restart.",
     )
     member_names: str = _setting(
         "",
-        "Names that the certificates of members may have, such as *.db.example.com,localhost. A certificate with the"
-        " name member-ID.CLUSTER (node.id, cluster.name) is always accepted, but only for this member.",
+        "Names accepted in the certificates of members, such as *.db.example.com,localhost. The name"
+        " member-ID.CLUSTER (from node.id and cluster.name) is always accepted for the member with that ID.",
     )
     cert_file: str = _setting(
         "",
-        "Certificate of this member (PEM), followed by those of the authorities between it and the one that clients"
-        " trust. A new file is used within a minute, or at once after SIGHUP.",
+        "Certificate of this member (PEM), followed by any intermediate CA certificates. A changed file is reloaded"
+        " within a minute, or immediately on SIGHUP.",
         "path",
         set_for="member",
     )
@@ -357,29 +352,29 @@ class TlsSettings:
     )
     ca_cert_file: str = _setting(
         "",
-        "Certificates of the authorities that sign the certificates of clients and members (PEM).",
+        "CA certificates (PEM) for verifying clients and members.",
         "path",
         set_for="member",
     )
     auth_clients: Literal["yes", "optional", "no"] = _setting(
         "yes",
-        "Whether clients with TLS need a certificate. yes: one from ca_cert_file. optional: they need none, but a wrong"
-        " one is refused. no: nobody asks for it.",
+        "Whether TLS clients need a certificate signed by a CA in ca_cert_file. optional: a certificate is verified"
+        " if the client presents one. no: none is requested.",
         set_for="member",
     )
     protocols: Literal["TLSv1.2 TLSv1.3", "TLSv1.3"] = _setting(
-        "TLSv1.2 TLSv1.3", "Versions of TLS that are allowed.", set_for="member"
+        "TLSv1.2 TLSv1.3", "Allowed TLS versions.", set_for="member"
     )
     ciphers: str = _setting(
         "",
-        "Ciphers for TLS 1.2, as OpenSSL spells them. Empty: those that Python considers safe.",
+        "Ciphers for TLS 1.2, in OpenSSL's format. Empty: Python's defaults.",
         set_for="member",
     )
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClusterSettings:
-    """The members that belong together. name, members and min_majority must be the same on all members."""
+    """Cluster membership. name, members and min_majority must be the same on all members."""
 
     name: str = _setting(
         "raftkv",
@@ -388,29 +383,29 @@ class ClusterSettings:
     )
     members: dict[int, str] = _setting(  # noqa: RUF009 (it makes a default_factory)
         {},
-        "Peer addresses of all members at the first start, this one included. Empty: the member is alone. As a flag:"
-        " 1=host:port,2=host:port. Later changes are made with `raftkv member`, not here.",
+        "Peer addresses of the initial members, including this one. Empty: a single-member cluster. As a flag:"
+        " 1=host:port,2=host:port. Use `raftkv member` for later membership changes.",
         "id = host:port",
         alias="members",
     )
     bootstrap_timeout_ms: int = _setting(
         30_000,
-        "How long a member with an empty log waits for all of cluster.members before the first election. Then a"
-        " majority begins an empty cluster, although a missing member may have data. 0: wait for ever. Set 0 if the"
-        " data must not be lost.",
+        "How long a member with an empty log waits for all of cluster.members before the first election. After that,"
+        " a majority bootstraps an empty cluster, even though a missing member may have data. 0: wait forever, which"
+        " is the safe choice for production.",
         "milliseconds",
         ge=0,
     )
     join: str = _setting(
         "",
-        "Peer or client addresses (host:port,...) of a running cluster that this new member is to join. Client"
-        " addresses need the clients' password. Later starts need this setting only with node.id = auto.",
+        "Peer or client addresses (host:port,...) of a running cluster for this new member to join. Client addresses"
+        " require the client password. After the first start, it is needed only with node.id = auto.",
         alias="join",
     )
     group: int = _setting(
         FIRST_GROUP,
-        "The group of this member. Each group has a log and databases of its own. A new member of another group than"
-        " 1 needs cluster.join, and the first one begins this group.",
+        "The shard (Raft group) of this member. Each shard has its own log and data. New members of shards other than"
+        " 1 need cluster.join, and the first of them creates the shard.",
         ge=FIRST_GROUP,
         le=GROUPS_MAX,
         alias="group",
@@ -423,25 +418,24 @@ class ClusterSettings:
     )
     rebuild: bool = _setting(
         False,
-        "Set the data of this member aside, and fetch all data from the other members before it votes again. For a"
-        " member with damaged data. Needs cluster.join. Only for one start: each start with it does this again. With"
-        " node.id = auto, it also brings back a member that was removed.",
+        "Move this member's data aside and resynchronize from the others before voting again. Use it for corrupt"
+        " data, together with cluster.join, and remove it afterwards: it takes effect at every start. With node.id ="
+        " auto, it also lets a removed member rejoin.",
         alias="rebuild",
     )
     learner: bool = _setting(
         False,
-        "With cluster.join: receive the log, but never vote. Such a member can be far away without making writes"
-        " slower.",
+        "With cluster.join: replicate the log, but never vote. A distant learner adds no write latency.",
     )
     sentinel_name: str = _setting(
         "mymaster",
-        "Name by which clients of Redis Sentinel ask for the leader.",
+        "Master name that Redis Sentinel clients use to discover the leader.",
         pattern=NAME_PATTERN,
     )
     min_majority: int = _setting(
         0,
-        "How many members must agree at least, if that is more than a majority. Raise it to keep more copies of each"
-        " write; then fewer members may fail.",
+        "Minimum quorum size, if larger than a majority. A higher value stores more copies of each write before it is"
+        " acknowledged, but tolerates fewer failures.",
         "members",
         ge=0,
     )
@@ -453,111 +447,107 @@ class RaftSection:
 
     election_timeout_ms_min: int = _setting(
         400,
-        "A follower that has not heard from the leader for this time may start an election. Each member draws its"
-        " time at random, between this setting and the next. Raise both if members are far apart.",
+        "Minimum election timeout. A follower that has not heard from the leader starts an election after a random"
+        " time between this and election_timeout_ms_max. Raise both on high-latency networks.",
         "milliseconds",
         ge=10,
         le=3_600_000,
     )
     election_timeout_ms_max: int = _setting(
-        800, "The longest such time. See election_timeout_ms_min.", "milliseconds", ge=10, le=3_600_000
+        800, "Maximum election timeout. See election_timeout_ms_min.", "milliseconds", ge=10, le=3_600_000
     )
     heartbeat_interval_ms: int = _setting(
         100,
-        "How often the leader sends a sign of life. At most a third of election_timeout_ms_min.",
+        "Interval between the leader's heartbeats. At most a third of election_timeout_ms_min.",
         "milliseconds",
         ge=1,
     )
     lease_drift_percent_max: int = _setting(
         0,
-        "0: the leader asks a majority before it answers reads. Otherwise it answers reads at once, for a short time"
-        " after a majority has confirmed it. That is safe only while no clock runs faster or slower than another by"
-        " more than this percentage, and no clock stands still, as in a virtual machine that is paused or moved. All"
-        " members need the same value here and in election_timeout_ms_min. Change them only while all members are"
-        " stopped.",
+        "Enables lease reads. 0: the leader confirms its leadership with a quorum before it answers reads. Otherwise"
+        " it answers immediately for a short time after each confirmation. That is safe only if clock drift between"
+        " members stays below this percentage and no clock stops, as it may in a paused or migrated virtual machine."
+        " This and election_timeout_ms_min must be the same on all members: change them only while all are stopped.",
         "percent",
         ge=0,
         le=90,
     )
-    append_entries_max: int = _setting(100, "How many log entries one message to a follower can have.", "entries", ge=1)
+    append_entries_max: int = _setting(100, "Maximum number of log entries per message to a follower.", "entries", ge=1)
     append_bytes_max: int = _setting(
-        4 * MIB, "How much log data one message to a follower can have. A larger entry is sent alone.", "bytes", ge=KIB
+        4 * MIB, "Maximum amount of log data per message to a follower. A larger entry is sent alone.", "bytes", ge=KIB
     )
     inflight_appends_max: int = _setting(
         64,
-        "How many such messages the leader sends to one follower before the first is acknowledged. Raise it for"
-        " members that are far apart.",
+        "Maximum number of unacknowledged append messages per follower. Raise it on high-latency networks.",
         "appends",
         ge=1,
     )
     inflight_bytes_max: int = _setting(
         16 * MIB,
-        "How much log data the leader sends to one follower before the first message is acknowledged.",
+        "Maximum amount of unacknowledged log data per follower.",
         "bytes",
         ge=KIB,
     )
     proposals_inflight_max: int = _setting(
         0,
-        "How many log entries may be on their way at the same time. New commands gather meanwhile, and become the"
-        " next entry. 0: as many as the measured round trip and sync call for.",
+        "Maximum number of uncommitted log entries in flight. Further commands are batched into the next entry. 0:"
+        " adapt to the measured round-trip time and fsync latency.",
         "entries",
         ge=0,
         set_for="member",
     )
     joining_patience_ms: int = _setting(
         30_000,
-        "RAFT.NODE ADD and PROMOTE give up if the new member has received nothing more for this time. The member"
-        " stays a learner.",
+        "RAFT.NODE ADD and PROMOTE time out if the new member makes no progress for this long. It remains a learner.",
         "milliseconds",
         ge=100,
     )
     verify_interval_s: int = _setting(
         0,
-        "How often the leader compares the data of all members (RAFT.VERIFY). A difference is logged as"
-        " state_differs. 0: only when somebody asks.",
+        "How often the leader compares the data of all members (RAFT.VERIFY). A mismatch is logged as state_differs."
+        " 0: only on request.",
         "seconds",
         ge=0,
     )
     verify_patience_s: int = _setting(
         600,
-        "How long RAFT.VERIFY waits for a member that is connected. A member needs about six seconds for a million"
-        " keys, because it goes on serving.",
+        "How long RAFT.VERIFY waits for a connected member. Hashing runs in the background and takes about six"
+        " seconds per million keys.",
         "seconds",
         ge=1,
     )
     clock_offset_ms_max: int = _setting(
         5000,
-        "Log a warning if the clock of this member differs from the median of all members by more than this. A leader"
-        " with such a clock also hands over to a member with a better one. With two members, both only log the"
-        " difference.",
+        "Log a warning if this member's clock is further than this from the median of all members. A leader with such"
+        " a clock also transfers leadership to a member with a better one. In a two-member cluster, both only log the"
+        " offset.",
         "milliseconds",
         ge=100,
     )
     disk_stall_ms_max: int = _setting(
         10_000,
-        "If the leader's disk has not answered for this time, another member becomes the leader.",
+        "Fail over to another member if the leader's disk stalls for this long.",
         "milliseconds",
         ge=100,
     )
     stall_ms_max: int = _setting(
         30_000,
-        "How long a member may be busy with one command. Until then, a busy leader stays the leader. After that the"
-        " others treat the member as dead. Raise it if you run commands that take longer, and together with"
-        " script-steps-max.",
+        "How long one command may block a member before the others treat it as failed. Until then, a busy leader"
+        " keeps its leadership. Raise it for longer commands, and whenever you raise script-steps-max.",
         "milliseconds",
         ge=100,
     )
     no_leader_wait_ms: int = _setting(
         3000,
-        "How long a command waits while there is no leader. Then the client gets -CLUSTERDOWN.",
+        "How long a command waits for a leader before it fails with -CLUSTERDOWN.",
         "milliseconds",
         ge=0,
         set_for="member",
     )
     request_timeout_ms: int = _setting(
         5000,
-        "How long a command may take until it is committed. Then the client gets an error that says whether the"
-        " command may still be carried out.",
+        "How long a command may wait to be committed. After that, the client gets an error that says whether the"
+        " command may still be executed.",
         "milliseconds",
         ge=100,
         set_for="member",
@@ -566,43 +556,42 @@ class RaftSection:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class StorageSettings:
-    """The log on disk."""
+    """The write-ahead log (WAL)."""
 
     fsync: Literal["always", "off"] = _setting(
         "always",
-        "always: an acknowledged write survives a power cut. off: it survives only the end of the process, so use"
-        " this for tests.",
+        "always: an acknowledged write survives a power failure. off: it survives only a process crash, so use this"
+        " only for tests.",
     )
     segment_bytes: int = _setting(
         64 * MIB,
-        "Size of one log file. Each file gets its full size before it is used.",
+        "Size of a log segment file. Segments are preallocated.",
         "bytes",
         ge=64 * KIB,
         le=4 * GIB,
     )
     reserve_bytes: int = _setting(
         256 * MIB,
-        "If the disk has no more than this left, the member takes no new log entries. It still answers reads. At most"
-        " a tenth of the disk counts, or a tenth of storage.quota_bytes.",
+        "When free disk space falls to this reserve, the member stops accepting log entries but still serves reads."
+        " The reserve is capped at a tenth of the disk, or of storage.quota_bytes.",
         "bytes",
         ge=0,
         set_for="member",
     )
     quota_bytes: int = _setting(
         0,
-        "How much disk space the files of this member may take. Set it if the disk is shared. 0: the whole disk.",
+        "Disk quota for this member's files. Set it if the disk is shared. 0: the whole disk.",
         "bytes",
         ge=0,
         set_for="member",
     )
     scrub_bytes_per_s: int = _setting(
-        4 * MIB, "How fast old files are read again, to find damage early. 0: never.", "bytes", ge=0
+        4 * MIB, "Read rate of the background scrub, which detects corrupt files early. 0: disabled.", "bytes", ge=0
     )
-    scrub_interval_s: int = _setting(86_400, "Pause after all old files have been read again.", "seconds", ge=1)
+    scrub_interval_s: int = _setting(86_400, "Delay between scrub passes.", "seconds", ge=1)
     log_cache_bytes_max: int = _setting(
         16 * MIB,
-        "How much of the newest log stays in memory for followers. A follower that is further behind gets its entries"
-        " from the disk, which is slower.",
+        "Size of the in-memory cache of recent log entries. Followers that lag further behind are served from disk.",
         "bytes",
         ge=0,
     )
@@ -610,27 +599,26 @@ class StorageSettings:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SnapshotSection:
-    """Snapshots: all data in one file, so that older log files can be deleted. Members go on serving meanwhile."""
+    """Snapshots, which are written in the background and allow the log to be compacted."""
 
     log_bytes_max: int = _setting(
         0,
-        "Take a snapshot when the log has grown by this much since the last one. Entries count at least 4 MiB for each"
-        " second that they take. A lower value means shorter restarts and less disk space, but more work. 0: the size"
-        " of the last snapshot, and at least 256 MiB; only 256 MiB if the disk runs short.",
+        "Take a snapshot when the log has grown by this much. Slow entries count as at least 4 MiB per second of"
+        " execution. A lower value shortens restarts and saves disk space, but costs CPU time and I/O. 0: the size of"
+        " the last snapshot, but at least 256 MiB; exactly 256 MiB when disk space is low.",
         "bytes",
         ge=0,
     )
     log_entries_max: int = _setting(
         0,
-        "Take a snapshot also after this number of entries. 0: one for each KiB of the last snapshot, and at least a"
-        " million.",
+        "Also take a snapshot after this many entries. 0: one per KiB of the last snapshot, but at least a million.",
         "entries",
         ge=0,
     )
-    keep: int = _setting(2, "How many snapshots stay on disk.", "snapshots", ge=1, le=1000)
+    keep: int = _setting(2, "Number of snapshots to retain.", "snapshots", ge=1, le=1000)
     send_bytes_per_s_max: int = _setting(
         0,
-        "How fast a leader sends snapshots, to all members together. Set it if this slows down clients. 0: no limit.",
+        "Total bandwidth limit for sending snapshots. Set it if snapshot transfers slow down clients. 0: no limit.",
         "bytes per second",
         ge=0,
     )
@@ -638,35 +626,36 @@ class SnapshotSection:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BackupSettings:
-    """Backups that members make by themselves, with all writes between them. So you can go back to any moment."""
+    """Scheduled backups and continuous log archiving, for point-in-time recovery."""
 
     directory: str = _setting(
         "",
-        "Where the archive is: s3://BUCKET/PREFIX, or a directory that all members have mounted. One member writes it,"
-        " and another one takes over if it fails. Empty: this member never writes an archive.",
+        "Location of the archive: s3://BUCKET/PREFIX, or a directory mounted on all members. One member writes it,"
+        " and another takes over if that one fails. Empty: this member never archives.",
         "path",
         pattern=PATH_PATTERN,
     )
     encrypt_to: str = _setting(
         "",
-        "Public keys of age (age1...), with commas between them. Each of their secret keys can read the archive, and"
-        " members need none. Empty: the archive is not encrypted.",
+        "Comma-separated age public keys (age1...). Any of the matching private keys can decrypt the archive; members"
+        " need none of them. Empty: no encryption.",
     )
     every: str = _setting(
         "1d",
-        "Time between two backups. A shorter time makes `raftkv restore` faster, and needs more space.",
+        "Interval between full backups. A shorter one speeds up `raftkv restore` but uses more space.",
         pattern=DURATION_PATTERN,
     )
     keep: int = _setting(
         8,
-        "How many backups stay, with the writes since the oldest one. With 8 daily backups, you can go back by a week.",
+        "Number of backups to retain, with all writes since the oldest. 8 daily backups give a recovery window of a"
+        " week.",
         "backups",
         ge=1,
         le=100_000,
     )
     log_every: str = _setting(
         "10s",
-        "How long a write waits at most until it goes into the archive. Each time makes one file.",
+        "Maximum delay before a write is archived (the recovery point objective). Each interval creates one file.",
         pattern=DURATION_PATTERN,
     )
 
@@ -680,14 +669,14 @@ def milliseconds(duration: str) -> int:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class LogSettings:
-    """Messages about events, on standard error. (The log of commands is in [storage].)"""
+    """Logging to standard error, and the slow log. For the write-ahead log, see [storage]."""
 
     level: Literal["debug", "info", "warning", "error"] = _setting(
         "info", "Write only messages of this level and above.", set_for="member"
     )
     format: Literal["auto", "plain", "json"] = _setting(
         "auto",
-        "plain: text for people. json: one JSON object on each line. auto: plain on a terminal, and json otherwise.",
+        "plain: human-readable text. json: one JSON object per line. auto: plain on a terminal, otherwise json.",
     )
     slow_us_min: int = _setting(
         10_000,
@@ -701,8 +690,7 @@ class LogSettings:
     )
     large_request_bytes: int = _setting(
         -1,
-        "COMMANDLOG keeps commands whose request is at least this large. Looking for them makes all commands slower."
-        " -1: none.",
+        "COMMANDLOG records requests of at least this size. Enabling it slows down all commands. -1: disabled.",
         "bytes",
         ge=-1,
         set_for="member",
@@ -712,8 +700,7 @@ class LogSettings:
     )
     large_reply_bytes: int = _setting(
         -1,
-        "COMMANDLOG keeps commands whose reply is at least this large. Looking for them makes all commands slower."
-        " -1: none.",
+        "COMMANDLOG records replies of at least this size. Enabling it slows down all commands. -1: disabled.",
         "bytes",
         ge=-1,
         set_for="member",
@@ -737,12 +724,12 @@ class LogSettings:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class AuditSettings:
-    """A record of logins, refusals and what administrators have done."""
+    """The audit log of logins, denied commands and administrative actions."""
 
     file: str = _setting(
         "",
-        "File for the audit trail of this member, one JSON object on each line. Each member needs its own. Only the"
-        " system's user who runs the member can read a new file. Empty: there is none.",
+        "Audit log of this member, with one JSON object per line. Each member needs its own file, which is created"
+        " readable only by its owner. Empty: disabled.",
         "path",
     )
 
@@ -754,11 +741,11 @@ class HttpSettings:
     host: str = _setting(
         "127.0.0.1", "Address to listen on. Set it if Prometheus runs on another machine.", pattern="."
     )
-    port: int = _setting(0, "Port to listen on. 0: there is none.", ge=0, le=65535)
+    port: int = _setting(0, "Port to listen on. 0: disabled.", ge=0, le=65535)
     names: str = _setting(
         "",
-        "Further host names under which browsers reach the dashboard, separated by commas. IP addresses, localhost and"
-        " the names in client.advertise need not be here. With such names, the dashboard needs a password.",
+        "Additional comma-separated host names for the dashboard. IP addresses, localhost and the name in"
+        " client.advertise are always accepted. If this is set, the dashboard requires a password.",
     )
 
 
@@ -780,29 +767,29 @@ class MachineSettings:
     )
     strict: bool = _setting(
         False,
-        "Stop your own state machine when it uses the clock, random numbers, environment variables or files, because"
-        " its members would then differ. About ten times slower, so use it for tests.",
+        "Stop a custom state machine when it does something nondeterministic: using the clock, random numbers,"
+        " environment variables or files. About ten times slower, so use it for tests.",
     )
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SupervisionSettings:
-    """Restarts after an exception in raftkv or in the state machine. After a failed disk, the process always ends."""
+    """Restarts after an exception in raftkv or the state machine. After a disk failure, the process always exits."""
 
     restart: Literal["on-failure", "never"] = _setting(
         "on-failure",
-        "on-failure: start the member again in the same process, from its log. never: end the process.",
+        "on-failure: restart the member from its log, in the same process. never: exit.",
     )
     restarts_max: int = _setting(
         3,
-        "How many restarts are allowed within window_ms. After the next failure the process ends with exit code 3.",
+        "Maximum number of restarts within window_ms. At the next failure, the process exits with code 3.",
         "restarts",
         ge=0,
     )
     window_ms: int = _setting(60_000, "Forget restarts that are older than this.", "milliseconds", ge=1)
     backoff_ms: int = _setting(
         100,
-        "Pause before the first restart. Each further restart within window_ms waits twice as long.",
+        "Delay before the first restart. It doubles with each further restart within window_ms.",
         "milliseconds",
         ge=0,
     )
@@ -814,15 +801,15 @@ class RedisSettings:
 
     databases: int = _setting(
         16,
-        "How many numbered databases SELECT offers. All members need the same value, and it cannot change later.",
+        "Number of databases for SELECT. Must be the same on all members, and cannot be changed later.",
         "databases",
         ge=1,
         le=10_000,
     )
     memory_bytes_max: int = _setting(
         0,
-        "How much memory a member may use. Above it, keys are deleted (eviction_policy), or the leader refuses commands"
-        " that need more memory (-OOM). 0: no limit.",
+        "Memory limit per member (maxmemory). Above it, keys are evicted according to eviction_policy, or commands"
+        " that need more memory fail with -OOM. 0: no limit.",
         "bytes",
         ge=0,
         set_for="cluster",
@@ -840,16 +827,14 @@ class RedisSettings:
         "noeviction",
     ] = _setting(
         "noeviction",
-        "Which keys are deleted to make room when memory_bytes_max is reached. lru: those that were not used for the"
-        " longest time. lrm: those that were not written for the longest time. lfu: those that are used least often."
-        " ttl: those that end soonest. volatile: only keys with a time to live. noeviction: none; writes that need more"
-        " memory are refused.",
+        "Which keys to evict at memory_bytes_max. lru: least recently used. lrm: least recently modified. lfu: least"
+        " frequently used. ttl: shortest remaining TTL. volatile: only keys with a TTL. noeviction: refuse writes that"
+        " need more memory.",
         set_for="cluster",
     )
     eviction_samples: int = _setting(
         5,
-        "Of this many keys, the one that suits eviction_policy best is deleted. More are more exact, and more work. A"
-        " value above 64 counts as 64.",
+        "Number of keys sampled per eviction. More samples are more accurate but cost CPU time. Capped at 64.",
         "keys",
         ge=1,
         le=2**31 - 1,
@@ -857,15 +842,14 @@ class RedisSettings:
     )
     lfu_log_factor: int = _setting(
         10,
-        "With an lfu policy: how many uses it takes until a key counts as used more often. The higher the factor, the"
-        " better are keys with very many uses told apart.",
+        "Logarithmic factor of the LFU counter. A higher factor distinguishes better between frequently used keys.",
         ge=0,
         le=2**31 - 1,
         set_for="cluster",
     )
     lfu_decay_minutes: int = _setting(
         1,
-        "With an lfu policy: after how many minutes without use a key counts as used less often. 0: never.",
+        "Idle time after which a key's LFU counter is decremented. 0: never.",
         "minutes",
         ge=0,
         le=2**31 - 1,
@@ -873,19 +857,19 @@ class RedisSettings:
     )
     notify_keyspace_events: str = _setting(
         "",
-        "Which events of keys clients can subscribe to, in the letters of Redis. KEA: all. Empty: none.",
+        "Classes of keyspace notifications to publish, as in Redis. KEA: all. Empty: none.",
         pattern=EVENTS_PATTERN,
         set_for="cluster",
     )
     version: str = _setting(
         "",
-        "The version of Redis that INFO and HELLO name. Libraries choose their commands by it. Empty: 7.4.0, or 7.0.15"
-        " until all members have the commands of 7.4.",
+        "Redis version reported by INFO and HELLO, which libraries use to detect features. Empty: 7.4.0, or 7.0.15"
+        " until all members support the commands of 7.4.",
         pattern=VERSION_PATTERN,
         set_for="cluster",
     )
     enable_debug_command: bool = _setting(
-        False, "Allow the command DEBUG. With DEBUG SLEEP, a client can stop this member for a while."
+        False, "Allow the DEBUG command. DEBUG SLEEP lets a client block this member."
     )
 
 
@@ -895,8 +879,8 @@ class SessionSettings:
 
     sessions_max: int = _setting(
         10_000,
-        "How many sessions can be open at the same time. For one more, a session that was never used gives way, or one"
-        " that was not used for session.ttl_ms. If there is none, the new one is refused (-SESSIONSFULL).",
+        "Maximum number of open sessions. At the limit, a session that was never used, or has been idle for"
+        " session.ttl_ms, is evicted. If there is none, opening a session fails with -SESSIONSFULL.",
         "sessions",
         ge=1,
         le=1_000_000,
@@ -904,8 +888,7 @@ class SessionSettings:
     )
     ttl_ms: int = _setting(
         60_000,
-        "A session ends when its client has sent no command for this time. A client can ask for another time when it"
-        " opens the session.",
+        "Default TTL of an idle session. A client can request a different TTL when it opens the session.",
         "milliseconds",
         ge=1,
         le=TEN_YEARS_MS,
@@ -913,7 +896,7 @@ class SessionSettings:
     )
     ttl_ms_max: int = _setting(
         86_400_000,
-        "The longest time that a client can ask for. The session of a lost client takes memory until then.",
+        "Maximum TTL that a client can request. An abandoned session uses memory until it expires.",
         "milliseconds",
         ge=1,
         le=TEN_YEARS_MS,
@@ -921,7 +904,7 @@ class SessionSettings:
     )
     replies_max: int = _setting(
         128,
-        "How many applied commands a session remembers. A client may wait for this many replies at the same time.",
+        "Number of applied commands that a session remembers, and therefore the most that a client may have in flight.",
         "commands",
         ge=1,
         le=10_000,
@@ -929,7 +912,7 @@ class SessionSettings:
     )
     reply_bytes_max: int = _setting(
         64 * KIB,
-        "How much memory the remembered replies of one session may take. Above it, those with the lowest numbers are"
+        "Memory limit for the cached replies of one session. Above it, those with the lowest sequence numbers are"
         " dropped.",
         "bytes",
         ge=0,
@@ -938,7 +921,7 @@ class SessionSettings:
     )
     reply_bytes_total_max: int = _setting(
         64 * MIB,
-        "How much memory the remembered replies of all sessions may take. Above it, no further replies are remembered.",
+        "Memory limit for the cached replies of all sessions. Above it, new replies are not cached.",
         "bytes",
         ge=0,
         le=GIB,
@@ -948,25 +931,25 @@ class SessionSettings:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class EffectSettings:
-    """Effects: actions outside the cluster that your own state machine asks for. Redis commands have none."""
+    """Side effects requested by a custom state machine. Redis commands have none."""
 
-    concurrent_max: int = _setting(64, "How many effects are carried out at the same time.", "effects", ge=1)
+    concurrent_max: int = _setting(64, "Maximum number of effects that run concurrently.", "effects", ge=1)
     waiting_max: int = _setting(
         10_000,
-        "How many effects that are not durable may wait. Above it, the newest are dropped, with a line in the log.",
+        "Maximum number of queued non-durable effects. Above it, the newest are dropped, which is logged.",
         "effects",
         ge=1,
     )
     outbox_max: int = _setting(
         100_000,
-        "How many durable effects may wait. Above it, the leader refuses writes (-BUSY).",
+        "Maximum number of queued durable effects. Above it, writes fail with -BUSY.",
         "effects",
         ge=1,
         set_for="cluster",
     )
     outbox_bytes_max: int = _setting(
         64 * MIB,
-        "How much memory waiting durable effects may take. Above it, the leader refuses writes (-BUSY).",
+        "Memory limit for queued durable effects. Above it, writes fail with -BUSY.",
         "bytes",
         ge=1,
         set_for="cluster",
@@ -976,12 +959,11 @@ class EffectSettings:
     )
     retry_ms_min: int = _setting(
         100,
-        "About how long to wait before a durable effect that failed is tried again. The pause doubles with each"
-        " failure.",
+        "Approximate delay before a failed durable effect is retried. It doubles with each failure.",
         "milliseconds",
         ge=1,
     )
-    retry_ms_max: int = _setting(30_000, "Longest pause before a durable effect is tried again.", "milliseconds", ge=1)
+    retry_ms_max: int = _setting(30_000, "Maximum delay before a durable effect is retried.", "milliseconds", ge=1)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -98,12 +98,12 @@ def raftkv(
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version.")
     ] = False,
     user: Annotated[
-        str, typer.Option(metavar="NAME", help="Log in as this user. This and the next options stand before COMMAND.")
+        str, typer.Option(metavar="NAME", help="Authenticate as this ACL user. Global options go before COMMAND.")
     ] = "",
     tls: Annotated[bool, typer.Option("--tls", help="Use TLS.")] = False,
-    cacert: Annotated[str, typer.Option(metavar="FILE", help="Who signs the members' certificates.")] = "",
-    cert: Annotated[str, typer.Option(metavar="FILE", help="Your own certificate.")] = "",
-    key: Annotated[str, typer.Option(metavar="FILE", help="Its key, if that is in another file.")] = "",
+    cacert: Annotated[str, typer.Option(metavar="FILE", help="CA certificate for verifying the members.")] = "",
+    cert: Annotated[str, typer.Option(metavar="FILE", help="Client certificate.")] = "",
+    key: Annotated[str, typer.Option(metavar="FILE", help="Private key, if it is not in the --cert file.")] = "",
 ) -> None:
     """A durable, linearizable key-value server for Redis clients, replicated with Raft.
 
@@ -143,15 +143,13 @@ def serve() -> None:
 def dev(
     serve_flags: Annotated[
         list[str] | None,
-        typer.Argument(metavar="-- SERVE_FLAGS", help="Flags that each member's raftkv serve gets."),
+        typer.Argument(metavar="-- SERVE_FLAGS", help="Flags passed to raftkv serve for each member."),
     ] = None,
-    nodes: Annotated[int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of members in each group.")] = 3,
-    groups: Annotated[
-        int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of groups. Each can have a part of the data.")
-    ] = 1,
+    nodes: Annotated[int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of members per shard.")] = 3,
+    groups: Annotated[int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of shards (Raft groups).")] = 1,
     data: Annotated[
         Path,
-        typer.Option(metavar="DIR", help="Data of all members. It stays when the cluster stops."),
+        typer.Option(metavar="DIR", help="Data directory for all members. It is kept after exit."),
     ] = Path("data"),
     base_port: Annotated[
         int,
@@ -170,11 +168,11 @@ def dev(
     ] = "redis",
     verbose: Annotated[bool, typer.Option("--verbose", help="Show the whole log of each member.")] = False,
 ) -> None:
-    """Run a whole cluster on this machine, until Ctrl-C.
+    """Run a local cluster until Ctrl-C.
 
-    Each member is a process of its own. When writes work, you see how to connect. After that, you see warnings,
-    new leaders, and members that end or are back. A member that was killed is not started again, but its last line
-    shows the command that starts it.
+    Each member is a separate process. Once the cluster accepts writes, the command shows how to connect, and then
+    reports warnings, leader changes, and members that stop or return. A killed member is not restarted, but the command
+    that restarts it is printed.
 
     \b
     Examples:
@@ -195,20 +193,18 @@ def dev(
 def status(
     addresses: Annotated[
         list[str] | None,
-        typer.Argument(
-            metavar="HOST:PORT", help="Client port of a member. :7001, the default, is a port of this machine."
-        ),
+        typer.Argument(metavar="HOST:PORT", help="Client address of a member. The default, :7001, is on localhost."),
     ] = None,
     at: At = "",
     password: Password = "",
     timeout_ms: Annotated[int, typer.Option(min=1, metavar="NUMBER", help="Milliseconds to wait.")] = 2000,
     json: Json = False,
 ) -> None:
-    """Show the leader, and how much of the log each member has.
+    """Show the leader and each member's replication progress.
 
-    One member is enough: it knows the others. Name several in case that one is down.
+    One address is enough to discover all members. Give several in case one is down.
 
-    Exit code 0: a leader is known. 1: no leader is known, or none of some group. 2: the input is wrong.
+    Exit code 0: every shard has a leader. 1: a shard has no known leader. 2: invalid input.
 
     \b
     Examples:
@@ -223,16 +219,13 @@ def status(
 
 @app.command()
 def transfer(
-    member_id: Annotated[
-        int | None, typer.Argument(metavar="ID", min=1, help="Number of the member that is to lead.")
-    ] = None,
+    member_id: Annotated[int | None, typer.Argument(metavar="ID", min=1, help="ID of the new leader.")] = None,
     at: At = HERE,
     password: Password = "",
 ) -> None:
-    """Make another member the leader.
+    """Transfer leadership to another member.
 
-    Without ID, the member with the newest log becomes the leader, in each group. No acknowledged write is lost or
-    repeated.
+    Without ID, the most up-to-date member of each shard becomes its leader. No acknowledged write is lost or repeated.
 
     \b
     Examples:
@@ -248,14 +241,14 @@ YesToMove = Annotated[
     bool,
     typer.Option(
         "--yes",
-        help="Also if a receiving group has fewer voters, notify-stream is set, commands in use would be refused, or"
-        " clients have to wait for a large key that changes all the time.",
+        help="Proceed even if a target shard has fewer voters, notify-stream is set, commands in use would be"
+        " refused, or clients must wait for a large, frequently written key.",
     ),
 ]
 WatchSeconds = Annotated[
     int,
     typer.Option(
-        min=0, max=86400, metavar="NUMBER", help="How long to watch the clients before a whole database gets spread."
+        min=0, max=86400, metavar="NUMBER", help="How long to sample client commands before sharding a database."
     ),
 ]
 WATCH_S = 10
@@ -264,23 +257,23 @@ WATCH_S = 10
 @app.command(cls=WithoutGuess)
 def move(
     db: Annotated[int | None, typer.Option(min=0, metavar="NUMBER", help="The database.")] = None,
-    to: Annotated[int | None, typer.Option(min=1, metavar="GROUP", help="The group that is to have it.")] = None,
+    to: Annotated[int | None, typer.Option(min=1, metavar="GROUP", help="The target shard.")] = None,
     slots: Annotated[
         str | None, typer.Option(metavar="RANGES", help="Only these hash slots, such as 0-99,200.")
     ] = None,
-    stop: Annotated[bool, typer.Option("--stop", help="Stop the move that is under way.")] = False,
+    stop: Annotated[bool, typer.Option("--stop", help="Stop the move in progress.")] = False,
     yes: YesToMove = False,
     watch_seconds: WatchSeconds = WATCH_S,
     at: At = HERE,
     password: Password = "",
 ) -> None:
-    """Move a database, or slots of it, to another group.
+    """Move a database or hash slots to another shard.
 
-    Clients go on using it at any member. A spread database becomes whole again. Ctrl-C stops the move, and the same
-    command goes on with it.
+    The data stays available through every member. Without --slots, all of a sharded database is merged into the target
+    shard. Ctrl-C stops the move, and the same command resumes it.
 
     \b
-    Examples, beside raftkv dev --groups 2:
+    Examples, with raftkv dev --groups 2:
       raftkv move --db 1 --to 2
       raftkv move --db 0 --slots 0-99,200 --to 2
       raftkv move --stop
@@ -301,22 +294,23 @@ def move(
 def spread(
     db: Annotated[int, typer.Option(min=0, metavar="NUMBER", help="The database.")],
     groups: Annotated[
-        str | None, typer.Option(metavar="NUMBERS", help="The groups that are to have it, such as 2,3. [default: all]")
+        str | None, typer.Option(metavar="NUMBERS", help="The target shards, such as 2,3. [default: all]")
     ] = None,
     yes: YesToMove = False,
     watch_seconds: WatchSeconds = WATCH_S,
     at: At = HERE,
     password: Password = "",
 ) -> None:
-    """Divide a database among groups, by hash slots.
+    """Shard a database by hash slot, or rebalance it.
 
-    Each group gets equally many slots, and as few as possible move. Repeat the command after you have added a group,
-    or after Ctrl-C. Clients go on using the database at any member. MGET, MSET, DEL and transactions work on any keys,
-    but a script, or a command such as RENAME, must keep to one slot. So the command first watches the clients, and
-    names what would be refused.
+    Each shard gets an equal share of the slots, and as few as possible move. Run it again after adding a shard, or to
+    resume after Ctrl-C. The database stays available through every member during resharding.
+
+    MGET, MSET, DEL and transactions work across shards, but the keys of a script, or of a command such as RENAME, must
+    be in one slot. The command therefore samples client traffic first, and lists what would be refused.
 
     \b
-    Examples, beside raftkv dev --groups 3:
+    Examples, with raftkv dev --groups 3:
       raftkv spread --db 0
       raftkv spread --db 0 --groups 2,3
     """
@@ -346,19 +340,19 @@ def member_list(at: At = HERE, password: Password = "", json: Json = False) -> N
 def member_add(
     member_id: MemberId,
     address: Annotated[
-        str, typer.Argument(metavar="HOST:PORT", help="Peer port of the new member, as the other members reach it.")
+        str, typer.Argument(metavar="HOST:PORT", help="Peer address at which the others reach the new member.")
     ],
     learner: Annotated[bool, typer.Option("--learner", help="The member receives the log, but never votes.")] = False,
     group: Annotated[
-        int | None, typer.Option(min=1, metavar="NUMBER", help="Its group, if the cluster has several.")
+        int | None, typer.Option(min=1, metavar="NUMBER", help="Its shard, if the cluster has several.")
     ] = None,
     at: At = HERE,
     password: Password = "",
 ) -> None:
-    """Add a member to the cluster, and wait until it has all data.
+    """Add a member and wait until it has caught up.
 
-    The new member must run, with an empty data directory and --join. A member that joins adds itself, so you need this
-    command only to wait until that is done, to add a learner, or to give an existing member another address.
+    The new member must be running with an empty data directory and --join. A joining member adds itself, so you need
+    this command only to wait for it, to add a learner, or to change a member's address.
 
     \b
     Example, with two terminals:
@@ -372,9 +366,9 @@ def member_add(
 
 @members.command("remove")
 def member_remove(member_id: MemberId, at: At = HERE, password: Password = "") -> None:
-    """Remove a member from the cluster for ever.
+    """Remove a member permanently.
 
-    No other member can have its number later. If you remove the leader, another member leads first.
+    Its ID cannot be reused. If it is the leader, leadership is transferred first.
 
     \b
     Example:
@@ -387,7 +381,7 @@ def member_remove(member_id: MemberId, at: At = HERE, password: Password = "") -
 
 @members.command("promote")
 def member_promote(member_id: MemberId, at: At = HERE, password: Password = "") -> None:
-    """Make a learner a voter, as soon as it has all data.
+    """Promote a learner to voter once it has caught up.
 
     \b
     Example:
@@ -400,9 +394,9 @@ def member_promote(member_id: MemberId, at: At = HERE, password: Password = "") 
 
 @members.command("demote")
 def member_demote(member_id: MemberId, at: At = HERE, password: Password = "") -> None:
-    """Make a voter a learner.
+    """Demote a voter to learner.
 
-    It still receives the log, but no longer votes.
+    It still replicates the log, but no longer votes.
 
     \b
     Example:
@@ -417,9 +411,9 @@ def member_demote(member_id: MemberId, at: At = HERE, password: Password = "") -
 def member_verify(at: At = HERE, password: Password = "") -> None:
     """Check that all members have the same data.
 
-    The members go on serving. A member that is away, or that is taking a snapshot, is not compared.
+    The cluster keeps serving clients. Members that are unreachable or taking a snapshot are skipped.
 
-    Exit code 1: a member has other data than the majority.
+    Exit code 1: a member's data differs from the majority's.
 
     \b
     Example:
@@ -430,13 +424,13 @@ def member_verify(at: At = HERE, password: Password = "") -> None:
     raise typer.Exit(0 if member.verify(at, password) else 1)
 
 
-groups_ = typer.Typer(help="List or remove the groups of a cluster.", no_args_is_help=True)
+groups_ = typer.Typer(help="List or remove shards (Raft groups).", no_args_is_help=True)
 app.add_typer(groups_, name="group")
 
 
 @groups_.command("list")
 def group_list(at: At = HERE, password: Password = "", json: Json = False) -> None:
-    """Show all groups with their members, databases and slots.
+    """Show all shards with their members, databases and slots.
 
     \b
     Example:
@@ -449,16 +443,16 @@ def group_list(at: At = HERE, password: Password = "", json: Json = False) -> No
 
 @groups_.command("remove")
 def group_remove(
-    number: Annotated[int, typer.Argument(metavar="GROUP", min=1, help="Number of the group.")],
+    number: Annotated[int, typer.Argument(metavar="GROUP", min=1, help="ID of the shard.")],
     at: At = HERE,
     password: Password = "",
 ) -> None:
-    """Remove a group that has no database and no slot, for ever.
+    """Permanently remove a shard that owns no database or slot.
 
-    Its members stop. No other group can have its number later.
+    Its members stop, and its ID cannot be reused.
 
     \b
-    Example, beside raftkv dev --groups 2:
+    Example, with raftkv dev --groups 2:
       raftkv group remove 2 --at :7001
     """
     from raftkv.cli import group
@@ -469,12 +463,12 @@ def group_remove(
 @app.command()
 def password(
     directory: DataDirectory,
-    remove: Annotated[bool, typer.Option("--remove", help="Let clients in without a password.")] = False,
+    remove: Annotated[bool, typer.Option("--remove", help="Remove the password.")] = False,
 ) -> None:
-    """Set a new password for the whole cluster, without the old one.
+    """Reset the cluster's password without knowing the old one.
 
-    Run it on the machine of any member. It asks for the new password, or reads it from its input. There is no flag for
-    the password, because other users of the machine can see flags.
+    Run it on any member's machine. It prompts for the new password or reads it from standard input, because a flag
+    would be visible to other users of the machine.
 
     \b
     Examples:
@@ -492,24 +486,24 @@ def password(
 @app.command()
 def backup(
     address: Annotated[
-        str, typer.Argument(metavar="HOST:PORT", help="Client port of a member. :7001 is a port of this machine.")
+        str, typer.Argument(metavar="HOST:PORT", help="Client address of a member. :7001 is on localhost.")
     ] = "",
     file: Annotated[str, typer.Argument(metavar="FILE", help="The new backup: a path, or s3://BUCKET/NAME.")] = "",
-    verify: Annotated[str, typer.Option(metavar="FILE", help="Check this backup, and make no new one.")] = "",
+    verify: Annotated[str, typer.Option(metavar="FILE", help="Verify this backup instead of creating one.")] = "",
     force: Annotated[bool, typer.Option("--force", help="Replace FILE if it exists.")] = False,
     encrypt_to: Annotated[
         list[str] | None,
-        typer.Option(metavar="KEY", envvar="RAFTKV_BACKUP_ENCRYPT_TO", help="Encrypt for this public key of age."),
+        typer.Option(metavar="KEY", envvar="RAFTKV_BACKUP_ENCRYPT_TO", help="Encrypt to this age public key."),
     ] = None,
     key_file: KeyFile = None,
     password: Password = "",
 ) -> None:
-    """Save the data of a running cluster in a file, or check one.
+    """Back up a running cluster to a file, or verify a backup.
 
-    Better ask a follower than the leader: it has the same data, and less work. `raftkv restore` makes a new cluster
-    from the file. With several groups, any member will do: the file has the data of all, as one group.
+    Prefer a follower, which has the same data as the leader and less load. In a sharded cluster, any member will do,
+    and the file contains all shards merged into one. `raftkv restore` creates a new cluster from the file.
 
-    Exit code 1 with --verify: the file is damaged.
+    Exit code 1 with --verify: the file is corrupt.
 
     \b
     Examples:
@@ -531,20 +525,20 @@ def backup(
 
 @app.command(cls=WithoutGuess)
 def restore(
-    address: Annotated[str, typer.Argument(metavar="SOURCE", help="The backup.directory, or a file of raftkv backup.")],
+    address: Annotated[str, typer.Argument(metavar="SOURCE", help="An archive (backup.directory) or a backup file.")],
     until: Until = "",
     before: Annotated[
         str,
         typer.Option(
             metavar="COMMAND",
-            help="Go back to just before the last such command, such as FLUSHALL or 'DEL orders:17', or before a moment"
-            " as for --until.",
+            help="Restore to just before the last matching command, such as FLUSHALL or 'DEL orders:17', or before a"
+            " point in time as for --until.",
         ),
     ] = "",
     data: Annotated[
         Path, typer.Option(metavar="DIR", help="New data directory. It must be empty or not exist.")
     ] = Path("restored"),
-    member_id: Annotated[int, typer.Option("--id", min=1, metavar="ID", help="Number of the member.")] = 1,
+    member_id: Annotated[int, typer.Option("--id", min=1, metavar="ID", help="ID of the member.")] = 1,
     members: Annotated[
         str, typer.Option(metavar="1=HOST:PORT,...", help="Peer addresses of all members of the new cluster.")
     ] = "",
@@ -554,38 +548,38 @@ def restore(
     ] = 8001,
     cluster_id: Annotated[
         str,
-        typer.Option(metavar="ID", help="Id of the new cluster. By default it is computed from data and members."),
+        typer.Option(metavar="ID", help="ID of the new cluster. By default, derived from the data and members."),
     ] = "",
     keys: Annotated[
         list[str] | None,
-        typer.Option(metavar="PATTERN", help="With --into: the keys to take back, as for KEYS. May be repeated."),
+        typer.Option(metavar="PATTERN", help="With --into: glob pattern of the keys to restore. May be repeated."),
     ] = None,
-    into: Annotated[
-        str, typer.Option(metavar="HOST:PORT", help="Write the keys into this running cluster, and make no new one.")
-    ] = "",
+    into: Annotated[str, typer.Option(metavar="HOST:PORT", help="Restore keys into this running cluster.")] = "",
     replace: Annotated[
-        bool, typer.Option("--replace", help="With --into: replace keys that exist, except for the stream of changes.")
+        bool, typer.Option("--replace", help="With --into: overwrite existing keys, except the change stream.")
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="With --into: only show what would happen.")] = False,
     no_wait: Annotated[
-        bool, typer.Option("--no-wait", help="With --into: search for COMMAND although the archive is behind.")
+        bool, typer.Option("--no-wait", help="With --into: search for COMMAND even if the archive lags behind.")
     ] = False,
     group: Annotated[
-        int, typer.Option(min=0, metavar="N", show_default=False, help="Take only the keys of this group.")
+        int, typer.Option(min=0, metavar="N", show_default=False, help="Restore only the keys of this shard.")
     ] = 0,
     key_file: KeyFile = None,
     password: Password = "",
     machine: MachineClass = "",
     config: SettingsFile = None,
 ) -> None:
-    """Go back to a backup, or to any moment of an archive.
+    """Restore a backup, or recover to a point in time.
 
-    The command makes the data directory for one member of a new cluster, and prints the command that starts it. For a
-    cluster of several members, run it once for each member, with the same moment and the same --members. Without
-    --members the new cluster has one member, and others can join it. The old cluster does not change, and the two
-    clusters never talk to each other. The new cluster has one group, with the databases of all old groups.
+    Creates the data directory for one member of a new cluster, and prints the command that starts it. For several
+    members, run it once for each, with the same point in time and the same --members. Without --members, the new
+    cluster has one member, which others can join.
 
-    With --keys and --into, the command writes some keys into a running cluster instead. Try --dry-run first.
+    The old cluster is not changed, and the two never communicate. The new cluster has one shard with the data of all
+    old shards.
+
+    With --keys and --into, selected keys are restored into a running cluster instead. Try --dry-run first.
 
     \b
     Examples:
@@ -629,25 +623,28 @@ def restore(
 
 @app.command(cls=WithoutGuess)
 def history(
-    directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="The backup.directory.")],
+    directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="The archive (backup.directory).")],
     keys: Annotated[
         list[str] | None,
         typer.Option(
-            "--keys", "--key", metavar="PATTERN", help="List each change of these keys, as for KEYS. May be repeated."
+            "--keys",
+            "--key",
+            metavar="PATTERN",
+            help="List each change to keys matching this glob pattern. May be repeated.",
         ),
     ] = None,
-    since: Annotated[str, typer.Option(metavar="MOMENT", help="Begin here. Saves time in a large archive.")] = "",
+    since: Annotated[str, typer.Option(metavar="MOMENT", help="Start time. Speeds up large archives.")] = "",
     until: Until = "",
     key_file: KeyFile = None,
     machine: MachineClass = "",
     config: SettingsFile = None,
 ) -> None:
-    """List what has removed many keys, or what has changed a key.
+    """Search an archive for mass deletions or changes to a key.
 
-    Each line has a date and the number of a log entry, for `raftkv restore`. Removals are listed from 100 keys on, or
-    from a fifth of all keys.
+    Each line has a timestamp and a log index to pass to `raftkv restore`. A deletion is listed if it removed at least
+    100 keys, or a fifth of all keys.
 
-    Exit code 1: a part of the archive is missing or damaged.
+    Exit code 1: part of the archive is missing or corrupt.
 
     \b
     Examples for members with --backup-directory backups:
@@ -669,7 +666,7 @@ def import_(
         list[str],
         typer.Argument(
             metavar="SOURCE...",
-            help="Files such as dump.rdb, a folder appendonlydir, or a running Redis: redis://[USER:PASSWORD@]HOST:PORT",
+            help="RDB files, an appendonlydir directory, or a running Redis: redis://[USER:PASSWORD@]HOST:PORT",
         ),
     ],
     at: At = HERE,
@@ -678,28 +675,30 @@ def import_(
         bool,
         typer.Option(
             "--replace",
-            help="With an RDB file: replace keys that exist. Without it, they stay. With append-only files (also their"
-            " .base.rdb) or a running Redis: delete all data of the cluster first. The stream of changes stays.",
+            help="With an RDB file: overwrite existing keys instead of keeping them. With append-only files (including"
+            " their .base.rdb) or a running Redis: delete all data in the cluster first. The change stream is"
+            " kept.",
         ),
     ] = False,
     until_synced: Annotated[
-        bool, typer.Option("--until-synced", help="With a running Redis: end when the cluster has all its data.")
+        bool, typer.Option("--until-synced", help="With a running Redis: exit once the cluster has caught up.")
     ] = False,
     finish: Annotated[
         bool,
         typer.Option(
-            "--finish", help="The Redis is gone: complete an import that was interrupted, with what the cluster has."
+            "--finish", help="Finalize an interrupted import with the data copied so far, if the source is gone."
         ),
     ] = False,
 ) -> None:
-    """Copy the data of a Redis into a running cluster.
+    """Import data from Redis into a running cluster.
 
-    A running Redis is followed until Ctrl-C: the cluster gets everything that applications write there. So they can go
-    on, until you let them use the cluster.
+    A running Redis is replicated continuously until Ctrl-C, so applications can keep writing to it until you switch
+    them over.
 
-    Of a Redis Cluster, name any node and add --until-synced, or name an RDB file of each master. It is not followed.
+    For a Redis Cluster, give any node with --until-synced, or an RDB file from each master. It is copied once, without
+    continuous replication.
 
-    If the command is interrupted, start it again.
+    If the import is interrupted, run it again.
 
     Exit code 1: something could not be imported. The output says what and why.
 
@@ -718,13 +717,13 @@ def import_(
 @app.command()
 def export(
     file: Annotated[
-        Path, typer.Argument(metavar="FILE", dir_okay=False, help="The new RDB file, or - for the output.")
+        Path, typer.Argument(metavar="FILE", dir_okay=False, help="The new RDB file, or - for standard output.")
     ],
     at: At = HERE,
     backup: Annotated[
         Path | None,
         typer.Option(
-            metavar="FILE", exists=True, dir_okay=False, help="Export this backup, and not a running cluster."
+            metavar="FILE", exists=True, dir_okay=False, help="Export this backup instead of a running cluster."
         ),
     ] = None,
     functions: Annotated[bool, typer.Option("--functions", help="Export only the function libraries.")] = False,
@@ -732,16 +731,16 @@ def export(
         Literal["redis", "valkey", "older"],
         typer.Option(
             "--for",
-            help="Who loads the file, if fields of hashes have times to live: Redis from 7.4, Valkey from 9, or an"
-            " older server, which loses these times.",
+            help="Format of hash field TTLs: for Redis 7.4 or later, for Valkey 9 or later, or for an older server,"
+            " which drops these TTLs.",
         ),
     ] = "redis",
     force: Annotated[bool, typer.Option("--force", help="Replace FILE if it exists.")] = False,
     password: Password = "",
 ) -> None:
-    """Write all data into an RDB file for Redis 7.0 or newer.
+    """Export all data to an RDB file for Redis 7.0 or later.
 
-    The file has the data of one moment. Clients are served meanwhile.
+    The file is a consistent snapshot. The cluster keeps serving clients.
 
     \b
     Examples:
@@ -760,7 +759,7 @@ def recover(
         str, typer.Option(metavar="1=HOST:PORT,...", help="Peer addresses of the members that survived.")
     ] = "",
     without_entry: Annotated[
-        int, typer.Option(metavar="INDEX", help="Index of a log entry to skip, because members crash at it.")
+        int, typer.Option(metavar="INDEX", help="Index of a log entry that crashes the members.")
     ] = 0,
     founders: Annotated[
         str,
@@ -777,13 +776,13 @@ def recover(
 ) -> None:
     """Repair a cluster that cannot start. This can lose acknowledged writes.
 
-    --members: the majority of the members is lost for good. The survivor in DIR becomes the cluster. If members are
-    only stopped, start them instead. If several members survived, compare them with `raftkv wal verify`. Recover the
-    one whose newest entry has the highest term, and then the highest number. Let the others join it with new numbers.
+    --members: use it when the quorum is permanently lost. The survivor in DIR becomes the cluster. If members are only
+    stopped, start them instead. If several survived, compare them with `raftkv wal verify`, and recover the one whose
+    last entry has the highest term, and then the highest index. Let the others join it with new IDs.
 
-    --without-entry: each member crashes when it applies a certain log entry. Skip that entry, on every member.
+    --without-entry: use it on every member when all of them crash while applying the same log entry.
 
-    The member in DIR may run, if it knows no leader. It then waits for this command, and goes on by itself.
+    The member in DIR may be running if it has no leader. It pauses for the repair and resumes automatically.
 
     \b
     Examples, with all members stopped:
@@ -802,13 +801,13 @@ def recover(
 
 @app.command()
 def secret(
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="The new file. An existing file never changes.")] = Path(
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The file to create. It is never overwritten.")] = Path(
         "peer-secret"
     ),
 ) -> None:
-    """Make a secret, by which the members trust each other.
+    """Generate the shared secret that authenticates members.
 
-    Copy the file to the machine of each member, readable only by the user of the member. Then start the members with
+    Copy the file to each member's machine, readable only by the user that runs the member. Then start the members with
     --peer-secret-file FILE.
 
     \b
@@ -820,15 +819,15 @@ def secret(
     make_secret(file)
 
 
-wal = typer.Typer(help="Read or check the log of a member.", no_args_is_help=True)
+wal = typer.Typer(help="Inspect or verify a member's write-ahead log.", no_args_is_help=True)
 app.add_typer(wal, name="wal")
 
 
 @wal.command("dump")
 def wal_dump(directory: DataDirectory) -> None:
-    """Print all records of a member's log, one on each line.
+    """Print all records of a member's log, one per line.
 
-    Exit code 1: the log is damaged. The output ends there.
+    Exit code 1: the log is corrupt. The output stops at the corrupt record.
 
     \b
     Example:
@@ -841,9 +840,9 @@ def wal_dump(directory: DataDirectory) -> None:
 
 @wal.command("verify")
 def wal_verify(directory: DataDirectory) -> None:
-    """Check the whole log of a member. Nothing changes.
+    """Verify a member's log without changing it.
 
-    Exit code 1: the log is damaged, and a member cannot start with it.
+    Exit code 1: the log is corrupt, and a member cannot start from it.
 
     \b
     Example:
@@ -862,16 +861,16 @@ app.add_typer(kubernetes, name="kubernetes")
 
 @kubernetes.command("begin", cls=WithoutGuess)
 def kubernetes_begin(
-    this_member: Annotated[bool, typer.Option("--this-member", help="Go on with the data of this pod.")] = False,
+    this_member: Annotated[bool, typer.Option("--this-member", help="Recover from the data of this pod.")] = False,
     source: Annotated[str, typer.Option("--from", metavar="SOURCE", help="Restore this archive or backup.")] = "",
-    empty: Annotated[bool, typer.Option("--empty", help="Begin without data.")] = False,
+    empty: Annotated[bool, typer.Option("--empty", help="Start without data.")] = False,
     until: Until = "",
     key_file: KeyFile = None,
     yes: Yes = False,
 ) -> None:
-    """Go on after most volumes are lost. This can lose acknowledged writes.
+    """Recover after losing most volumes. This can lose acknowledged writes.
 
-    Run it in one pod. The others join this one by themselves, and set their old data aside.
+    Run it in one pod. The others move their old data aside and join it automatically.
 
     \b
     Examples:
@@ -893,8 +892,8 @@ def kubernetes_begin(
 @kubernetes.command("secrets")
 def kubernetes_secrets(
     directory: Annotated[Path, typer.Argument(metavar="DIR", help="Where the Secret is mounted.")],
-    password: Annotated[bool, typer.Option("--password", help="It needs a password.")] = False,
-    certificate: Annotated[str, typer.Option(metavar="NAME,...", help="It needs a certificate for these names.")] = "",
+    password: Annotated[bool, typer.Option("--password", help="Generate a password.")] = False,
+    certificate: Annotated[str, typer.Option(metavar="NAME,...", help="Generate a certificate for these names.")] = "",
 ) -> None:
     """Fill the chart's Secret, once. The init container runs this."""
     from raftkv.cli.kubernetes.secrets import fill_secret
@@ -915,7 +914,7 @@ def kubernetes_start() -> None:
 
 @kubernetes.command("stop")
 def kubernetes_stop() -> None:
-    """Wait until the others can do without this pod. The preStop hook runs this."""
+    """Wait until this pod can stop safely. The preStop hook runs this."""
     from raftkv.cli.kubernetes.stop import stop
 
     stop()
@@ -933,7 +932,7 @@ def help_(
         str, typer.Option(metavar="MODULE:CLASS", help="State machine: redis, register, or your own class.")
     ] = "redis",
 ) -> None:
-    """Show the Redis commands that raftkv has.
+    """Show the supported Redis commands.
 
     With --machine, show the commands of your own state machine.
 
@@ -952,16 +951,14 @@ def help_(
 def settings(
     check: Annotated[
         Path | None,
-        typer.Option(
-            "--check", metavar="FILE", help="Check this settings file, and the files that it names. Start nothing."
-        ),
+        typer.Option("--check", metavar="FILE", help="Validate this settings file and the files that it refers to."),
     ] = None,
 ) -> None:
-    """Print all settings with their meaning and default.
+    """Print all settings with their descriptions and defaults.
 
-    The output is a settings file to start from.
+    The output is a valid settings file to use as a template.
 
-    With --check: exit code 2 if a setting is wrong. The output says which one, and why.
+    Exit code 2 with --check: a setting is invalid. The output says which one and why.
 
     \b
     Examples:

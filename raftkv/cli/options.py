@@ -15,16 +15,16 @@ Password = Annotated[
     typer.Option(
         envvar="RAFTKV_CLIENT_REQUIREPASS",
         metavar="TEXT",
-        help="Password of the cluster, if it has one. Other users of this machine can see flags, so better set the"
-        " variable. `raftkv --user NAME` names the user.",
+        help="Password of the cluster, if it has one. Prefer the environment variable, because flags are visible to"
+        " other users. `raftkv --user NAME` selects the ACL user.",
     ),
 ]
 At = Annotated[
     str,
-    typer.Option("--at", metavar="HOST:PORT", help="Client port of any member. :7001 is a port of this machine."),
+    typer.Option("--at", metavar="HOST:PORT", help="Client address of any member. :7001 is on localhost."),
 ]
-Json = Annotated[bool, typer.Option("--json", help="Print JSON, for programs.")]
-MemberId = Annotated[int, typer.Argument(metavar="ID", min=1, help="Number of the member.")]
+Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
+MemberId = Annotated[int, typer.Argument(metavar="ID", min=1, help="ID of the member.")]
 DataDirectory = Annotated[
     Path, typer.Argument(metavar="DIR", exists=True, file_okay=False, help="Data directory of the member.")
 ]
@@ -32,14 +32,14 @@ Until = Annotated[
     str,
     typer.Option(
         metavar="MOMENT",
-        help="The last moment: 14:05, 'yesterday 14:05:30', '2030-01-31 14:05Z', '10m ago', or the number of an entry.",
+        help="Point in time: 14:05, 'yesterday 14:05:30', '2030-01-31 14:05Z', '10m ago', or a log index.",
     ),
 ]
 KeyFile = Annotated[
     Path | None,
-    typer.Option(metavar="FILE", exists=True, dir_okay=False, help="The secret key of age, for encrypted files."),
+    typer.Option(metavar="FILE", exists=True, dir_okay=False, help="Private age key for encrypted files."),
 ]
-Yes = Annotated[bool, typer.Option("--yes", help="Do not ask before the change.")]
+Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
 MachineClass = Annotated[str, typer.Option(metavar="MODULE:CLASS", help="Your own state machine, if you have one.")]
 SettingsFile = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Settings of a member, if your state machine has options.")

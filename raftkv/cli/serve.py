@@ -99,8 +99,7 @@ def end_at_signals() -> None:
 def serve(config: ConfigOption = None, **texts: str | None) -> None:
     """Run one member of a cluster, until SIGTERM or Ctrl-C.
 
-    A setting can come from several places. Flags win over variables, variables over the file, and the file over the
-    defaults. SIGHUP: read the file again.
+    Flags override environment variables, which override the settings file. SIGHUP reloads the file.
 
     \b
     Examples:

@@ -15,16 +15,16 @@ HEAD = """\
 # All settings of raftkv with their defaults. `raftkv settings` prints this file.
 #
 # You need only the lines that you change. A member reads the file with `raftkv serve --config FILE`.
-# If a setting is wrong, the member does not start, and says which one it is.
+# An invalid setting is reported by name, and the member does not start.
 #
-# A setting can also be a variable or a flag: [client] port is RAFTKV_CLIENT_PORT or --client-port. Flags
-# win over variables, and variables over the file. Some settings have a second, short flag, such as --port.
+# Each setting is also an environment variable and a flag: [client] port is RAFTKV_CLIENT_PORT or
+# --client-port. Flags override variables, which override the file. Some have a short flag, such as --port.
 #
-# The word in brackets says how a setting can change while members run:
-#   [cluster]  CONFIG SET changes it on all members, for ever. Then the value in this file has no effect.
-#   [member]   CONFIG SET changes it on one member, until that member stops. Or change this file, and send
-#              SIGHUP to the member.
-#   [start]    Only a restart changes it, and only on this member.
+# The word in brackets says how to change a setting at runtime:
+#   [cluster]  CONFIG SET changes it on all members, persistently, and overrides this file.
+#   [member]   CONFIG SET changes it on one member until that member stops. You can also edit this file
+#              and send SIGHUP.
+#   [start]    It takes a restart of the member.
 """
 
 

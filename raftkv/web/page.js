@@ -162,7 +162,7 @@ function show(state) {
   showMembers(state, groups);
   showEvents(state.now_ms);
   if (state.may.slow) showSlow(alive, state.now_ms / 1000);
-  else byId("slow").replaceChildren(empty("They have keys and values, so they need the right +slowlog|get."));
+  else byId("slow").replaceChildren(empty("The slow log contains keys and values, so it requires the permission +slowlog|get."));
   showCommands([...known.values()]);
   showTypes(sourcesOf(groups));
 }
@@ -230,11 +230,11 @@ function showTiles(alive, groups) {
   const lookups = hits + sum(alive.map((member) => Number(member.info.keyspace_misses)));
   const tiles = [
     ["Commands per second", short(sum(alive.map((member) => Number(member.info.instantaneous_ops_per_sec)))),
-      `${counted(sum(alive.map((member) => Number(member.info.connected_clients))), "client")}, with this page`],
-    ["Writes, 99 %", time(Math.max(...sources.map((member) => member.history.at(-1)?.[2] ?? 0))), "until a majority has them"],
-    ["Keys", short(keys), silent || (expiring ? counted(expiring, "expires", "expire") : "none expires")],
+      `${counted(sum(alive.map((member) => Number(member.info.connected_clients))), "client")}, including this page`],
+    ["p99 write latency", time(Math.max(...sources.map((member) => member.history.at(-1)?.[2] ?? 0))), "until commit"],
+    ["Keys", short(keys), silent || (expiring ? counted(expiring, "has a TTL", "have a TTL") : "none has a TTL")],
     ["Memory", bytes(total("used_memory")), silent || (limit ? `of ${bytes(limit)}` : "no limit")],
-    ["Keys found", lookups ? `${((100 * hits) / lookups).toFixed(hits === lookups ? 0 : 1)} %` : "–", `of ${counted(lookups, "read")}`],
+    ["Hit ratio", lookups ? `${((100 * hits) / lookups).toFixed(hits === lookups ? 0 : 1)} %` : "–", `of ${counted(lookups, "read")}`],
   ];
   const archiving = sources.filter((member) => member.info.backup_enabled === "1");
   const [source] = archiving.sort((a, b) => a.info.backup_safe_time - b.info.backup_safe_time); // the group that is furthest behind
@@ -399,15 +399,15 @@ function membersTable(state, { members, leader }) {
       state.may.transfer && leader && member !== leader && isVoter ? leadButton(member.id) : "",
     ];
   });
-  const heads = [column("Member"), column(""), column("Version"), column("Behind", true), column("Commands", true),
-    column("Memory", true), column("Free disk", true), column("Clock", true), column("Up for", true), column("", true)];
+  const heads = [column("Member"), column(""), column("Version"), column("Lag", true), column("Commands", true),
+    column("Memory", true), column("Free disk", true), column("Clock offset", true), column("Uptime", true), column("", true)];
   return table(heads, rows);
 }
 
 function leadButton(id) {
   const button = element("button", {}, "Make leader");
   button.addEventListener("click", () => act(`Make member ${id} the leader?`,
-    "The present leader hands over. Writes wait for a few milliseconds, and no acknowledged write is lost.",
+    "The current leader transfers leadership. Writes wait for a few milliseconds, and no acknowledged write is lost.",
     "Make leader", () => ask("transfer", { to: id })));
   return button;
 }
@@ -445,8 +445,8 @@ function showSlow(alive, nowS) {
     time(each.duration_us),
     element("span", { className: "soft" }, `${age(nowS - each.unix_s)} ago`),
   ]);
-  const heads = [column("Command"), column("Took", true), column("", true)];
-  byId("slow").replaceChildren(rows.length ? table(heads, rows) : empty("None. All commands were quick."));
+  const heads = [column("Command"), column("Duration", true), column("", true)];
+  byId("slow").replaceChildren(rows.length ? table(heads, rows) : empty("No slow commands."));
 }
 
 function showCommands(alive) {
@@ -461,7 +461,7 @@ function showCommands(alive) {
   }
   const chosen = [...totals].filter(([name, [calls]]) => calls && !OWN_COMMANDS.test(name)).sort((a, b) => b[1][0] - a[1][0]).slice(0, 8);
   const rows = chosen.map(([name, [calls, usec]]) => [element("code", {}, name.toUpperCase()), short(calls), time(usec / calls)]);
-  const heads = [column("Command"), column("Calls", true), column("Each", true)];
+  const heads = [column("Command"), column("Calls", true), column("Per call", true)];
   byId("commands").replaceChildren(rows.length ? table(heads, rows) : empty("No commands yet."));
 }
 
@@ -501,12 +501,12 @@ async function act(title, text, yes, action) {
   try {
     await action();
   } catch (error) {
-    act("This did not work", error.message, "OK", () => {});
+    act("The action failed", error.message, "OK", () => {});
   }
 }
 
 byId("backup").addEventListener("click", () => act("Take a backup?",
-  "This member writes its state into a file while it serves clients, and your browser saves the file. It contains all data.",
+  "This member takes a snapshot in the background, and your browser downloads it. It contains all data.",
   "Take a backup", async () => {
     byId("backup").disabled = true;
     try {
