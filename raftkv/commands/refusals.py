@@ -51,6 +51,7 @@ WOULD_OVERFLOW: Final = Error("ERR increment or decrement would overflow")
 INDEX_OUT_OF_RANGE: Final = Error("ERR index out of range")
 NO_SUCH_KEY: Final = Error("ERR no such key")
 SAME_OBJECT: Final = Error("ERR source and destination objects are the same")
+OUT_OF_MEMORY: Final = Error("OOM command not allowed when used memory > 'maxmemory'.")
 DATABASE_OUT_OF_RANGE: Final = Error("ERR DB index is out of range")
 STRING_TOO_LONG: Final = Error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
 

@@ -18,14 +18,14 @@ from operator import itemgetter
 from typing import Final
 
 from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
-from raftkv.commands.refusals import CROSS_SLOT
+from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend.access import database_after, is_quick, too_large, transaction_refusal
 from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.table import lowest_kind
-from raftkv.group.request import LEADERSHIP_LOST, NO_REFUSALS, OUT_OF_MEMORY, REPLY_TOO_LARGE
+from raftkv.group.request import LEADERSHIP_LOST, NO_REFUSALS, REPLY_TOO_LARGE
 from raftkv.machine.internal_commands import WATCH, exec_command, watch_command
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode

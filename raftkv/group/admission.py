@@ -18,13 +18,14 @@ from collections.abc import Callable
 import msgspec
 
 from raftkv.commands.command import Kind
+from raftkv.commands.refusals import OUT_OF_MEMORY
 from raftkv.commands.replies import Error, Reply, unknown_command
-from raftkv.group.request import OUT_OF_MEMORY, Request, answer
+from raftkv.group.request import Request, answer
 from raftkv.group.settings import GroupSettings
 from raftkv.group.state import ReplicatedState
 from raftkv.group.system.groups import Fill, change_with_branch, is_change
 from raftkv.group.system.versions import Check, Versions
-from raftkv.machine.interface import IN_DATABASE_0, ReadContext
+from raftkv.machine.interface import IN_DATABASE_0, ReadContext, has_denyoom_commands
 
 OUTBOX_FULL = Error(
     "BUSY The outbox is full of effects that have not been carried out yet (effects.outbox_max,"
@@ -69,8 +70,7 @@ class Admission:
         self._system_machine = state.system_machine
         self._is_settled = is_settled
         self._meter = state.meter
-        specs = state.machine.commands.values()
-        self._knows_growth = any("denyoom" in spec.flags for spec in specs)
+        self._knows_growth = has_denyoom_commands(state.machine)
         """Whether the machine's specs tell which commands may add data."""
 
         self.follow_settings(settings)
@@ -102,6 +102,12 @@ class Admission:
             or self.disks_are_full
             or bool(self.checks)
         )
+
+    @property
+    def machine_checks_memory(self) -> bool:
+        """Whether the machines of all members obey an entry that says that memory is full."""
+        since = self._system_machine.machine.checks_memory_since
+        return since is not None and self._system_machine.version >= since
 
     def admit(self, requests: list[Request]) -> list[Request]:
         """The requests of which at least one command may be executed."""
@@ -161,7 +167,7 @@ class Admission:
         if refusal is None and (self.memory_is_full or self.disks_are_full) and is_change(argv, Fill):
             return OUT_OF_MEMORY if self.memory_is_full else DISKS_FULL
         if refusal is None and self._may_refuse and (change := change_with_branch(argv)) is not None:
-            return self._machine_refusal(request.kind, change.branch.command)
+            return self._branch_refusal(request.kind, change.branch.command)
         if refusal is not None or inner is None:
             return refusal
         # The state may have changed since the command was applied, and a repeat must get its first reply nevertheless.
@@ -169,6 +175,21 @@ class Admission:
         return self._machine_refusal(
             request.kind, inner, by_state=self._is_settled() and self._system_machine.is_new(argv)
         )
+
+    def _branch_refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
+        """Why this group's part of a cross-shard transaction may not be executed. It must not run out of memory after
+        other groups have committed, so it is refused if it might. A pipeline is then sent command by command."""
+        machine = self._system_machine.machine
+        refusal = self._machine_refusal(kind, argv)
+        if refusal is None and self.memory_is_full and any(map(machine.may_grow, machine.commands_in(argv))):
+            return OUT_OF_MEMORY
+        return refusal
+
+    def _needs_memory(self, argv: list[bytes]) -> bool:
+        machine = self._system_machine.machine
+        if self.machine_checks_memory and machine.checks_memory(argv):
+            return False
+        return machine.may_grow(argv)
 
     def _machine_refusal(
         self, kind: Kind, argv: list[bytes], *, by_state: bool = True, by_version: bool = True
@@ -188,7 +209,7 @@ class Admission:
             return None
         if self.outbox_is_full:
             return OUTBOX_FULL
-        if self.memory_is_full and self._system_machine.may_grow(argv):
+        if self.memory_is_full and self._needs_memory(argv):
             return OUT_OF_MEMORY
         if self.disks_are_full and (self._system_machine.may_grow(argv) or not self._knows_growth):
             return DISKS_FULL

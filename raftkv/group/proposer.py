@@ -239,7 +239,9 @@ class Proposer(Part):
         batch = Batch(*fields)
         if self.group.named_group:
             batch.moment_us = self.group.moments.stamp(date_ms)
-        index = self._node.propose(_encode_batch(batch if batch.moment_us else fields))
+        batch.memory_is_full = self._admission.memory_is_full and self._admission.machine_checks_memory
+        has_optional_fields = batch.moment_us or batch.memory_is_full
+        index = self._node.propose(_encode_batch(batch if has_optional_fields else fields))
         began_ns = self._state.meter.begin_long()
         self.proposals.waiting.append(
             Proposal(index, self._node.term, batch, requests, shares, began_ns, self._node.now_ms)

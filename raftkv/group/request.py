@@ -350,8 +350,6 @@ REPLY_TOO_LARGE: Final = Error(
 NO_REFUSALS: Final = (REPLY_TOO_LARGE.text, "UNKNOWN ", "ERR internal error in ")
 """How the errors begin after which a transaction was executed, or may have been."""
 
-OUT_OF_MEMORY = Error("OOM command not allowed when used memory > 'maxmemory'.")
-
 
 class PendingRequests:
     __slots__ = ("admin", "reads", "writes")

@@ -116,6 +116,7 @@ class ReplicatedState:
             wants_replies=keeps_replies or bool(shares),
             date_ms=batch.date_ms,
             waiters=batch.waiters,
+            memory_is_full=batch.memory_is_full,
         )
         self.time.on_applied(entry.term, context.time_ms, context.date_ms, batch.date_lag_ms)
         self.time.applied_moment_us = batch.moment_us

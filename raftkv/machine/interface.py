@@ -169,6 +169,7 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     date_lag_ms: how far `date_ms` may be behind the leader's own date. Small errors are not corrected, and must not
         count as time that has passed while all members were down (`group/log_time.py`).
     moment_us: orders the entries of several groups (`group/moments.py`). 0 with one group, and then not stored.
+    memory_is_full: see `Context`.
     """
 
     time_ms: int
@@ -181,6 +182,7 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     origins: list[Origin] = []
     date_lag_ms: int = 0
     moment_us: int = 0
+    memory_is_full: bool = False
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
@@ -218,6 +220,8 @@ class Context:
         another state.
     waiters: see `Batch`. Serve those whose command can be executed now: before the first command of the batch, and
         after each command. Leave the others alone, they go on waiting.
+    memory_is_full: whether the leader was above `maxmemory` when it proposed the entry. Always False before the version
+        `StateMachine.checks_memory_since`.
     wants_replies: False if no client waits for the replies on this member. This is the usual case on followers. The
         machine may then skip commands that only read, and its list of replies is ignored. This field differs between
         members, so it must not influence the state.
@@ -234,6 +238,7 @@ class Context:
         "exceptions",
         "index",
         "members",
+        "memory_is_full",
         "origin",
         "published",
         "removed",
@@ -263,6 +268,7 @@ class Context:
         wants_replies: bool = True,
         date_ms: int = 0,
         waiters: Sequence[Waiter] = (),
+        memory_is_full: bool = False,
     ) -> None:
         """A `date_ms` of 0 means that the date is `time_ms`."""
         self.index = index
@@ -274,6 +280,7 @@ class Context:
         self.session = session
         self.version = version
         self.waiters = waiters
+        self.memory_is_full = memory_is_full
         self.wants_replies = wants_replies
         self.effects: list[tuple[int, Effect]] = []
         """(position of the command in the entry, the effect that it asked for), in the order of the calls of
@@ -371,6 +378,7 @@ class Context:
             wants_replies=self.wants_replies if wants_replies is None else wants_replies,
             date_ms=self.date_ms,
             waiters=self.still_waiting() if self.waiters else (),
+            memory_is_full=self.memory_is_full,
         )
         part._whole = self
         part.effects = self.effects
@@ -440,6 +448,9 @@ class StateMachine(ABC):
     long_commands: ClassVar[Container[bytes]] = frozenset()
     """Names, in lower case, of commands that may take long even if they have few arguments."""
 
+    checks_memory_since: ClassVar[int | None] = None
+    """The first version of the machine that reads `Context.memory_is_full` (see `checks_memory`). None: none does."""
+
     evictor: Evictor | None = None
     """Chooses data to delete when memory is full. None: the machine never deletes data by itself."""
 
@@ -494,7 +505,12 @@ class StateMachine(ABC):
     def may_grow(self, argv: list[bytes]) -> bool:
         """Whether a command may take more memory. The leader refuses such commands while the memory is full."""
         spec = self.commands.get(argv[0].lower()) if argv else None
-        return spec is not None and "denyoom" in spec.flags
+        return spec is not None and "denyoom" in spec.meant(argv).flags
+
+    def checks_memory(self, argv: list[bytes]) -> bool:
+        """Whether a command finds out only while it runs if it needs memory, and then obeys `Context.memory_is_full`.
+        Such a command enters the log even if `may_grow` is true."""
+        return False
 
     @abstractmethod
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
@@ -603,6 +619,16 @@ class StateMachine(ABC):
 
 
 old_names.keep_attributes(StateMachine, Waiting, Changes)
+
+
+def obeys_maxmemory(machine: StateMachine) -> bool:
+    """Whether a memory limit has any effect on the machine: it names commands that use memory, or it evicts data."""
+    overrides_may_grow = getattr(machine.may_grow, "__func__", None) is not StateMachine.may_grow
+    return overrides_may_grow or has_denyoom_commands(machine) or machine.evictor is not None
+
+
+def has_denyoom_commands(machine: StateMachine) -> bool:
+    return any("denyoom" in each.flags for spec in machine.commands.values() for each in (spec, *spec.subcommands))
 
 
 def waiting_of(machine: StateMachine) -> Waiting:

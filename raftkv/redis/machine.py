@@ -44,6 +44,7 @@ from raftkv.redis.engine.versions import (
     LONG_SCRIPTS_SINCE,
     NEWER_REPLIES_SINCE,
     NEWEST,
+    SCRIPTS_CHECK_MEMORY_SINCE,
     SECOND_RELEASE,
 )
 from raftkv.redis.eviction import KeyEvictor, evict
@@ -54,7 +55,7 @@ from raftkv.redis.handlers.stream_reading import later_reads
 from raftkv.redis.notifications import MISSING, notifying
 from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.calls import ScriptCommand, rights_reader, script_commands
-from raftkv.redis.scripting.growth import script_growth
+from raftkv.redis.scripting.growth import is_script_without_flags, script_growth
 from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.serving import Serving, first_ready_key, is_locked
 from raftkv.redis.snapshot import digests_of, keyspace_from, slices_of
@@ -86,6 +87,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
     has_transactions = True
     reports_changes = True
     knows_origins_since = SECOND_RELEASE
+    checks_memory_since = SCRIPTS_CHECK_MEMORY_SINCE
     evictor: KeyEvictor
     changes_part: KeyChanges
     space = old_names.attribute("keyspace")
@@ -162,6 +164,9 @@ class RedisMachine(StateMachine, Waiting, Changes):
     def may_grow(self, argv: list[bytes]) -> bool:
         growth = script_growth(self.keyspace, argv)
         return super().may_grow(argv) if growth is None else growth
+
+    def checks_memory(self, argv: list[bytes]) -> bool:
+        return is_script_without_flags(self.keyspace, argv)
 
     def commands_in(self, argv: list[bytes]) -> list[list[bytes]]:
         return internal_commands.commands_in(argv)

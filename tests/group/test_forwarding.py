@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.commands.command import Kind
+from raftkv.commands.refusals import OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.group.request import OUT_OF_MEMORY
 from raftkv.machine.interface import Context
 from raftkv.redis.machine import RedisMachine
 from raftkv.wire.peer import Forward, ForwardReply

@@ -402,10 +402,11 @@ DIFFERENCES: Final = (
         "scripts are not translated to Lua's bytecode, and memory and addresses differ between members",
     ),
     KeyDifference(
-        "scripts while the memory is full",
-        "a script without a `#!lua` line is refused as a whole if it calls a command that may take memory, or "
-        "if its text does not show which commands it calls. In Redis it runs up to the first such command",
-        "only the leader knows that its memory is full, so it decides before the script enters the log",
+        "scripts in a cross-shard transaction while memory is full",
+        "the whole transaction is refused if a script without a `#!lua` line names a command that may take memory, or "
+        "if its text does not show which commands it calls. Elsewhere, such a script fails only if its first write "
+        "takes memory, as in Redis",
+        "a script must not fail on a full shard after the other shards have committed",
     ),
     KeyDifference(
         "EVAL_RO",

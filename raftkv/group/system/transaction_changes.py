@@ -64,6 +64,7 @@ def _refusal(machine: RedisMachine, branch: Branch) -> Reply:
 
 def _run(machine: RedisMachine, context: Context, branch: Branch) -> Reply:
     transactions.unwatch(machine.keyspace, branch.watched)
+    context.memory_is_full = False  # the branch was admitted, and other groups execute theirs
     return machine.handle_write(context, [branch.command])[0]
 
 

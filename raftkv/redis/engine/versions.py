@@ -69,5 +69,8 @@ NEWER_REPLIES_SINCE: Final = 12
 GROUPS_SINCE: Final = 12
 """A cluster can have several groups."""
 
+SCRIPTS_CHECK_MEMORY_SINCE: Final = 13
+"""An entry says whether memory is full, and a script fails at its first write if that write needs memory."""
+
 NEWEST: Final = 13
 """Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""

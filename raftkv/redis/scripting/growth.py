@@ -1,13 +1,12 @@
 """Which scripts may run while the memory is full.
 
-In Redis, a script that has written nothing yet may not call a command that takes more memory. Here every member runs
-the script, but only the leader knows that its own memory is full. So the leader decides before the script enters the
-log, and then all members execute the whole script. In Redis, too, a script that has begun to write is not stopped.
+A function, or a script with a first line such as ``#!lua flags=no-writes``, declares whether it needs memory, and the
+leader refuses it before the log. Any other script enters the log, in an entry that says that memory is full. As in
+Redis, it fails if its first write needs memory, and is not stopped once it has written (`Caller.permitted`).
 
-A script with a first line such as ``#!lua flags=no-writes`` says itself what it needs. Any other script runs if its
-text shows that it calls only commands that take no memory. So a script that releases a lock with GET and DEL always
-runs. A script that computes the name of a command is refused. Otherwise `redis.call('S' .. 'ET', ...)` could fill the
-memory without any limit.
+In three cases the leader must decide before such a script runs: while disks are full, in a cross-shard transaction, and
+until all members have SCRIPTS_CHECK_MEMORY_SINCE. The script is then admitted only if its text shows that it calls no
+command that needs memory. A script that computes the name of a command is refused.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.registry import COMMANDS
 from raftkv.redis.scripting.host import ScriptHost
-from raftkv.redis.scripting.shebang import ALLOW_OOM, NO_WRITES, script_shebang
+from raftkv.redis.scripting.shebang import NO_WRITES, needs_memory, script_shebang
 
 _GROWING: Final = frozenset(name for name, spec in COMMANDS.items() if "denyoom" in spec.flags and name.islower())
 
@@ -40,13 +39,26 @@ def script_growth(keyspace: Keyspace, argv: list[bytes]) -> bool | None:
     """Return whether a script, a function or a new library may take more memory. None: `argv` is something else."""
     name = argv[0].lower() if len(argv) > 1 else b""
     if name in (b"eval", b"evalsha"):
-        text = argv[1] if name == b"eval" else keyspace.scripts.find(argv[1].lower())
+        text = _script_text(keyspace, argv)
         return text is not None and _script_may_grow(text)
     if name == b"fcall":
         return _function_may_grow(keyspace, argv[1].lower())
     if name == b"function":
         return argv[1].lower() in (b"load", b"restore")
     return True if name == ADD_LIBRARIES.lower() else None
+
+
+def is_script_without_flags(keyspace: Keyspace, argv: list[bytes]) -> bool:
+    text = _script_text(keyspace, argv)
+    return text is not None and not text.startswith(b"#!")
+
+
+def _script_text(keyspace: Keyspace, argv: list[bytes]) -> bytes | None:
+    """Return the script of an EVAL or EVALSHA. None: it is unknown, or `argv` is another command."""
+    name = argv[0].lower() if len(argv) > 1 else b""
+    if name == b"evalsha":
+        return keyspace.scripts.find(argv[1].lower())
+    return argv[1] if name == b"eval" else None
 
 
 @lru_cache(100)
@@ -56,7 +68,7 @@ def _script_may_grow(text: bytes) -> bool:
     except Refused:
         return False  # the script does not run anyway, and its reply says why
     if flags is not None:
-        return not flags & {NO_WRITES, ALLOW_OOM}
+        return needs_memory(flags)
     aliases = {found[1] for found in _ALIAS.finditer(text)}
     if len(aliases) > _ALIASES_MAX:
         return True
@@ -67,8 +79,7 @@ def _script_may_grow(text: bytes) -> bool:
 
 
 def _function_may_grow(keyspace: Keyspace, name: bytes) -> bool:
-    flags = _function_flags(keyspace, name)
-    return flags is not None and not flags & {NO_WRITES, ALLOW_OOM}
+    return needs_memory(_function_flags(keyspace, name))
 
 
 def _function_flags(keyspace: Keyspace, name: bytes) -> set[str] | None:
@@ -85,7 +96,7 @@ def has_no_writes_flag(keyspace: Keyspace, argv: list[bytes]) -> bool:
     name = argv[0].lower() if len(argv) > 1 else b""
     if name == b"fcall":
         return NO_WRITES in (_function_flags(keyspace, argv[1].lower()) or ())
-    text = argv[1] if name == b"eval" else keyspace.scripts.find(argv[1].lower()) if name == b"evalsha" else None
+    text = _script_text(keyspace, argv)
     try:
         return text is not None and NO_WRITES in (script_shebang(text).flags or ())
     except Refused:

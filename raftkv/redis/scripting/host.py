@@ -66,7 +66,7 @@ class ScriptHost:
             program = translated(self._engine, code, b"user_script", "ERR Error compiling script (new function): ")
             may_write = flags is None or NO_WRITES not in flags
             older = cache(partial(self._older_engine.load, code, b"user_script"))
-            script = Script(sha, "user_script", program, may_write, may_write and flags is not None, older)
+            script = Script(sha, "user_script", program, may_write, may_write and flags is not None, older, flags)
             self.scripts[sha] = script
             if len(self.scripts) > SCRIPTS_MAX:
                 del self.scripts[next(iter(self.scripts))]

@@ -142,7 +142,8 @@ class Libraries:
         if key not in store.functions:
             return NOT_FOUND
         owner, library = self.stored(store.libraries[store.functions[key]], key)
-        may_write = NO_WRITES not in library.functions[key].flags
+        flags = library.functions[key].flags
+        may_write = NO_WRITES not in flags
 
         def run(arguments: list[Value], keys: list[Value]) -> Any:
             """Run the text of the library, and then the function that it has registered."""
@@ -153,7 +154,9 @@ class Libraries:
                 owner._registered = None
             return functions[key].callback(array(keys), array(arguments))
 
-        function = Script(library.functions[key].name, _SOURCE.decode(), run, may_write, must_write=may_write)
+        function = Script(
+            library.functions[key].name, _SOURCE.decode(), run, may_write, must_write=may_write, flags=flags
+        )
         return self._runner.run(db, function, keys, arguments, is_read=is_read)
 
     # redis.register_function

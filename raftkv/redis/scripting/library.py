@@ -21,7 +21,7 @@ from raftkv.acl.rights import Denial, Rights
 from raftkv.commands.command import fits
 from raftkv.commands.keys import ALL_KEYS_COMMANDS, SlotFinder
 from raftkv.commands.numbers import parse_integer, shortest_text
-from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER, needs_whole
+from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER, OUT_OF_MEMORY, needs_whole
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.specs import REDIS_VERSION
 from raftkv.compiled import has_compiled
@@ -80,6 +80,7 @@ class Caller:
 
     database: the `Database` that the script has selected.
     is_read_only: whether the script may not write.
+    refuses_growth: whether commands that need memory get -OOM. The first write of the script ends this.
     resp3: whether the script has called `redis.setresp(3)`.
     rights: the rights of the user who runs the script. None: everything is allowed.
     commands: the commands that the present entry knows. `commands_of` returns them for a version of the machine.
@@ -94,19 +95,23 @@ class Caller:
         "database",
         "execute",
         "is_read_only",
+        "refuses_growth",
         "resp3",
         "rights",
         "runtime",
         "slot_finder",
         "slots",
+        "specs",
     )
 
     def __init__(self, runtime: Runtime, commands: Mapping[bytes, ScriptCommand]) -> None:
         self.slots: set[int] | None = None
-        self.slot_finder = SlotFinder({name: each.spec for name, each in commands.items() if each.spec is not None})
+        self.specs = {name: each.spec for name, each in commands.items() if each.spec is not None}
+        self.slot_finder = SlotFinder(self.specs)
         self.runtime = runtime
         self.database: Any = None
         self.is_read_only = False
+        self.refuses_growth = False
         self.resp3 = False
         self.rights: Rights | None = None
         select = ScriptCommand(self._select, 2)
@@ -139,7 +144,18 @@ class Caller:
                 raise _refused(needs_whole(self.database.number))
             if not self.slot_finder.slots_of(argv) <= self.slots:
                 raise _refused(OTHER_SLOT)
+        if writes and self.refuses_growth:
+            self._check_growth(argv)
         return found
+
+    def _check_growth(self, argv: list[bytes]) -> None:
+        """Raise LuaError if the command needs memory. After any other write, the script must be able to finish."""
+        spec = self.specs.get(argv[0].lower())
+        flags = () if spec is None else spec.meant(argv).flags
+        if "denyoom" in flags:
+            raise _refused(OUT_OF_MEMORY)
+        if "write" in flags:
+            self.refuses_growth = False
 
     def reply_to_failed(self, argv: list[bytes], error: Exception) -> Reply:
         """Return the reply to a command that raised an exception. Call this in the `except` block around that command.

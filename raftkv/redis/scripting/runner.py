@@ -13,13 +13,13 @@ transaction share one limit, and so do the read-only scripts of an entry or a re
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass
 from operator import length_hint
 from typing import Any, Final
 
 from raftkv.commands.keys import slots_of_keys
-from raftkv.commands.refusals import CROSS_SLOT, Refused
+from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY, Refused
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.lua.engine import Engine, Program
 from raftkv.lua.numbers import to_text
@@ -44,6 +44,7 @@ from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, MEASURED_STEPS_SINC
 from raftkv.redis.scripting.calls import ScriptCommand
 from raftkv.redis.scripting.conversions import NestedTooDeep, reply_of
 from raftkv.redis.scripting.library import Caller, TooMuchWork
+from raftkv.redis.scripting.shebang import needs_memory
 
 _TRANSLATION_STEPS: Final = 15
 """How many steps of work it may take to translate one byte of a new script."""
@@ -76,6 +77,7 @@ class Script:
     may_write: whether its flags do not forbid this.
     must_write: whether it cannot run as a read, such as EVAL_RO.
     older: returns the program for entries before NEWER_SCRIPTS_SINCE. None: `program` fits the present entry.
+    flags: those that it declares. None: it is a script without a shebang line.
     """
 
     name: bytes
@@ -84,6 +86,7 @@ class Script:
     may_write: bool
     must_write: bool
     older: Callable[[], Program] | None = None
+    flags: Container[str] | None = None
 
 
 class _StepBudget(Budget, kw_only=True, gc=True):
@@ -127,6 +130,9 @@ class Runner:
         slots = caller.slots = slots_of_keys(keys) if db.number in keyspace.spread else None
         if slots is not None and len(slots) > 1:
             return CROSS_SLOT
+        memory_is_full = keyspace.entry is not None and keyspace.entry.memory_is_full
+        if memory_is_full and needs_memory(script.flags):
+            return OUT_OF_MEMORY
         whole = keyspace.budget
         if whole.units > whole.units_max:
             whole.spend(0)
@@ -146,7 +152,9 @@ class Runner:
         caller.database = db
         caller.is_read_only = not may_write
         caller.commands = caller.commands_of(version)
-        caller.allowed = caller.commands if may_write and caller.rights is None and slots is None else _NOTHING
+        caller.refuses_growth = memory_is_full and script.flags is None
+        is_unrestricted = may_write and caller.rights is None and slots is None and not memory_is_full
+        caller.allowed = caller.commands if is_unrestricted else _NOTHING
         caller.resp3 = False
         try:
             if is_read:

@@ -5,6 +5,7 @@ All errors have the texts of redis-server. They are raised as Refused.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Final, NamedTuple
 
 from raftkv.commands.refusals import Refused
@@ -29,6 +30,11 @@ class Shebang(NamedTuple):
 
     flags: frozenset[str] | None
     code: bytes
+
+
+def needs_memory(flags: Container[str] | None) -> bool:
+    """Whether these flags forbid a script or function to start while memory is full. None: it declares no flags."""
+    return flags is not None and NO_WRITES not in flags and ALLOW_OOM not in flags
 
 
 def script_shebang(text: bytes) -> Shebang:
