@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from raftkv.group.replica import Replica
+from raftkv.machine.interface import obeys_maxmemory
 from raftkv.net.event_loop import EventLoop
 from raftkv.runtime import clock
 from raftkv.runtime.audit import AuditTrail
@@ -71,6 +72,7 @@ class Member:
         idle_blocks = (lambda: 0) if evictor is None else evictor.idle_blocks
         data_bytes = resident_bytes if evictor is None else evictor.data_bytes
         self.memory = MemoryGauge(idle_blocks, lambda: replica.node.log.memory_bytes, data_bytes)
+        self._warns_of_maxmemory = not obeys_maxmemory(replica.machine)
         self.scrub = Scrub(replica.snapshots.replace_all)
 
     now_ms = staticmethod(clock.now_ms)
@@ -103,6 +105,13 @@ class Member:
         """While `redis.memory_bytes_max` is reached, have keys deleted, or refuse writes."""
         admission, eviction = self.replica.admission, self.replica.eviction
         limit_bytes = self.settings.redis.memory_bytes_max
+        if limit_bytes and self._warns_of_maxmemory:
+            self._warns_of_maxmemory = False
+            self.log.warning(
+                "maxmemory_not_enforced",
+                reason=f"the machine {self.replica.machine.name!r} marks no command as using memory, so none gets -OOM",
+                to_do='mark commands with @raftkv.write(memory="uses") or memory="frees", or with the flag "denyoom"',
+            )
         with self.meter.contained("memory limit"):
             if self.memory.look(limit_bytes, self.now_ms()):
                 if limit_bytes:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Literal, TypeVar, get_args
 
 import msgspec
 
@@ -16,6 +16,8 @@ from raftkv.commands.command import Kind
 from raftkv.machine.declared.signatures import DeclarationError
 
 Function = TypeVar("Function", bound=Callable[..., Any])
+
+MemoryUse = Literal["uses", "frees"]
 
 MARK: Final = "__raftkv__"
 """The attribute of a function that holds its mark."""
@@ -31,6 +33,7 @@ class CommandMark(msgspec.Struct, frozen=True):
     name: str | None = None
     version: int = 1
     since: str = "1.0.0"
+    memory: MemoryUse | None = None
 
 
 class EffectMark(msgspec.Struct, frozen=True):
@@ -41,22 +44,32 @@ class EffectMark(msgspec.Struct, frozen=True):
 
 
 def write(
-    function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
+    function: Function | None = None,
+    /,
+    *,
+    name: str | None = None,
+    version: int = 1,
+    since: str = "1.0.0",
+    memory: MemoryUse | None = None,
 ) -> Any:
     """Make the method a command that may change the state. It goes through the log, and every member executes it.
 
     name: the command's name, if it differs from the method's: ``@write(name="lock.acquire")``.
     version: the version of the machine that added this command (see `StateMachine.version`).
     since: the version that COMMAND DOCS shows.
+    memory: "uses" if the command gets -OOM above `maxmemory`, "frees" if it still runs. If any command of the machine
+        is marked "frees", unmarked writes count as "uses". Otherwise they always run.
     """
-    return _marking(function, CommandMark(Kind.WRITE, name, version, since))
+    if memory is not None and memory not in get_args(MemoryUse):
+        raise DeclarationError(f'memory must be "uses" or "frees", not {memory!r}')
+    return _marking(function, CommandMark(Kind.WRITE, name, version, since, memory))
 
 
 def read(
     function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
 ) -> Any:
     """Make the method a command that reads the state, linearizably and without an entry in the log. The options are
-    those of `write`."""
+    those of `write`, except `memory`."""
     return _marking(function, CommandMark(Kind.READ, name, version, since))
 
 
@@ -64,7 +77,7 @@ def dirty(
     function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
 ) -> Any:
     """Make the method a command that any member answers at once from its own state, which may be old. The options are
-    those of `write`."""
+    those of `write`, except `memory`."""
     return _marking(function, CommandMark(Kind.DIRTY, name, version, since))
 
 

@@ -111,7 +111,9 @@ class Machine(StateMachine):
         cls._fields, cls._first_values = declared_fields(cls, Machine)
         cls._handlers, cls._effects, cls.commands = {}, {}, {}
         owners: dict[str, str] = {}
-        for attribute, (mark, function) in marked_methods(cls).items():
+        methods = marked_methods(cls)
+        can_free = any(isinstance(mark, CommandMark) and mark.memory == "frees" for mark, _ in methods.values())
+        for attribute, (mark, function) in methods.items():
             if isinstance(mark, EffectMark):
                 cls._effects[attribute] = (function, "effect_id" in inspect.signature(function).parameters)
                 if not hasattr(getattr(cls, attribute), EFFECT_METHOD):
@@ -119,7 +121,7 @@ class Machine(StateMachine):
                     # member.
                     setattr(cls, attribute, _requesting(attribute, mark, function))
                 continue
-            spec, handler = _declared_command(cls, attribute, function, mark)
+            spec, handler = _declared_command(cls, attribute, function, mark, _flags(mark, can_free=can_free))
             if spec.name in owners:
                 raise DeclarationError(f"{cls.__name__}: {owners[spec.name]} and {attribute} are both {spec.name!r}")
             owners[spec.name] = attribute
@@ -370,7 +372,18 @@ def _as_annotated(function: Callable[..., Any], arguments: tuple[Any, ...]) -> l
     return converted
 
 
-def _declared_command(cls: type, attribute: str, function: Any, mark: CommandMark) -> tuple[Command, _Handler]:
+def _flags(mark: CommandMark, *, can_free: bool) -> tuple[str, ...]:
+    """Return the Redis flags of a command. `can_free`: the machine has a command that is marked as freeing memory.
+    Without one, refusing unmarked writes could leave no way to make room."""
+    if mark.kind is not Kind.WRITE:
+        return ("readonly",)
+    uses_memory = can_free if mark.memory is None else mark.memory == "uses"
+    return ("write", "denyoom") if uses_memory else ("write",)
+
+
+def _declared_command(
+    cls: type, attribute: str, function: Any, mark: CommandMark, flags: tuple[str, ...]
+) -> tuple[Command, _Handler]:
     """Return the spec and the handler for one decorated method."""
     where = f"{cls.__name__}.{attribute}"
     # With a command `restore`, a restart would not load the snapshot.
@@ -390,7 +403,7 @@ def _declared_command(cls: type, attribute: str, function: Any, mark: CommandMar
         arity=signature.arity,
         kind=mark.kind,
         handler=function,
-        flags=("write",) if writes else ("readonly",),
+        flags=flags,
         categories=("@write" if writes else "@read",),
         keys=signature.keys,
         since=mark.since,
