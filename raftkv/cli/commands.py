@@ -217,6 +217,26 @@ def status(
     raise typer.Exit(0 if show_status(named or [HERE], password, timeout_ms / 1000, as_json=json) else 1)
 
 
+@app.command(context_settings={"allow_interspersed_args": False})
+def call(
+    words: Annotated[list[str], typer.Argument(metavar="COMMAND...", help="A Redis command and its arguments.")],
+    at: At = HERE,
+    password: Password = "",
+) -> None:
+    """Send one Redis command, and print the reply.
+
+    Options go before COMMAND. For transactions, Pub/Sub and interactive use, install redis-cli.
+
+    \b
+    Examples:
+      raftkv call SET greeting hello
+      raftkv call --at :7002 GET greeting
+    """
+    from raftkv.cli import call
+
+    call.call(words, full_address(at), password)
+
+
 @app.command()
 def transfer(
     member_id: Annotated[int | None, typer.Argument(metavar="ID", min=1, help="ID of the new leader.")] = None,

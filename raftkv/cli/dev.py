@@ -181,6 +181,7 @@ def _greeting(members: list[LocalMember]) -> str:
     spread = f"{escape(raftkv_command())} spread --db 0 --at :{first.port}"
     return (
         f"  connect    [bold]redis-cli -p {first.port}[/]{others}\n"
+        f"  or write   {escape(raftkv_command())} call --at :{first.port} SET greeting hello\n"
         f"  dashboard  http://{HOST}:{first.http_port}/\n"
         f"  status     {escape(raftkv_command())} status :{first.port}\n"
         + (f"  group 2    {move}\n  all groups {spread}\n" if last.group > 1 else "")

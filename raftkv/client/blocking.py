@@ -58,7 +58,7 @@ class BlockingConnection:
         """
         return self._call(args, self._timeout_s, lambda: self._protocol.close(TIMED_OUT))
 
-    def call_patiently(self, *args: str, look: Callable[[], object]) -> Any:
+    def call_patiently(self, *args: str | bytes, look: Callable[[], object]) -> Any:
         """The same for a command that may take any time. While no reply comes, `look` is called every `LOOK_S`. It ends
         the call by raising an exception: otherwise nobody would notice a member that is gone without having closed the
         connection."""
@@ -83,7 +83,7 @@ class BlockingConnection:
         except (OSError, hiredis.ProtocolError) as error:
             raise Lost(address, str(error), []) from error
 
-    def _call(self, args: tuple[str, ...], silence_s: float, on_silence: Callable[[], object]) -> Any:
+    def _call(self, args: tuple[str | bytes, ...], silence_s: float, on_silence: Callable[[], object]) -> Any:
         pipeline = self._protocol.send([args])
         try:
             self._socket.settimeout(self._timeout_s)
