@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from hypothesis import settings
 
+from tests.support import programs
+
 if TYPE_CHECKING:
     from tests.support.cluster import Client, Cluster
 
@@ -18,6 +20,8 @@ if TYPE_CHECKING:
 # A slow machine is no failure: hypothesis would fail an example that takes longer than 200 ms.
 settings.register_profile("untimed", deadline=None)
 settings.load_profile("untimed")
+
+programs.put_on_path()
 
 SHOWN_LINES = 25
 """Of the log of each member, when a test fails."""

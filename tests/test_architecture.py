@@ -96,8 +96,6 @@ PATH_CALLS = {
 SKIPS = {
     "pytest.skip", "pytest.xfail", "pytest.importorskip", "pytest.mark.skip", "pytest.mark.skipif", "pytest.mark.xfail"
 }  # fmt: skip
-MAY_BE_SKIPPED = {"tests/integration/test_node_client.py", "tests/web/test_metrics.py"}
-"""These need node and promtool, which are no part of raftkv's world. `.ci/run` warns if they are missing."""
 
 SEEDED = {"raftkv/machine/interface.py", "raftkv/redis/engine/database.py"}
 CLOCKS = {"time", "datetime", "random", "secrets", "uuid"}
@@ -280,7 +278,7 @@ def finished(path: str, tree: ast.Module) -> Iterator[Finding]:
     for node in ast.walk(tree):
         if isinstance(node, ast.Name) and node.id == "NotImplementedError":
             yield node.lineno, node.id
-        if isinstance(node, ast.Attribute) and ast.unparse(node) in SKIPS and path not in MAY_BE_SKIPPED:
+        if isinstance(node, ast.Attribute) and ast.unparse(node) in SKIPS:
             yield node.lineno, ast.unparse(node)
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -158,7 +157,6 @@ def test_each_alert_is_seen_to_fire_and_to_stay_quiet() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed (Debian's package prometheus)")
 def test_alerts(cluster: Cluster, tmp_path: Path) -> None:
     """They fire as deploy/prometheus/alerts_test.yml says. With the metrics of a healthy cluster, all stay quiet."""
     samples = {"up": "1"} | samples_of(cluster)
