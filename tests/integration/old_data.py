@@ -103,6 +103,13 @@ XCFGSET $:bigstream IDMP-DURATION 86400 IDMP-MAXSIZE 7
 XADD $:bigstream IDMP sender first * n 251
 XADD $:bigstream IDMP sender first * n 252
 EVAL "redis.call('SET', KEYS[1], coroutine.wrap(loadstring('coroutine.yield(7)'))())" 1 $:coroutine
+EVAL "server.call('SET', KEYS[1], server.call('INFO', 'replication') .. redis.REDIS_VERSION)" 1 $:server
+EVAL "redis.call('RPUSH', KEYS[1], 0.1, 1e15, 2^63, redis.call('ZSCAN', KEYS[2], 0)[2][6])" 2 $:formats $:zset
+EVAL "while true do redis.call('HGETALL', KEYS[2]) redis.call('INCR', KEYS[1]) end" 2 $:reading $:bighash
+XGROUP SETID $:stream others 80000-0 ENTRIESREAD 9
+LREM $:list -9223372036854775808 a
+CONFIG SET zset-max-listpack-value 1000000000
+EVAL "redis.call('ZADD', KEYS[1], 1, ('m'):rep(300))" 1 $:longmember
 RPUSH $:queue served
 WATCH $:tx
 MULTI
@@ -124,6 +131,7 @@ RESTORE $:restored 0 "\x00\xc3\t@\xc8\x01aa\xe0\xbb\x00\x01aa\n\x00\x1f\x99\xf7.
 QUESTIONS = r"""
 CONFIG GET notify-keyspace-events
 CONFIG GET hash-max-listpack-entries
+CONFIG GET zset-max-listpack-value
 CONFIG GET script-steps-max
 CONFIG GET maxmemory-policy
 CONFIG GET redis-version

@@ -363,6 +363,27 @@ def test_older_entries_keep_the_steps_of_flushall() -> None:
     assert (steps(10), steps(11)) == (0, 16)
 
 
+@pytest.mark.parametrize(
+    ("line", "steps"),
+    [
+        ("SORT s GET a* STORE d", 2356),
+        ("ZUNIONSTORE d 2 s s", 2011),
+        ("COPY s d", 200),
+        ("SPOP s 900", 0),
+        ("FLUSHALL", 16),
+        ("EVAL return(#redis.call('SMEMBERS','s')) 0", 1532),
+        ("EVAL return(#cjson.encode(redis.call('SORT','s'))) 0", 4460),
+        ("EVAL return(('ab'):rep(9999):gsub('a','cc')) 0", 11211),
+    ],
+)
+def test_entries_of_version_12_keep_their_steps(line: str, steps: int) -> None:
+    """The numbers are those of raftkv 0.4.0."""
+    client = MachineClient()
+    client.call(b"SADD", b"s", *(b"%d" % number for number in range(1000)))
+    _reply_in(client, 12, line)
+    assert client.machine.keyspace.budget.units == steps
+
+
 def _reply_in(client: MachineClient, version: int, line: str) -> Any:
     entry = context(client.index + 1)
     entry.version = version
