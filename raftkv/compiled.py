@@ -18,6 +18,7 @@ import contextlib
 import importlib
 import os
 import pkgutil
+import sysconfig
 import zlib
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
@@ -42,6 +43,8 @@ def _load() -> tuple[dict[str, Any], str]:
     if modules:
         missing = " and ".join(f"compiled_{name}.pyx" for name in NAMES if name not in modules)
         return modules, f"in part, {missing} could not be built, or changed since"
+    if sysconfig.get_config_var("Py_GIL_DISABLED"):
+        return modules, "no, the compiled code does not support free-threaded Python"
     return modules, "no, raftkv was installed without a C compiler, or before its source has changed"
 
 

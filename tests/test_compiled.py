@@ -48,6 +48,12 @@ def test_the_compiled_functions_are_in_use() -> None:
     assert (compiled.STATUS, set(compiled.NATIVE_VERSIONS)) == ("yes", NAMES)
 
 
+def test_free_threaded_python_is_named_as_the_reason(monkeypatch) -> None:
+    monkeypatch.setattr(compiled, "NAMES", ("not_built",))
+    monkeypatch.setattr("sysconfig.get_config_var", {"Py_GIL_DISABLED": 1}.get)
+    assert "free-threaded" in compiled._load()[1]
+
+
 def test_the_machine_calls_get_and_set_directly() -> None:
     """`_run` knows them by their identity. A function around them would make each GET or SET twice as slow."""
     for table in (machine_module._WRITE_HANDLERS, machine_module._SILENT_HANDLERS):

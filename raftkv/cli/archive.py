@@ -14,6 +14,7 @@ import typer
 from raftkv import config
 from raftkv.cli.backup import fetched_size, progress_bar
 from raftkv.cli.moments import described, entry_name, moment_of, shown_date
+from raftkv.cli.source import retrying_store
 from raftkv.cli.tables import print_line, warn
 from raftkv.commands.glob import PATTERN_BYTES_MAX, glob_matcher
 from raftkv.datadir.backup import TAKE_ANOTHER
@@ -27,7 +28,6 @@ from raftkv.replay.replay import NEVER, MachineFor, Moment, Replay
 from raftkv.replay.search import Sent
 from raftkv.server.machine_loading import SHIPPED, make_machine
 from raftkv.storage.archive import Archive, archives_in, unreadable
-from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files
 from raftkv.storage.snapshot_format import SnapshotFile
 
@@ -73,7 +73,7 @@ def find_archives(directory: str, first_ms: int, last_ms: int) -> ClusterArchive
 
 
 def _first_archive(directory: str, first_ms: int, last_ms: int) -> Archive:
-    archives = archives_in(Fetcher.store(directory), directory)
+    archives = archives_in(retrying_store(directory), directory)
     if not archives:
         raise YourFault(
             f"{directory} has no archive. Name the directory that members have in backup.directory. INFO persistence"

@@ -36,7 +36,7 @@ from rich.progress import (
 
 from raftkv.cli.member_asking import REACH_S, leaders_view
 from raftkv.cli.options import full_address
-from raftkv.cli.source import Source, exists, is_folder
+from raftkv.cli.source import Source, exists, is_folder, retrying_store
 from raftkv.cli.status import Status, as_ranges, fetch, fetch_all
 from raftkv.cli.tables import print_facts, print_line, spinner, warn
 from raftkv.client.blocking import BlockingConnection
@@ -48,9 +48,9 @@ from raftkv.raft.membership import decode_membership
 from raftkv.replay.merging import DoNotFit, GroupSnapshot, in_transactions, is_whole, merge, snapshot_at
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import snapshot_bytes
-from raftkv.storage.encryption import encrypt, public_keys
+from raftkv.storage.encryption import Key, encrypt, public_keys
 from raftkv.storage.files import Files
-from raftkv.storage.stores import Directory, is_url, store_of
+from raftkv.storage.stores import Directory, Store, is_url
 
 READ_BYTES = 4 << 20
 """How much to ask for at a time. A member sends no more at once."""
@@ -68,7 +68,7 @@ AHEAD_S = (0.5, 1, 2, 4, 8, 8, 8)
 def make_backup(address: str, file: str, force: bool, password: str, encrypt_to: str = "") -> None:
     """Copy all data of the member at `address` into `file`. Raises YourFault if `file` exists, unless `force`, and
     NotDone if anything fails."""
-    keys, store = public_keys(encrypt_to), store_of(file, Files())
+    keys, store = public_keys(encrypt_to), retrying_store(file)
     if file.endswith("/") or is_folder(file) or (is_url(file) and file.count("/") == 2):
         raise typer.BadParameter(
             f"{file!r} is a directory. Name the new file, such as {file.rstrip('/')}/monday.raftkv"
@@ -80,11 +80,19 @@ def make_backup(address: str, file: str, force: bool, password: str, encrypt_to:
     with TemporaryDirectory(prefix="raftkv-backup-") as directory:
         backup = fetch_backup(address, password, Path(directory, "backup"))
         try:
-            with spinner(f"writing {file}"), store.put(file, backup.size_bytes) as append:
-                encrypt(Directory(Files()).get(backup.path), keys, append)
+            with spinner(f"writing {file}"):
+                _upload(backup, store, file, keys)
         except OSError as error:
             raise NotDone(f"{file}: {error.strerror or error}. No backup was made") from error
     _show(msgspec.structs.replace(backup, path=file), made_s=time.time())
+
+
+def _upload(backup: Backup, store: Store, file: str, keys: list[Key]) -> None:
+    try:
+        with store.put(file, backup.size_bytes) as append:
+            encrypt(Directory(Files()).get(backup.path), keys, append)
+    except InterruptedError:
+        _upload(backup, store, file, keys)
 
 
 def check_new(file: Path | str, force: bool) -> None:

@@ -5,7 +5,7 @@ back that far, or there is no backup, it begins with a backup.
 
 All work with the archive is done in threads that nobody waits for, because a store may hang for ever. A backup is
 copied in a thread of its own, so the entries do not wait for it. After a failure, the member says that it is not able,
-and the leader chooses another one.
+and the leader chooses another one. No exception leaves the writer, because it would stop the member.
 
 Each group of a cluster has its own writer and its own archive.
 """
@@ -20,7 +20,7 @@ from typing import Final, TypeVar
 
 import trio
 
-from raftkv.errors import ConfigError, NotDone, StorageCorrupt, YourFault
+from raftkv.errors import ConfigError, NotDone, RaftkvError, YourFault
 from raftkv.group.state import date_of
 from raftkv.group.system.state import history_in
 from raftkv.raft.messages import Entry
@@ -34,7 +34,7 @@ from raftkv.storage.encryption import Key, public_keys
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotInfo
 from raftkv.storage.snapshot_format import SnapshotFile
-from raftkv.storage.stores import Store, is_url, store_of
+from raftkv.storage.stores import Store, is_url, store_of, without_end_slash
 from raftkv.wire.peer import PROBLEM_LENGTH_MAX, BackupOffer
 from raftkv.wire.visible import visible
 
@@ -43,6 +43,9 @@ T = TypeVar("T")
 LOOK_S: Final = 0.5
 WAIT_S: Final = 0.02
 RETRY_S: Final = 5.0
+BACKUP_BACKOFF_S_MAX: Final = 900.0
+"""Each attempt at a backup uploads all data again. So the pause doubles after each failure, while the entries go on."""
+
 SLOW_S: Final = 10.0
 """If a step takes longer, the member says so. At first, another member also takes over."""
 
@@ -81,7 +84,7 @@ class BackupWriter:
         self._settings, self._part, self._log = member.settings.backup, member.replica.backups, member.log
         self._node, self._state, self._groups = member.replica.node, member.replica.state, member.replica.groups
         self._store, self._keys = store_and_keys(self._settings)
-        self._directory = self._settings.directory.rstrip("/") or "/"
+        self._directory = without_end_slash(self._settings.directory)
         self._place = None
         if not is_url(self._directory):
             self._place = ArchivePlace(Files(), member.settings.node.data_dir, self._directory)
@@ -97,6 +100,9 @@ class BackupWriter:
         """Whether a snapshot was taken for a backup that is not copied yet. A full archive must not cause one snapshot
         after the other."""
 
+        self._backoff_s, self._next_backup_ms = 0.0, 0
+        """The pause after the last failed backup, and its end. 0: the backup that is due has not failed."""
+
         self._is_stopping = False
         self._woken = trio.Event()
         self._tell(self._offer)
@@ -106,7 +112,7 @@ class BackupWriter:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_room)
             if self._place is not None:
-                with suppress(OSError):  # the first attempt to write tells what is wrong
+                with suppress(Exception):  # the first attempt to write tells what is wrong
                     await self._in_thread(self._place.check)
             while True:
                 self._tell(BackupOffer(problem=self._offer.problem))
@@ -117,7 +123,7 @@ class BackupWriter:
                 await _wait_for(lambda: self._groups.number == FIRST_GROUP or self._groups.table is not None)
                 try:
                     await self._write_while_chosen()
-                except* (OSError, StorageCorrupt, NotDone) as errors:
+                except* Exception as errors:
                     self._fail(errors.exceptions[0])
                 if not self._offer.is_able:
                     await trio.sleep(RETRY_S)
@@ -157,7 +163,9 @@ class BackupWriter:
                     log_due_ms, log_due_bytes = clock.now_ms() + log_every_ms, self._state.applied_bytes + FILE_BYTES
                     await self._write_log(archive)
                     await self._mark_safe(archive)
-                if not self._is_copying and self._is_backup_due():
+                if not self._is_backup_due():
+                    self._backoff_s, self._next_backup_ms = 0.0, 0  # another member may have made it
+                elif not self._is_copying and clock.now_ms() >= self._next_backup_ms:
                     made_ms, snapshot = self._date_ms(), await self._take_snapshot()
                     # The log comes first. A member that takes over would not notice a gap before the newest backup.
                     await self._write_log(archive)
@@ -290,7 +298,13 @@ class BackupWriter:
             with closing(snapshots.open(info)) as reader:
                 return archive.add_backup(info.meta, reader, info.size_bytes, made_ms, self._node.id, tell)
 
-        self._backup, self._has_fresh_snapshot = await self._in_steps(copy), False
+        try:
+            self._backup = await self._in_steps(copy)
+        except Exception:
+            self._backoff_s = min(2 * self._backoff_s or RETRY_S, BACKUP_BACKOFF_S_MAX)
+            self._next_backup_ms = clock.now_ms() + int(1000 * self._backoff_s)
+            raise
+        self._backoff_s, self._has_fresh_snapshot = 0.0, False
         self._end = self._end or self._backup
         self._log.info("backup_made", file=self._backup.path)
         self._succeed(self._end)
@@ -329,7 +343,7 @@ class BackupWriter:
             nursery.start_soon(complain)
             try:
                 return await trio.to_thread.run_sync(run, abandon_on_cancel=True)
-            except (OSError, StorageCorrupt) as error:
+            except Exception as error:
                 failure = error  # raised outside, because a nursery would wrap it in a group
             finally:
                 nursery.cancel_scope.cancel()
@@ -352,18 +366,22 @@ class BackupWriter:
         self._part.offer(offer)
 
     def _fail(self, reason: BaseException | str, *, is_able: bool = False) -> None:
-        if isinstance(reason, OSError):  # without the name of the file, which differs at each attempt
+        unexpected = None if isinstance(reason, str | OSError | RaftkvError) else reason
+        if unexpected is not None:
+            reason = f"internal error: {unexpected!r}"
+        elif isinstance(reason, OSError):  # without the name of the file, which differs at each attempt
             reason = f"{self._settings.directory}: {reason.strerror}"
         problem = visible(str(reason))[:PROBLEM_LENGTH_MAX]
         if problem != self._offer.problem:
             hint = "the cluster goes on, and members keep trying. INFO persistence shows the newest safe moment"
-            self._log.error("archive_failed", reason=problem, hint=hint)
+            self._log.error("archive_failed", reason=problem, hint=hint, exc_info=unexpected)
         self._tell(BackupOffer(problem=problem, is_able=is_able))
 
     def _succeed(self, end: ArchivedFile) -> None:
-        if self._offer.problem:
+        problem = self._offer.problem if self._backoff_s else ""
+        if self._offer.problem and not problem:
             self._log.warning("archive_works_again", directory=self._settings.directory)
-        self._tell(BackupOffer(end.last, end.date_ms))
+        self._tell(BackupOffer(end.last, end.date_ms, problem))
 
 
 def _history_in(path: str) -> str:

@@ -40,8 +40,9 @@ from raftkv.storage.directory import TEMPORARY
 from raftkv.storage.encryption import Key, encrypt
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta, SnapshotReader
+from raftkv.storage.panics import LibraryPanic
 from raftkv.storage.snapshot_format import FrameEncoder
-from raftkv.storage.stores import Store, is_url
+from raftkv.storage.stores import Store, is_url, without_end_slash
 
 FORMAT: Final = 1
 
@@ -241,9 +242,12 @@ def read_log(files: Files, file: ArchivedFile) -> LogPart:
 
 def unreadable(path: str, error: OSError) -> Exception:
     """Return what to raise. A bucket that does not answer is no reason to go back to an older file."""
-    if is_url(path) and not isinstance(error, FileNotFoundError):
-        return NotDone(f"{path} cannot be read ({error.strerror}). Nothing was changed. Try again")
-    return StorageCorrupt(f"{path} cannot be read ({error.strerror})")
+    problem = f"{path} cannot be read ({error.strerror})"
+    has_bucket_failed = is_url(path) and not isinstance(error, FileNotFoundError)
+    if has_bucket_failed or isinstance(error, LibraryPanic):
+        advice = ". Try again" if error.errno in (errno.EAGAIN, errno.EHOSTDOWN) else ""
+        return NotDone(f"{problem}. Nothing was changed{advice}")
+    return StorageCorrupt(problem)
 
 
 def read_logs(files: Files, logs: Sequence[ArchivedFile]) -> Iterator[tuple[ArchivedFile, Callable[[], LogPart]]]:
@@ -252,13 +256,16 @@ def read_logs(files: Files, logs: Sequence[ArchivedFile]) -> Iterator[tuple[Arch
         yield from ((file, partial(read_log, files, file)) for file in logs)
         return
     begun: deque[tuple[ArchivedFile, Future[LogPart]]] = deque()
-    with ThreadPoolExecutor(FETCHED_TOGETHER) as pool:
+    pool = ThreadPoolExecutor(FETCHED_TOGETHER)
+    try:
         for number in range(len(logs) + FETCHED_TOGETHER):
             if number < len(logs):
                 begun.append((logs[number], pool.submit(read_log, files, logs[number])))
             if number >= FETCHED_TOGETHER:
                 file, future = begun.popleft()
                 yield file, future.result
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)  # Ctrl-C must not wait for their retries
 
 
 def snapshot_bytes(meta: SnapshotMeta, slices: Iterable[tuple[int, bytes]]) -> Iterator[bytes]:
@@ -273,6 +280,7 @@ def snapshot_bytes(meta: SnapshotMeta, slices: Iterable[tuple[int, bytes]]) -> I
 
 def archives_in(store: Store, directory: str) -> list[Archive]:
     """Return the archives that have a backup. `directory` is `backup.directory`, or one archive. Raises OSError."""
+    directory = without_end_slash(directory)
     names = store.list(directory)
     found = [Archive(store, directory)] if any(map(_FILE.fullmatch, names)) else []
     for name in filter(_ARCHIVE.fullmatch, names):

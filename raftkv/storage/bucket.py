@@ -1,7 +1,10 @@
 """A bucket of S3, or of another server with its protocol, as a `Store`.
 
-The library obstore reads the usual variables, such as AWS_ACCESS_KEY_ID, AWS_REGION and AWS_ENDPOINT_URL. Without keys,
-it asks for those of the machine or the pod.
+The usual variables, such as AWS_ACCESS_KEY_ID, AWS_REGION and AWS_ENDPOINT_URL, configure the library obstore
+(`s3_environment.py`). Without keys, it asks for those of the machine or the pod.
+
+A member gives up after about a second: it reports the failure, and another member takes over. A tool retries for
+minutes, because it would have to begin anew.
 """
 
 from __future__ import annotations
@@ -9,17 +12,20 @@ from __future__ import annotations
 import errno
 import os
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
-from functools import cache
-from typing import Final
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cache, partial
+from typing import Any, Final, TypeVar
 
 import obstore
-from obstore import exceptions
 from obstore.store import S3Store
 
 from raftkv.errors import YourFault
-from raftkv.storage.files import PIECE_BYTES, Append
+from raftkv.storage.files import PIECE_BYTES, Append, Files
+from raftkv.storage.s3_environment import S3Environment, read_environment
+from raftkv.storage.s3_errors import as_os_errors
+
+T = TypeVar("T")
 
 PARTS_MAX: Final = 9000
 """S3 takes a file in at most 10,000 parts. Encryption makes it a little larger."""
@@ -27,115 +33,157 @@ PARTS_MAX: Final = 9000
 LISTED_TOGETHER: Final = 1000
 """Other threads wait while the library turns names into objects of Python."""
 
+QUICK_RETRIES: Final = 3
+"""The library's own retries of each request."""
+
+BACKOFF_S: Final = (1, 2, 4, 8, 15, *[30] * 9)
+"""A tool's pauses between further attempts: five minutes in all."""
+
+UPLOAD_RETRIES: Final = 100
+"""For a tool's uploads, since only the library can repeat a single part. It backs off, and stops after 3 minutes."""
+
 _ADDRESS: Final = re.compile(r"s3://([\w.-]+)((?:/(?!\.\.?(?:/|\Z))[^/\x00-\x1f\x7f]+)*)/?", re.ASCII)
-_ENDPOINTS: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
-_SAID: Final = re.compile(r"<Code>(.*?)</Code>(?:.*?<Message>(.*?)</Message>)?", re.DOTALL)
+_CHECKSUM_REQUIRED: Final = re.compile(r"Content-?MD5|x-amz-checksum-", re.IGNORECASE)
+
+_reached: Final[set[tuple[str, S3Environment]]] = set()
+"""The buckets that have answered this process."""
 
 
-def bucket_of(address: str) -> Bucket:
+def bucket_of(address: str, wait: Callable[[float, OSError], None] | None) -> Bucket:
     """Raises YourFault."""
     if (found := _ADDRESS.fullmatch(address)) is None:
         raise YourFault(
             "the address of a bucket is s3://BUCKET/PREFIX, without empty parts or dots as parts. Keys and the"
             " server are in the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL"
         )
-    return _opened(found[1], next(filter(None, map(os.environ.get, _ENDPOINTS)), ""))
-
-
-@cache
-def _opened(name: str, endpoint: str) -> Bucket:
-    return Bucket(name, endpoint)
+    return _opened(found[1], read_environment(os.environ), wait)
 
 
 class Bucket:
-    def __init__(self, name: str, endpoint: str) -> None:
-        self._name = name
-        if endpoint and not re.fullmatch(r"https?://[^\s/]\S*", endpoint):
-            raise YourFault("AWS_ENDPOINT_URL must be an address such as https://HOST:PORT")
+    """wait: see `store_of`."""
+
+    def __init__(self, name: str, environment: S3Environment, wait: Callable[[float, OSError], None] | None) -> None:
+        self._name, self._wait = name, wait
+        self._options: Any = dict(environment.options)
+        # A slow line must get a part through.
+        self._client_options: Any = {"allow_http": environment.allows_http, "timeout": "5min"}
+        if environment.ca_bundle:
+            self._client_options["root_certificate"] = _certificates_in(environment.ca_bundle)
+        self._server = name, environment
         try:
-            self._s3 = S3Store(
-                name,
-                config={"endpoint": endpoint} if endpoint else {},
-                # A slow line must get a part through. Members try again by themselves, and say meanwhile what fails.
-                client_options={"allow_http": endpoint.startswith("http://"), "timeout": "5min"},
-                retry_config={"max_retries": 3},
-            )
-        except exceptions.BaseError as error:
+            self._s3 = self._new_client(QUICK_RETRIES)
+        except OSError as error:
             raise YourFault(
-                f"the variables AWS_... do not fit together, or this system has no CA certificates: {_reason(error)}"
+                f"the variables AWS_... do not fit together, or this system has no CA certificates: {error.strerror}"
             ) from None
+
+    def _new_client(self, retries: int) -> S3Store:
+        with as_os_errors(f"s3://{self._name}"):
+            return S3Store(
+                self._name,
+                config=self._options,
+                client_options=self._client_options,
+                retry_config={"max_retries": retries},
+            )
 
     def _key(self, path: str) -> str:
         return path.removeprefix(f"s3://{self._name}").strip("/")
 
+    def _request(self, path: str, send: Callable[[str], T]) -> T:
+        """Call `send` with the key of `path`. It must be idempotent."""
+        pauses = iter(BACKOFF_S)
+        while True:
+            try:
+                with as_os_errors(path):
+                    result = send(self._key(path))
+            except OSError as error:
+                pause_s = next(pauses, None)
+                if self._wait is None or pause_s is None or not self._is_transient(error):
+                    raise
+                self._wait(pause_s, error)
+            else:
+                _reached.add(self._server)
+                return result
+
+    def _is_transient(self, error: OSError) -> bool:
+        if error.errno == errno.EHOSTDOWN:
+            return self._server in _reached  # otherwise the address is probably wrong
+        return error.errno == errno.EAGAIN
+
     def list(self, folder: str, *, is_flat: bool = False) -> list[str]:
-        prefix = self._key(folder)
-        with _as_os_errors(folder):
+        def names(prefix: str) -> list[str]:
             if is_flat:
                 keys = [each["path"] for page in self._s3.list(prefix, chunk_size=LISTED_TOGETHER) for each in page]
             else:
                 found = self._s3.list_with_delimiter(prefix)
                 keys = [*found["common_prefixes"], *(each["path"] for each in found["objects"])]
-        return sorted(key.removeprefix(prefix).lstrip("/") for key in keys)
+            return sorted(key.removeprefix(prefix).lstrip("/") for key in keys)
+
+        return self._request(folder, names)
 
     def size(self, path: str) -> int:
-        with _as_os_errors(path):
-            return self._s3.head(self._key(path))["size"]
+        return self._request(path, self._s3.head)["size"]
 
     def get(self, path: str) -> Iterator[bytes]:
         """Each piece is a request of its own, so the time limit does not depend on the size of the file."""
         offset, size = 0, 1
-        with _as_os_errors(path):
-            while offset < size:
-                try:
-                    result = self._s3.get(self._key(path), options={"range": (offset, offset + PIECE_BYTES)})
-                except exceptions.GenericError as error:
-                    if not offset and "InvalidRange" in str(error):
-                        return  # the file is empty
-                    raise
-                size, offset = result.meta["size"], offset + PIECE_BYTES
-                yield bytes(result.bytes())
+        while offset < size:
+            try:
+                piece, size = self._request(path, partial(self._piece_and_size, offset))
+            except OSError as error:
+                if not offset and "InvalidRange" in str(error.strerror):
+                    return  # the file is empty
+                raise
+            offset += PIECE_BYTES
+            yield piece
+
+    def _piece_and_size(self, offset: int, key: str) -> tuple[bytes, int]:
+        result = self._s3.get(key, options={"range": (offset, offset + PIECE_BYTES)})
+        size = result.meta["size"]
+        return bytes(result.bytes()), size
 
     @contextmanager
     def put(self, path: str, size_bytes: int = 0) -> Iterator[Append]:
+        has_checksum = "aws_checksum_algorithm" in self._options
+        client = self._s3 if self._wait is None else self._new_client(UPLOAD_RETRIES)
         part_bytes = max(PIECE_BYTES, size_bytes // PARTS_MAX)
-        file = obstore.open_writer(self._s3, self._key(path), buffer_size=part_bytes, max_concurrency=2)
+        with as_os_errors(path):
+            file = obstore.open_writer(client, self._key(path), buffer_size=part_bytes, max_concurrency=2)
 
         def append(data: bytes) -> None:
-            with _as_os_errors(path):
+            with as_os_errors(path):
                 file.write(data)
 
-        yield append
-        with _as_os_errors(path):
-            file.close()
+        try:
+            yield append
+            with as_os_errors(path):
+                file.close()
+        except BaseException as error:
+            # This aborts a multipart upload, whose parts are billed. A `close` that fails has done so itself.
+            with suppress(OSError), as_os_errors(path):
+                file.__exit__(type(error), error, None)
+            if isinstance(error, OSError) and not has_checksum and _CHECKSUM_REQUIRED.search(str(error.strerror)):
+                self._options["aws_checksum_algorithm"] = "sha256"
+                self._s3 = self._new_client(QUICK_RETRIES)
+                reason = "the bucket requires checksums, so the next attempt sends them"
+                raise InterruptedError(errno.EINTR, reason, path) from error
+            raise
 
     def delete(self, path: str) -> None:
-        with _as_os_errors(path):
-            self._s3.delete(self._key(path))
+        self._request(path, self._s3.delete)
 
     def prepare(self, folder: str) -> None:
         """A bucket has no folders, only names with slashes."""
 
 
-@contextmanager
-def _as_os_errors(path: str) -> Iterator[None]:
+_opened: Final = cache(Bucket)
+
+
+def _certificates_in(path: str) -> bytes:
     try:
-        yield
-    except (exceptions.BaseError, OSError) as error:
-        is_missing = isinstance(error, FileNotFoundError | exceptions.NotFoundError) and "NoSuchBucket" not in str(
-            error
-        )
-        raise OSError(errno.ENOENT if is_missing else errno.EIO, _reason(error), path) from error
-
-
-def _reason(error: Exception) -> str:
-    """The library's texts have many lines, and times that differ at each attempt."""
-    text = str(error)
-    if said := _SAID.search(text):
-        return ": ".join(filter(None, said.groups()))
-    if status := re.search(r"status code: ([0-9]{3} [A-Za-z ]+)", text):
-        return f"the server answers {status[1].strip()}"
-    if server := re.search(r"Error performing \w+ (https?://[^/\s]+)", text):
-        causes = re.findall(r'message: "(.*?)"', text)
-        return f"no answer from {server[1]}" + (f" ({causes[-1]})" if causes else "")
-    return text.partition("\n")[0]
+        certificates = Files().read_stream(path)
+    except OSError as error:
+        raise YourFault(f"AWS_CA_BUNDLE names {path}, which cannot be read ({error.strerror})") from None
+    if b"-----BEGIN CERTIFICATE-----" not in certificates:
+        raise YourFault(f"AWS_CA_BUNDLE names {path}, which has no certificate in PEM format")
+    return certificates

@@ -12,9 +12,14 @@ from typing import Any, Final
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.storage import text_files
 from raftkv.storage.files import Append, Files
+from raftkv.storage.panics import LibraryPanic, panics_contained
 
 MAGIC: Final = b"age-encryption.org/"
 """An encrypted file begins with this."""
+
+_OTHER_PUBLIC_KEY: Final = re.compile(r"age1[a-z0-9-]{1,20}1|ssh-(?:rsa|ed25519)")
+_OTHER_SECRET_KEY: Final = re.compile(rb"AGE-SECRET-KEY-PQ-1|AGE-PLUGIN-|BEGIN OPENSSH PRIVATE KEY")
+_UNSUPPORTED: Final = "a post-quantum, plugin or SSH key, and raftkv supports only the X25519 keys of age"
 
 Key = Any
 """A public or a secret key of the library."""
@@ -35,8 +40,11 @@ def public_keys(text: str) -> list[Key]:
     for word in re.findall(r"[^\s,]+", text):
         library = _library()
         try:
-            keys.append(library.x25519.Recipient.from_str(word))
-        except library.RecipientError:
+            with panics_contained("pyrage"):
+                keys.append(library.x25519.Recipient.from_str(word))
+        except (library.RecipientError, LibraryPanic, UnicodeError):
+            if _OTHER_PUBLIC_KEY.match(word):
+                raise YourFault(f"key {len(keys) + 1} is {_UNSUPPORTED}. Make a key with plain `age-keygen`") from None
             raise YourFault(
                 f"key {len(keys) + 1} is no public key of age. Such a key begins with age1, and `age-keygen -y FILE`"
                 " prints it"
@@ -50,9 +58,12 @@ def secret_keys(path: str) -> list[Key]:
     library, words = _library(), re.findall(rb"(?m)^[ \t]*(AGE-SECRET-KEY-1\w+)", text)
     try:
         if words:
-            return [library.x25519.Identity.from_str(word.decode()) for word in words]
-    except library.IdentityError:
+            with panics_contained("pyrage"):
+                return [library.x25519.Identity.from_str(word.decode()) for word in words]
+    except (library.IdentityError, LibraryPanic):
         raise YourFault(f"a key in {path} is damaged. Take another copy of this file") from None
+    if _OTHER_SECRET_KEY.search(text):
+        raise YourFault(f"{path} has {_UNSUPPORTED}. Decrypt the backup with `age -d` first")
     raise YourFault(f"{path} has no secret key of age. Name the file that age-keygen has written")
 
 
@@ -73,7 +84,7 @@ def decrypt(path: str, pieces: Iterable[bytes], keys: Sequence[Key], append: App
     try:
         pipe.run(library.decrypt_io, keys)
     except (library.DecryptError, OSError) as error:
-        if error is pipe.error:
+        if error is pipe.error or isinstance(error, LibraryPanic):
             raise
         if "No matching keys" in str(error):
             raise YourFault(f"{path} is encrypted for another key. Add that one to the file of --key-file") from None
@@ -90,7 +101,8 @@ class _Pipe:
 
     def run(self, function: Callable[[Any, Any, Sequence[Key]], object], keys: Sequence[Key]) -> None:
         try:
-            function(self, self, keys)
+            with panics_contained("pyrage"):
+                function(self, self, keys)
         finally:
             if self.error is not None:
                 raise self.error

@@ -7,20 +7,19 @@ from itertools import chain
 
 from raftkv.storage.encryption import MAGIC, Key, decrypt
 from raftkv.storage.files import Append, Files
-from raftkv.storage.stores import Store, is_url, store_of
+from raftkv.storage.stores import Store, WaitToRetry, is_url, store_of
 
 
 class Fetcher(Files):
     """A path may also be an address in a bucket. The methods also raise YourFault and StorageCorrupt."""
 
-    def __init__(self, secret_keys: Sequence[Key] = ()) -> None:
-        self._keys = secret_keys
+    def __init__(self, secret_keys: Sequence[Key] = (), wait: WaitToRetry | None = None) -> None:
+        self._keys, self._wait = secret_keys, wait
         self._copy: tuple[str, int] | None = None
         """(path, descriptor) of the last temporary copy. A restore opens the same backup several times."""
 
-    @staticmethod
-    def store(path: str) -> Store:
-        return store_of(path, Files())
+    def store(self, path: str) -> Store:
+        return store_of(path, Files(), self._wait)
 
     def read_whole(self, path: str) -> bytes:
         pieces: list[bytes] = []

@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import os.path
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Final, Protocol
 
@@ -19,6 +19,9 @@ from raftkv.storage.files import PIECE_BYTES, Append, Files
 from raftkv.storage.unfinished_file import UnfinishedFile
 
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://|s3:/", re.IGNORECASE)
+
+WaitToRetry = Callable[[float, OSError], None]
+"""Waits so many seconds after this error, or raises to give up."""
 
 
 class Store(Protocol):
@@ -33,7 +36,9 @@ class Store(Protocol):
         """Yield a file in pieces."""
 
     def put(self, path: str, size_bytes: int = 0) -> AbstractContextManager[Append]:
-        """Write a file of about this size. It appears when the block ends without an error, and is durable then."""
+        """Write a file of about this size. It appears when the block ends without an error, and is durable then.
+
+        Raises InterruptedError if the store has adapted to its server, and the file must be written again."""
 
     def delete(self, path: str) -> None: ...
 
@@ -82,12 +87,19 @@ def is_url(address: str) -> bool:
     return _URL.match(address) is not None
 
 
-def store_of(address: str, files: Files) -> Store:
-    """Return the store that has this path. Sends no request. Raises YourFault."""
+def store_of(address: str, files: Files, wait: WaitToRetry | None = None) -> Store:
+    """Return the store that has this path. Sends no request. Raises YourFault.
+
+    With `wait`, a bucket retries transient failures for minutes."""
     if not is_url(address):
         return Directory(files)
     try:
         from raftkv.storage.bucket import bucket_of
     except ImportError:
         raise YourFault("an address with s3:// needs a library. Install it: pip install 'raftkv[s3]'") from None
-    return bucket_of(address)
+    return bucket_of(address, wait)
+
+
+def without_end_slash(address: str) -> str:
+    """A bucket has no empty parts in its names, so "s3://bucket/a/" + "/b" would be invalid."""
+    return address.rstrip("/") or address[:1]

@@ -37,7 +37,7 @@ def count_requests(directory, s3, key, seconds):
 
 def time_history(directory, key, files):
     (directory / "week").mkdir()
-    past, store = Past(directory / "week"), Fetcher.store("s3://backups")
+    past, store = Past(directory / "week"), Fetcher().store("s3://backups")
     for number in range(files):
         past.send(*(f"SET key:{number % 1000}:{each} {number}" for each in range(10)), after_s=10)
         if number % 8640 == 8639:  # a day

@@ -27,7 +27,7 @@ def s3(tmp_path_factory):
 @pytest.mark.parametrize("is_bucket", [False, True])
 def test_a_bucket_does_what_a_directory_does(s3, tmp_path, is_bucket):
     top = "s3://backups/a b/ä+%20#?" if is_bucket else str(tmp_path)
-    store, large = Fetcher.store(top), os.urandom(2 * PIECE_BYTES + 1)
+    store, large = Fetcher().store(top), os.urandom(2 * PIECE_BYTES + 1)
     store.prepare(f"{top}/in")
     for name, data in (("in/large", large), ("in/small", b"x"), ("in/empty", b""), ("inner", b"y")):
         with store.put(f"{top}/{name}") as append:
@@ -80,7 +80,7 @@ def test_a_backup_goes_into_a_bucket_and_the_program_age_reads_it(s3, tmp_path):
     assert "backup is sound" in raftkv("backup", "--verify", backup, *key)
     with restored(tmp_path / "new", backup, *key) as new:
         assert new("GET", "large") == value
-    stored = b"".join(Fetcher.store(backup).get(backup))
+    stored = b"".join(Fetcher().store(backup).get(backup))
     subprocess.run(["age", "-d", "-i", tmp_path / "key", "-o", tmp_path / "plain"], input=stored, check=True)
     assert "backup is sound" in raftkv("backup", "--verify", tmp_path / "plain")
 

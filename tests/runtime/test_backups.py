@@ -1,6 +1,7 @@
 """A member whose archive is on a disk that hangs or is full."""
 
 import errno
+import itertools
 import threading
 
 import pytest
@@ -10,7 +11,7 @@ from raftkv.datadir.skipped_entries import SkippedEntries, SkippedEntry
 from raftkv.errors import StorageCorrupt
 from raftkv.group.parts import backups as part
 from raftkv.group.snapshots import log_length
-from raftkv.runtime import backups
+from raftkv.runtime import backups, clock
 from raftkv.storage.archive import Archive
 from raftkv.storage.files import Files
 from tests.integration.test_archive import values_at
@@ -116,6 +117,39 @@ async def test_entries_do_not_wait_for_a_slow_backup(tmp_path, disk, monkeypatch
             assert value_at(tmp_path) == b"3"
     finally:
         copying.set()
+
+
+async def test_an_unexpected_exception_of_the_archive_does_not_stop_the_member(tmp_path, disk, monkeypatch):
+    async with member(tmp_path) as server:
+        await archived(server)
+        incarnation = server._supervisor.member
+        with monkeypatch.context() as patch:
+            patch.setattr(Archive, "add_log", lambda *_: 1 / 0)
+            await server.write("INCR", "n")
+            await until(server, "the member says so", lambda status: "ZeroDivisionError" in status.backups.problem)
+        await archived(server)
+        assert server._supervisor.member is incarnation
+
+
+async def test_failed_backups_back_off_while_the_entries_go_on(tmp_path, disk, monkeypatch):
+    attempts_ms = []
+
+    def refuse(*_):
+        attempts_ms.append(clock.now_ms())
+        raise OSError(errno.EIO, "part refused")
+
+    async with member(tmp_path, **{"backup.every": "1ms"}) as server:
+        await archived(server)
+        with monkeypatch.context() as patch:
+            patch.setattr(Archive, "add_backup", refuse)
+            await server.write("INCR", "n")
+            await let_run_until("five backups have failed", lambda: len(attempts_ms) >= 5)
+            await server.write("INCR", "n")
+            await archived(server)
+            assert server._supervisor.member.replica.status().backups.problem
+        await until(server, "a backup succeeds", lambda status: not status.backups.problem)
+    for number, (earlier, later) in enumerate(itertools.pairwise(attempts_ms)):
+        assert later - earlier >= 50 * 2**number
 
 
 async def test_a_busy_member_replaces_a_backup_that_somebody_has_removed(tmp_path, disk):

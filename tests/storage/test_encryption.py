@@ -4,7 +4,8 @@ import errno
 
 import pytest
 
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import NotDone, StorageCorrupt, YourFault
+from raftkv.storage.archive import ArchivedFile, read_log
 from raftkv.storage.encryption import encrypt, public_keys, secret_keys
 from raftkv.storage.fetcher import Fetcher
 from tests.support.keys import new_key
@@ -79,3 +80,27 @@ def test_keys_in_the_wrong_place_are_refused_and_not_repeated(tmp_path, key):
     (tmp_path / "key").write_text(key)
     with pytest.raises(YourFault, match="has no secret key"):
         secret_keys(str(tmp_path / "key"))
+
+
+def test_a_post_quantum_key_is_called_unsupported(tmp_path):
+    with pytest.raises(YourFault, match=r"key 1 is a post-quantum.* only the X25519 keys"):
+        public_keys("age1pq1" + "q" * 1950)
+    (tmp_path / "key").write_text("AGE-SECRET-KEY-PQ-1" + "Q" * 58)
+    with pytest.raises(YourFault, match="has a post-quantum"):
+        secret_keys(str(tmp_path / "key"))
+
+
+def test_a_panic_of_the_library_is_an_error_but_no_sign_of_damage(tmp_path, key, monkeypatch):
+    class PanicException(BaseException):
+        pass
+
+    def panic(*_):
+        raise PanicException("unreachable")
+
+    path = written(tmp_path / "file", [b"data"], key)
+    monkeypatch.setattr("pyrage.encrypt_io", panic)
+    monkeypatch.setattr("pyrage.decrypt_io", panic)
+    with pytest.raises(OSError, match="internal error in pyrage: unreachable"):
+        written(tmp_path / "other", [b"data"], key)
+    with pytest.raises(NotDone, match="internal error in pyrage"):
+        read_log(Fetcher(secret_keys(str(tmp_path / "key"))), ArchivedFile(1, 1, 0, 0, path))
