@@ -45,6 +45,7 @@ from raftkv.testing.simulator.linearizability import check_history
 from raftkv.testing.simulator.member import Observer, SimulatedMember
 from raftkv.testing.simulator.network import Network
 from raftkv.testing.simulator.pipeline_clients import PipelineClients
+from raftkv.testing.simulator.recovery import RecoveryProgress
 from raftkv.testing.simulator.scenario import AUTO_FAULTS, Scenario, draw_scenario
 from raftkv.testing.simulator.schedule import Schedule
 from raftkv.testing.simulator.session_clients import SessionClients
@@ -280,15 +281,22 @@ class Simulation:
         chunks = max(sizes, default=0) // self.scenario.replica.snapshots.send_chunk_bytes
         return chunks * sum(self.scenario.job_us) // len(self.scenario.job_us) // 1000
 
+    def _run_while_recovering(self, condition: Callable[[], bool], what: str) -> None:
+        """Run until `condition` holds. Raises RuleBroken after too long a time without progress. That time allows a
+        restarted snapshot transfer to get back to where it was."""
+        progress = RecoveryProgress(self.members.values())
+        while not condition():
+            slow_sync_ms = max(member.disk.sync_left_us() for member in self.members.values()) // 1000
+            within_ms = slow_sync_ms + self.scenario.converge_ms_max + self._snapshot_transfer_ms()
+            self.run_until(lambda: condition() or progress.has_advanced(), within_ms, f"progress in {what}")
+
     def converge(self) -> None:
         """After the faults: wait until the cluster has recovered, then write and read through every member."""
         within_ms = self.scenario.converge_ms_max
-        slow_sync_ms = max(member.disk.sync_left_us() for member in self.members.values()) // 1000
-        catching_up_ms = slow_sync_ms + within_ms + self._snapshot_transfer_ms()
         if AUTO_FAULTS.keys() & self.scenario.faults.keys():
             for group in self.groups.values():
-                self.run_until(group.auto.are_settled, catching_up_ms, "replacing the members without data")
-        self.run_until(self.has_recovered, catching_up_ms, "the recovery of the cluster")
+                self._run_while_recovering(group.auto.are_settled, "replacing the members without data")
+        self._run_while_recovering(self.has_recovered, "the recovery of the cluster")
         if self.scenario.groups > 1:
             self.wait_for_groups()
             for database in self.scenario.databases:

@@ -1,0 +1,68 @@
+"""After the faults, the simulator waits for a slow recovery, but not for a livelock."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.commands.command import Kind
+from raftkv.group.settings import SnapshotSettings
+from raftkv.testing.failure import RuleBroken
+from raftkv.testing.simulator.simulation import Simulation
+from tests.simulation.directing import WITHOUT_MEMORY, directed, leader_of
+
+pytestmark = pytest.mark.slow
+
+PATIENCE_MS = 2000
+SLOWLY = SnapshotSettings(log_entries_max=2, send_bytes_per_s_max=1000, send_chunk_bytes=20)
+
+
+def with_slow_transfer(restarts_max: int) -> tuple[Simulation, list[int]]:
+    """Return a cluster whose follower needs a snapshot that takes longer than PATIENCE_MS, and the times at which the
+    transfer has restarted. It restarts whenever 500 bytes have arrived."""
+    simulation = directed(3, WITHOUT_MEMORY, snapshots=SLOWLY)
+    simulation.scenario = replace(simulation.scenario, converge_ms_max=PATIENCE_MS)
+    leader = leader_of(simulation)
+    follower = next(member for member in simulation.members.values() if member is not leader)
+    follower.crash()
+    for _ in range(20):
+        simulation.ask_until_done(leader, Kind.WRITE, [[b"APPEND", b"large", simulation.random.randbytes(200)]], 1000)
+        simulation.run_for(30)
+    follower.start()
+    restarts: list[int] = []
+
+    def interrupt() -> None:
+        assert follower.replica is not None
+        receiver = follower.replica.snapshots.receiver
+        if receiver.progress is not None and receiver.progress[0] >= 500:
+            follower.crash()
+            follower.start()
+            restarts.append(simulation.schedule.now_us)
+        if len(restarts) < restarts_max:
+            simulation.schedule.after(1000, interrupt)
+
+    interrupt()
+    return simulation, restarts
+
+
+def test_a_transfer_that_restarts_once_has_time_to_finish() -> None:
+    simulation, restarts = with_slow_transfer(restarts_max=1)
+    simulation.converge()
+    [restarted_us] = restarts
+    assert simulation.schedule.now_us - restarted_us > PATIENCE_MS * 1000
+
+
+@pytest.mark.parametrize("log_grows", [False, True])
+def test_a_transfer_that_restarts_again_and_again_is_a_livelock(log_grows: bool) -> None:
+    simulation, restarts = with_slow_transfer(restarts_max=50)
+    leader = leader_of(simulation)
+
+    def write() -> None:
+        simulation.clients.ask(leader, Kind.WRITE, [[b"SET", b"other", b"1"]], lambda _: None)
+        simulation.schedule.after(PATIENCE_MS * 1000 // 2, write)
+
+    if log_grows:
+        write()
+    with pytest.raises(RuleBroken, match="progress in the recovery of the cluster"):
+        simulation.converge()
+    assert 1 < len(restarts) < 50
