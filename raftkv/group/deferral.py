@@ -51,9 +51,19 @@ class Submit(Protocol):
     ) -> None: ...
 
 
+def estimated_cost(state: ReplicatedState, commands: list[list[bytes]], databases: Mapping[int, int]) -> int:
+    """Return the cost of commands by what this member knows now. A RAFT.ONCE or a transaction costs what the commands
+    in it cost."""
+    machine, cost = state.machine, 0
+    with state.meter.contained("estimating costs"):
+        for position, argv in enumerate(commands):
+            for inner in machine.commands_in(state.system_machine.inner(argv) or argv):
+                cost += machine.steps_of(inner, databases.get(position, 0))
+    return cost
+
+
 def estimating(submit: Submit, state: ReplicatedState) -> Submit:
-    """Return a `submit` that first estimates the cost anew: the member knows more about these commands by now. A
-    RAFT.ONCE costs what the command in it costs."""
+    """Return a `submit` that first estimates the cost anew: the member knows more about these commands by now."""
 
     def submit_again(
         kind: Kind,
@@ -65,8 +75,7 @@ def estimating(submit: Submit, state: ReplicatedState) -> Submit:
         clients: int = 1,
         cost: int = 0,
     ) -> None:
-        inner, cost_of = state.system_machine.inner, state.machine.steps_of
-        estimate = sum(cost_of(inner(argv) or argv, databases.get(at, 0)) for at, argv in enumerate(commands))
+        estimate = estimated_cost(state, commands, databases)
         size_bytes, more = split_weight((estimate - cost) * BYTES_PER_COST, size_bytes)
         submit(kind, commands, databases, size_bytes, responder, system, clients, cost + more)
 

@@ -25,12 +25,13 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.replies import Error
+from raftkv.group.deferral import estimated_cost
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.pace import Pace
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.parts.eviction import Eviction
-from raftkv.group.request import LONG_WEIGHT, OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Request, join
+from raftkv.group.request import LONG_WEIGHT, OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Request, apart, join
 from raftkv.group.state import Share
 from raftkv.group.system.commands import close_command, opens_session
 from raftkv.machine.interface import Batch, Origin, Waiter
@@ -122,10 +123,26 @@ class Proposer(Part):
         """Put the waiting writes into the log. They are one entry, unless that would be too large or too much work."""
         writes = self._pending.writes
         while writes.clients >= writes.expected and self.has_room:
+            if writes.holds_long:
+                writes.add_all(part for request in writes.take_all() for part in self._estimated_anew(request))
             requests = writes.take(self.group.settings.entry_bytes_max)
             if not requests:
                 return
             self.propose_requests(requests)
+
+    def _estimated_anew(self, request: Request) -> list[Request]:
+        """A request may look short only because its script had always been short when it arrived. Return it with its
+        present cost, split by client. A message with commands of several clients cannot be split, and stays short."""
+        responder = request.responder
+        is_mixed = isinstance(responder, RemoteResponder) and not responder.forward.is_of_one_client
+        if is_mixed or request.weight > LONG_WEIGHT:
+            return [request]
+        if estimated_cost(self._state, request.commands, request.databases) <= request.cost:
+            return [request]
+        parts = apart(request)
+        for part in parts:
+            part.cost = estimated_cost(self._state, part.commands, part.databases)
+        return parts
 
     def propose_requests(self, requests: list[Request]) -> None:
         """Put those of these writes into one entry that may enter the log."""

@@ -222,18 +222,18 @@ def send_appends(state: RaftState) -> None:
             and progress.inflight_bytes < settings.inflight_bytes_max
         ):
             _send_append(state, peer, progress, shared)
-        if peer in state.awaiting_commit and progress.commit_told < log.commit < progress.next:
-            # An Append without entries. A heartbeat would have to wait until this follower's disk has the entries, too.
-            progress.commit_told = log.commit
-            append = Append(state.term, log.commit, log.term(log.commit), log.commit, [], only_tells_commit=True)
-            state.send(peer, append)
+        if peer in state.awaiting_commit:
+            _send_commit(state, peer, progress)
     state.wanting_snapshot = wanting_snapshot
 
 
-def _commit_is_news(state: RaftState, progress: Progress) -> bool:
-    """Whether the follower has committed entries that it does not know to be committed, and no further entry will carry
-    the commit index."""
-    return progress.match > progress.commit_told and state.log.commit == state.log.last_index
+def _send_commit(state: RaftState, peer: int, progress: Progress) -> None:
+    """Send a new commit index in an Append without entries. A heartbeat would have to wait until this follower's disk
+    has the entries, too."""
+    log = state.log
+    if progress.commit_told < log.commit < progress.next:
+        progress.commit_told = log.commit
+        state.send(peer, Append(state.term, log.commit, log.term(log.commit), log.commit, [], only_tells_commit=True))
 
 
 def tell_commit(state: RaftState) -> None:
@@ -243,11 +243,16 @@ def tell_commit(state: RaftState) -> None:
     tries it out would find nothing. While entries follow each other, this costs no message: the next one carries the
     commit index."""
     state.has_commit_to_tell = False
-    if state.log.commit == state.log.last_index:  # otherwise, a slow disk may be all that is missing
-        state.awaiting_commit.clear()
+    if state.log.commit < state.log.last_index:
+        return  # a slow disk may be all that is missing
     for peer, progress in state.progress.items():
-        if peer not in state.resting and _commit_is_news(state, progress):
+        if peer in state.resting:
+            continue
+        if progress.match > progress.commit_told:
             send_heartbeats(state, (peer,))
+        if peer in state.awaiting_commit and progress.mode is Mode.REPLICATE:
+            _send_commit(state, peer, progress)  # the commit may be newer than the last `send_appends`
+    state.awaiting_commit.clear()
 
 
 def _send_append(state: RaftState, peer: int, progress: Progress, shared: dict[int, tuple[Append, int]]) -> None:

@@ -9,6 +9,8 @@ from raftkv.commands.replies import OK, Error
 from raftkv.group.request import LONG_WEIGHT
 from raftkv.machine.eviction import Deletion
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.machine.internal_commands import exec_command
+from raftkv.raft.messages import AppendReply
 from raftkv.redis.engine import database
 from raftkv.redis.machine import RedisMachine
 from tests.group.alone import Alone, Catch, Together
@@ -150,3 +152,31 @@ def test_followers_execute_a_long_entry_at_the_same_time_as_their_leader(make_cl
             cluster.step()
     assert long.replies == [1]
     assert {replica.node.log.commit for replica in cluster.replicas.values()} == {cluster.replicas[1].applied}
+
+
+def test_a_tick_at_the_moment_of_the_commit_does_not_leave_the_slower_follower_behind(make_cluster) -> None:
+    cluster = make_cluster(voters=3)
+    cluster.advance(100)
+    leader = cluster.replicas[1]
+    leader.submit(Kind.WRITE, [list(INCR)], IN_DATABASE_0, LONG_WEIGHT + 1, Catch())
+    leader.on_synced(leader.turn().sequence)
+    index = leader.node.log.last_index
+    leader.on_message(2, AppendReply(leader.node.term, True, index - 1, index, 0, 0))
+    leader.on_tick(leader.node.now_ms)
+    told = {peer for peer, message in leader.turn().sends if getattr(message, "commit", 0) == index}
+    assert told == {2, 3}
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_requests_that_have_waited_behind_a_long_script_are_estimated_anew(lone: Alone, in_transaction: bool) -> None:
+    endless = [b"EVAL", SCRIPT, b"0", b"200000"]
+    assert lone.write(*endless) == 1
+    both = Together(1, 1)
+    waiting = exec_command([endless], {}, []) if in_transaction else endless
+    lone.replica.submit(Kind.WRITE, [waiting, list(INCR)], {}, 100, both, clients=2)
+    lone.replica.meter.longest_ns = 90_000_000
+    lone.advance(10)
+    assert [responder.replies for responder in both.responders] == [None, [2]]
+    for _ in range(10):
+        lone.advance(10)
+    assert both.responders[0].replies == [[3] if in_transaction else 3]
