@@ -13,6 +13,7 @@ ROOT = Path(__file__).parents[1]
 
 PYTHON = f"""#!/bin/sh
 case "$1 $2" in
+"-c import ensurepip") ;;
 "-m venv") mkdir -p "$3/bin" && cp "$0" "$3/bin/python" && cp "$0" "$3/bin/pip" ;;
 "-m build") for last; do :; done; touch "$last/raftkv-2.whl" ;;
 "-m "*) echo "ran $*" >>"$CALLS"; echo "a warning of pip"; [ ! -e "$CALLS.fail" ] ;;

@@ -7,6 +7,7 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+DEBIAN_KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 APT_CONFIG = """
 Dir::State::Lists "{directory}/lists";
 Dir::State::status "/dev/null"; // nothing counts as installed, so all dependencies are downloaded
@@ -44,13 +45,26 @@ def install_from_conda_forge(package: str, prefix: Path) -> None:
 class Apt:
     """apt-get with the sources of this machine. Its package lists and downloads are in a scratch directory."""
 
-    def __init__(self, scratch: Path) -> None:
+    def __init__(self, scratch: Path, *options: str) -> None:
+        for name in ("lists", "archives"):
+            (scratch / name / "partial").mkdir(parents=True, exist_ok=True)
+        self._scratch = scratch
+        self._options = options
         self._archives = scratch / "archives"
         self._config = scratch / "apt.conf"
         self._config.write_text(APT_CONFIG.format(directory=scratch), "utf-8")
-        for name in ("lists", "archives"):
-            (scratch / name / "partial").mkdir(parents=True)
         self._is_updated = False
+
+    def for_release(self, codename: str) -> Apt:
+        """Another release of Debian, from this machine's mirror. Returns `self` on other distributions."""
+        self._update()
+        mirrors = self._apt_get("indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
+        if not mirrors:
+            return self
+        sources = self._scratch / f"{codename}.list"
+        sources.write_text(f"deb [signed-by={DEBIAN_KEYRING}] {mirrors[0]} {codename} main\n", "utf-8")
+        options = [f"Dir::Etc::SourceList={sources}", "Dir::Etc::SourceParts=/dev/null", "APT::Default-Release="]
+        return Apt(self._scratch / codename, *(f"--option={each}" for each in options))
 
     def unpack(self, packages: list[str], root: Path) -> None:
         """Unpack the packages and their dependencies. Their programs need `root`/libraries in LD_LIBRARY_PATH."""
@@ -69,7 +83,7 @@ class Apt:
             self._is_updated = True
 
     def _apt_get(self, *arguments: str) -> str:
-        return run("apt-get", "--config-file", self._config, *arguments)
+        return run("apt-get", "--config-file", self._config, *self._options, *arguments)
 
 
 def _relocate_links(root: Path) -> None:

@@ -27,6 +27,8 @@ class Requirement(NamedTuple):
     check: str
     """A shell command that succeeds if the programs on PATH are suitable."""
     apt: str = ""
+    debian_release: str = ""
+    """The release that has the right version. By default, the machine's own."""
     conda: str = ""
     apt_launcher: str = 'exec "$root/usr/bin/{program}"'
 
@@ -56,6 +58,7 @@ REQUIREMENTS = {
         programs="redis-server redis-cli redis-benchmark redis-check-rdb",
         check="redis-server --version | grep -F v=7.0.",
         apt="redis-server",
+        debian_release="bookworm",
         conda="redis-server=7.0",
     ),
     "promtool": Requirement("promtool", "promtool", "promtool --version", apt="prometheus", conda="prometheus"),
@@ -109,7 +112,8 @@ def _is_met(requirement: Requirement) -> bool:
 
 def _install(requirement: Requirement, root: Path, apt: Apt) -> None:
     def from_apt() -> None:
-        apt.unpack(requirement.apt.split(), root)
+        source = apt.for_release(requirement.debian_release) if requirement.debian_release else apt
+        source.unpack(requirement.apt.split(), root)
         _write_launchers(requirement, root, f'LD_LIBRARY_PATH="$root/libraries" {requirement.apt_launcher}')
 
     def from_conda_forge() -> None:
