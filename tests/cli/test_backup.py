@@ -14,6 +14,7 @@ from raftkv.client import blocking
 from raftkv.errors import NotDone, StorageCorrupt, YourFault
 from tests.cli.fake_member import GONE, HELLO, in_turn, member, status
 from tests.datadir.directories import add_snapshot
+from tests.support.waiting import TIMEOUT_S
 
 LEADS = status(1, leader=1, commit=7, applied=7)
 
@@ -27,7 +28,7 @@ def content(tmp_path: Path) -> bytes:
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup_module, "READ_BYTES", 1000)
     monkeypatch.setattr(backup_module, "CATCH_UP_LOOK_S", 0)
-    monkeypatch.setattr(blocking, "LOOK_S", 0.001)
+    monkeypatch.setattr(blocking, "LOOK_S", TIMEOUT_S)  # a liveness check could overtake the command that it watches
 
 
 def holding(content: bytes, size: int | None = None) -> Callable[[list[str]], object]:

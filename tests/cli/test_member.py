@@ -17,6 +17,7 @@ from raftkv.cli.status import Status
 from raftkv.client import blocking
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown
 from tests.cli.fake_member import GONE, HELLO, in_turn, member, peer, status
+from tests.support.waiting import TIMEOUT_S
 
 LEADS = status(1, leader=1)
 TRY_AGAIN = Exception("TRYAGAIN The leader changed")
@@ -26,6 +27,14 @@ TRY_AGAIN = Exception("TRYAGAIN The leader changed")
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member_asking, "RETRY_S", 0.001)
     monkeypatch.setattr(member_asking, "PATIENCE_S", 20)
+    monkeypatch.setattr(blocking, "LOOK_S", TIMEOUT_S)
+    for module in ("member", "member_asking"):
+        monkeypatch.setattr(f"raftkv.cli.{module}.REACH_S", TIMEOUT_S)
+
+
+@pytest.fixture
+def polling(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For tests whose member holds back its reply until its status is polled. In others, the two would race."""
     monkeypatch.setattr(blocking, "LOOK_S", 0.001)
 
 
@@ -124,13 +133,14 @@ def test_patience_ends_and_says_what_is_certain(
         ask(address)
 
 
+@pytest.mark.usefixtures("polling")
 def test_to_wait_for_a_leader_that_never_comes_ends_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each attempt takes a while, since the member waits for a leader before it refuses: that is no progress."""
     monkeypatch.setattr(member_asking, "PATIENCE_S", 0)
     looked = threading.Event()
 
     def refuse_late(_command: list[str]) -> object:
-        looked.wait(10)
+        looked.wait(TIMEOUT_S)
         return Exception("CLUSTERDOWN no leader")
 
     lost = {"HELLO": HELLO, "RAFT.STATUS": status(1, leader=None), "RAFT.NODE": refuse_late}
@@ -147,13 +157,14 @@ def test_where_nobody_is_the_answer_comes_at_once(monkeypatch: pytest.MonkeyPatc
             ask(f"127.0.0.1:{unused.getsockname()[1]}")
 
 
+@pytest.mark.usefixtures("polling")
 def test_while_it_takes_time_the_leaders_view_is_told() -> None:
     """The member that was asked answers only when the leader has been looked at."""
     looked = threading.Event()
     told: list[Status] = []
 
     def after_a_look(_command: list[str]) -> object:
-        return "OK" if looked.wait(10) else GONE
+        return "OK" if looked.wait(TIMEOUT_S) else GONE
 
     def look(_command: list[str]) -> object:
         return status(1, leader=1, peers=[peer(4, connected=True, heard_ms=1)])
@@ -170,12 +181,13 @@ def test_while_it_takes_time_the_leaders_view_is_told() -> None:
     assert progress(told[0], 4) == "member 4 has 30 of 42 entries"
 
 
+@pytest.mark.usefixtures("polling")
 def test_a_member_that_hangs_is_noticed_by_looking() -> None:
     """The connection stays, and nothing comes: the status is asked for over another one, which fails."""
     ends = threading.Event()
 
     def hang(_command: list[str]) -> object:
-        ends.wait(10)
+        ends.wait(TIMEOUT_S)
         return GONE
 
     with member({"HELLO": HELLO, "RAFT.STATUS": status(3, leader=3), "RAFT.NODE": "OK"}) as other:

@@ -101,7 +101,7 @@ class Cluster:
 def cluster(monkeypatch):
     monkeypatch.setattr(member_asking, "RETRY_S", 0.001)
     monkeypatch.setattr(move, "RETRY_S", 0)
-    monkeypatch.setattr(blocking, "LOOK_S", 0.02)
+    monkeypatch.setattr(blocking, "LOOK_S", 60)
     for module in ("group", "move", "member_asking", "commands_in_use"):
         monkeypatch.setattr(f"raftkv.cli.{module}.REACH_S", 60)
     with ExitStack() as stack:
@@ -202,6 +202,7 @@ def test_progress_is_told_without_a_terminal(cluster, monkeypatch):
         was_told.wait(60)
         return "OK"
 
+    monkeypatch.setattr(blocking, "LOOK_S", 0.02)
     monkeypatch.setattr(move, "LINE_S", 0)
     monkeypatch.setattr(move, "describe_move", lambda *args: was_told.set() or describe(*args))
     cluster.replies += [Exception("CLUSTERDOWN no leader"), copy]

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 import raftkv
 from raftkv.client import client as client_module
@@ -34,6 +35,12 @@ async def three(nursery: trio.Nursery) -> FakeCluster:
     cluster = FakeCluster()
     await cluster.start(nursery, 3)
     return cluster
+
+
+@pytest.fixture
+def idle_clock() -> trio.testing.MockClock:
+    """Time passes only while all tasks and sockets are idle, so a busy machine causes no timeout."""
+    return trio.testing.MockClock(autojump_threshold=0.02)
 
 
 # ---- values and the command's own errors
@@ -87,7 +94,7 @@ async def test_what_is_certainly_not_done_is_tried_again(one: FakeCluster, error
         assert await client.call("SET", "a", 1) == b"done"
 
 
-async def test_in_the_end_it_is_told_that_it_was_not_done(one: FakeCluster) -> None:
+async def test_in_the_end_it_is_told_that_it_was_not_done(idle_clock, one: FakeCluster) -> None:
     one.members[0].answer = in_turn(Error("BUSY full"))
     async with raftkv.connect(one.addresses, retry_for_ms=50) as client:
         with pytest.raises(Overloaded, match="BUSY full"):
@@ -137,7 +144,7 @@ async def test_a_read_in_doubt_is_asked_again(one: FakeCluster, answer: Any) -> 
         assert await client.call("GET", "a") == b"value"
 
 
-async def test_a_member_that_falls_silent_counts_as_gone(one: FakeCluster) -> None:
+async def test_a_member_that_falls_silent_counts_as_gone(idle_clock, one: FakeCluster) -> None:
     one.members[0].answer = in_turn(SILENCE, b"value")
     async with raftkv.connect(one.addresses, silence_ms_max=50) as client:
         assert await client.call("GET", "a") == b"value"
@@ -363,7 +370,7 @@ async def test_one_callers_time_limit_does_not_put_others_in_doubt(one: FakeClus
     assert one.members[0].connections == 1
 
 
-async def test_a_cancelled_login_leaves_no_connection(one: FakeCluster) -> None:
+async def test_a_cancelled_login_leaves_no_connection(idle_clock, one: FakeCluster) -> None:
     one.members[0].login_delay_s = 0.05
     async with raftkv.connect(one.addresses) as client:
         for _ in range(5):
@@ -385,7 +392,7 @@ async def test_more_numbered_writes_than_a_session_has_room_for(one: FakeCluster
 
 
 async def test_another_member_is_asked_when_the_leader_hangs(
-    three: FakeCluster, monkeypatch: pytest.MonkeyPatch
+    idle_clock, three: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A machine without power closes no connection. To find that out may take longer than `retry_for_ms`."""
     monkeypatch.setattr(client_module, "CONNECT_S_MAX", 0.2)
@@ -400,7 +407,7 @@ async def test_another_member_is_asked_when_the_leader_hangs(
 
 
 async def test_a_leader_that_cannot_be_reached_does_not_slow_each_call(
-    three: FakeCluster, monkeypatch: pytest.MonkeyPatch
+    idle_clock, three: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As from outside of a container network, where the leader's address leads nowhere. An attempt takes 0.2 s, so the
     next one is due only after 2 s."""
@@ -460,7 +467,7 @@ async def test_the_client_survives_a_changed_password(one: FakeCluster, monkeypa
             await client.call("SET", "a", 1)
 
 
-async def test_a_read_without_an_answer_is_certainly_not_done(one: FakeCluster) -> None:
+async def test_a_read_without_an_answer_is_certainly_not_done(idle_clock, one: FakeCluster) -> None:
     one.members[0].answer = lambda argv: CLOSE
     async with raftkv.connect(one.addresses, retry_for_ms=20) as client:
         with pytest.raises(NotDone, match="no answer"):

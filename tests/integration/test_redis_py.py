@@ -228,11 +228,18 @@ def test_retries_over_the_death_of_the_leader(cluster: Cluster, follower: Member
 
 
 def test_retries_when_the_member_itself_dies(cluster: Cluster, follower: Member) -> None:
-    retry = Retry(ExponentialBackoff(cap=0.5, base=0.02), retries=60)
+    class RestartingBackoff(ExponentialBackoff):
+        def compute(self, failures: int) -> float:
+            if down:
+                down.pop().start()
+            return super().compute(failures)
+
+    down: list[Member] = []
+    retry = Retry(RestartingBackoff(cap=0.5, base=0.02), retries=60)
     errors: list[type[Exception]] = [redis.exceptions.ConnectionError, redis.exceptions.TimeoutError]
     with redis.Redis(port=follower.port, retry=retry, retry_on_error=errors, socket_timeout=5) as client:
         client.set("k", "kept")
         follower.kill()
-        threading.Timer(0.3, follower.start).start()
+        down.append(follower)
         assert client.get("k") == b"kept"
     cluster.wait_equal()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -72,8 +73,11 @@ async def test_errors_say_which_step_has_failed(monkeypatch: pytest.MonkeyPatch)
     with pytest.raises(OSError, match=r"cannot look up unknown\.test: "):
         await open_tcp_stream("unknown.test", port)
     monkeypatch.setattr(dialling, "LOOK_UP_S_MAX", 0.01)
+    has_timed_out = threading.Event()
+    monkeypatch.setattr(time, "sleep", lambda _seconds: has_timed_out.wait(TIMEOUT_S))
     with pytest.raises(OSError, match=r"cannot look up slow\.test: the name server did not answer within 0\.01 s"):
         await open_tcp_stream("slow.test", port)
+    has_timed_out.set()
 
 
 @pytest.mark.slow
