@@ -205,6 +205,13 @@ class ClientSettings:
         " -MOVED with the leader's address, which saves a network hop for clients that follow redirects.",
         set_for="member",
     )
+    reported_role: Literal["actual", "master"] = _setting(
+        "actual",
+        "Role that a follower reports in INFO, ROLE and HELLO. actual: replica. master: master, for clients behind a"
+        " load balancer that refuse a replica. Sentinel clients that check a replica's role need actual. Ignored with"
+        " client.routing = redirect.",
+        set_for="member",
+    )
     failover_reply: Literal["error", "disconnect"] = _setting(
         "error",
         "What a client gets when its command fails for lack of a quorum. error: -UNKNOWN, -TRYAGAIN or -CLUSTERDOWN,"

@@ -68,6 +68,11 @@ def test_the_default_settings():
     assert settings.raft.stall_ms_max == DEFAULTS.raft.stall_ms_max
 
 
+def test_every_pod_behind_the_service_reports_master_by_default():
+    assert settings_of(container()).client.reported_role == "master"
+    assert settings_of(container(settings={"client.reported_role": "actual"})).client.reported_role == "actual"
+
+
 def test_scaling_and_rendering_again_restart_no_pod():
     assert container(replicas=5) == container()
 

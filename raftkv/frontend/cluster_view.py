@@ -118,6 +118,20 @@ def is_cluster(frontend: Frontend) -> bool:
     return frontend.settings.client.routing == "redirect"
 
 
+def reports_master(frontend: Frontend) -> bool:
+    """Whether INFO, ROLE and HELLO call this member a master. A follower that redirects writes never is one."""
+    if frontend.replica.leads:
+        return True
+    return frontend.settings.client.reported_role == "master" and not is_cluster(frontend)
+
+
+def connected_replicas(frontend: Frontend) -> list[PeerView]:
+    """The members that replicate from this one."""
+    if not frontend.replica.leads:
+        return []
+    return [peer for peer in peers(frontend) if peer.is_connected]
+
+
 def mode(frontend: Frontend) -> str:
     """Redis's word for the way in which a server runs."""
     return "cluster" if is_cluster(frontend) else "standalone"

@@ -22,6 +22,7 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
+from raftkv.frontend.client_counts import ClientCounts
 from raftkv.frontend.huge_replies import HugeReplySender, kept_bytes
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.part import FrontendPart
@@ -127,6 +128,7 @@ class Frontend(Member):
         self.tracking = TrackingTable(self, self.clients, self.staleness)
         self.pause = Pause(self)
         self.waiting = BlockedClients(self, self.tracking.report_also)
+        self.client_counts = ClientCounts(self.clients, self.commands, self.waiting)
         self.copies = RdbCopies(self)
         self.polling = Polling(self)
         self.limits = Limits(self, self.clients, self.stats)

@@ -172,14 +172,6 @@ def test_valkeys_second_names(client: Client, line: str) -> None:
     assert reply == client.ask(line)
 
 
-def test_info_sentinel_comes_only_by_its_name(three: Cluster) -> None:
-    client = three.connect()
-    found = info(client, "sentinel")
-    assert found["sentinel_masters"] == "1"
-    assert found["master0"] == "name=mymaster,status=ok,address=127.0.0.1:7001,slaves=2,sentinels=3"
-    assert "sentinel_masters" not in info(client)
-
-
 @pytest.mark.parametrize(
     ("name", "value"),
     [

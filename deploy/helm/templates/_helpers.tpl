@@ -119,6 +119,7 @@ tls.ca_cert_file: /tls/ca.crt
 
 {{/* Settings that the value "settings" may change. */}}
 {{- define "raftkv.defaults" -}}
+client.reported_role: master
 tls.auth_clients: "no"
 raft.stall_ms_max: 30000
 backup.directory: {{ .Values.backup.url | quote }}

@@ -2,6 +2,7 @@
 where the thing exists here.
 
 Fields of things that do not exist here, such as modules, are left out, except a few that monitoring tools need.
+There is no section Sentinel: clients take a server that has one for a sentinel without data.
 """
 
 from __future__ import annotations
@@ -12,13 +13,12 @@ import resource
 import sys
 from collections.abc import Callable, Mapping
 from functools import cache
-from itertools import chain, islice
 from typing import Final
 
 from raftkv import compiled
-from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply, Verbatim
 from raftkv.frontend.cluster_view import (
+    connected_replicas,
     forty_digits,
     host_and_port,
     is_cluster,
@@ -26,12 +26,12 @@ from raftkv.frontend.cluster_view import (
     mode,
     peers,
     redis_version,
+    reports_master,
 )
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.groups import fields_of_locks
 from raftkv.frontend.handlers.snapshots import last_save
 from raftkv.frontend.handlers.unused_names import PERCENTILES, ZONE, value_of
-from raftkv.frontend.parts.blocking.clients import WaitingClient
 from raftkv.frontend.parts.limits import clients_max
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.frontend.specs import LocalSpecs
@@ -42,18 +42,16 @@ from raftkv.runtime.memory import PROGRAM, available_bytes, resident_bytes
 command: Final = LocalSpecs("server")
 
 
-NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types", "sentinel"})
+NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types"})
 EVERYTHING: Final = frozenset({"all", "everything"})
 TYPES_KEYS_MAX: Final = 2000
-COUNTED_KEYS_MAX: Final = 20_000
-"""To count the different keys that clients watch or wait for, INFO looks at this many."""
 
 
 @command("info", -1, "loading stale", acl="dangerous", quick_with=frozenset({b"server", b"SERVER"}))
 def info(client: ClientState, argv: list[bytes]) -> Reply:
     wanted = {arg.decode("utf-8", "replace").lower() for arg in argv[1:]}
     if wanted & EVERYTHING:
-        wanted |= SECTIONS.keys() - {"sentinel"}  # tools take a server with this section for a sentinel
+        wanted |= SECTIONS.keys()
     elif not wanted or "default" in wanted:
         wanted |= SECTIONS.keys() - NOT_BY_DEFAULT
     texts = []
@@ -127,39 +125,18 @@ def _frontend(frontend: Frontend) -> Fields:
 
 
 def _clients(frontend: Frontend) -> Fields:
-    clients, waiting, pause = frontend.clients.values(), frontend.waiting.clients(), frontend.pause
-    watched = [each.watched for each in clients if each.watched]
-    of_groups = [each for each in waiting if each.argv[0].lower() == b"xreadgroup"]
+    pause = frontend.pause
     return {
         "connected_clients": len(frontend.clients),
         "cluster_connections": 0,
         "maxclients": clients_max(frontend.settings),
-        "client_recent_max_input_buffer": max(
-            (each.parser.buffered_bytes for each in frontend.clients.values()), default=0
-        ),
-        "client_recent_max_output_buffer": max((each.out_bytes for each in frontend.clients.values()), default=0),
-        "blocked_clients": len(frontend.polling.clients) + len(waiting) + len(pause.clients),
+        "blocked_clients": len(frontend.polling.clients) + len(frontend.waiting) + len(pause.clients),
         "tracking_clients": len(frontend.tracking.trackings),
-        "pubsub_clients": sum(each.subscriptions is not None for each in clients),
-        "watching_clients": len(watched),
-        "total_watched_keys": len(set(islice(chain(*watched), COUNTED_KEYS_MAX))),
-        "total_blocking_keys": _count_keys(frontend, waiting),
-        "total_blocking_keys_on_nokey": _count_keys(frontend, of_groups),
+        **frontend.client_counts.fields(frontend.now_ms()),
         "paused_reason": "client_pause" if pause.until_ms else "none",
         "paused_actions": "all" if pause.stops_reads else "write" if pause.until_ms else "none",
         "paused_timeout_milliseconds": max(0, pause.until_ms - frontend.now_ms()),
     }
-
-
-def _count_keys(frontend: Frontend, waiting: list[WaitingClient]) -> int:
-    """Return for how many different keys these clients wait. The target of BLMOVE does not count."""
-    keys = (
-        (each.database, key)
-        for each in waiting
-        for key, flags in keys_of(frontend.commands[each.argv[0].lower()], each.argv) or ()
-        if "insert" not in flags
-    )
-    return len(set(islice(keys, COUNTED_KEYS_MAX)))
 
 
 def _memory(frontend: Frontend) -> Fields:
@@ -341,7 +318,7 @@ def _replication(frontend: Frontend) -> Fields:
         "repl_backlog_first_byte_offset": status.first,
         "repl_backlog_histlen": status.last - status.first + 1 if status.first else 0,
     }
-    if not frontend.replica.leads:
+    if not reports_master(frontend):
         host, port = host_and_port(leader_address(frontend))
         silence_ms = next((peer.silence_ms for peer in peers(frontend) if peer.id == status.leader_id), None)
         down_s = (frontend.now_ms() - frontend.publishing.leader_watch.seen_ms) // 1000
@@ -361,7 +338,7 @@ def _replication(frontend: Frontend) -> Fields:
             "connected_slaves": 0,
         }
         return followed | common
-    replicas = [peer for peer in peers(frontend) if peer.is_connected]
+    replicas = connected_replicas(frontend)
     lines = {}
     for number, peer in enumerate(replicas):
         host, port = peer.client_host_and_port
@@ -413,23 +390,6 @@ def _latencystats(frontend: Frontend) -> Fields:
 
 def _cluster(frontend: Frontend) -> Fields:
     return {"cluster_enabled": int(is_cluster(frontend))}
-
-
-def _sentinel(frontend: Frontend) -> Fields:
-    """The leader, as SENTINEL shows it."""
-    host, port = host_and_port(leader_address(frontend))
-    state, others = "odown" if frontend.reachable_leader() is None else "ok", len(frontend.replica.status().peers)
-    name = frontend.settings.cluster.sentinel_name
-    return {
-        "sentinel_masters": 1,
-        "sentinel_tilt": 0,
-        "sentinel_tilt_since_seconds": -1,
-        "sentinel_total_tilt": 0,
-        "sentinel_running_scripts": 0,
-        "sentinel_scripts_queue_length": 0,
-        "sentinel_simulate_failure_flags": 0,
-        "master0": f"name={name},status={state},address={host}:{port},slaves={others},sentinels={others + 1}",
-    }
 
 
 def _raft(frontend: Frontend) -> Fields:
@@ -499,7 +459,6 @@ SECTIONS: Final[Mapping[str, Callable[[Frontend], Fields]]] = {
     "errorstats": _errorstats,
     "latencystats": _latencystats,
     "cluster": _cluster,
-    "sentinel": _sentinel,
     "raft": _raft,
     "keyspace": _keyspace,
     "types": _types,

@@ -14,7 +14,7 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import OK, Error, Reply, Simple, printable
 from raftkv.frontend.access import note_refusal
-from raftkv.frontend.cluster_view import mode, redis_version
+from raftkv.frontend.cluster_view import mode, redis_version, reports_master
 from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
@@ -138,14 +138,13 @@ def _options(argv: list[bytes]) -> tuple[list[bytes], bytes | None]:
 
 
 def _greeting(client: ClientState) -> Reply:
-    leads = client.frontend.replica.leads
     return {
         b"server": b"redis",
         b"version": redis_version(client.frontend).encode(),
         b"proto": 3 if client.resp3 else 2,
         b"id": client.id,
         b"mode": mode(client.frontend).encode(),
-        b"role": b"master" if leads else b"replica",
+        b"role": b"master" if reports_master(client.frontend) else b"replica",
         b"modules": [],
     }
 

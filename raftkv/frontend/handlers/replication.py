@@ -12,7 +12,7 @@ from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
-from raftkv.frontend.cluster_view import host_and_port, known_peers, leader_address
+from raftkv.frontend.cluster_view import connected_replicas, host_and_port, leader_address, reports_master
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs, timeout_ms_in
@@ -31,11 +31,11 @@ NOT_SYNCED: Final = Error("ERR WAITAOF cannot be used: this member does not wait
 @command("role", 1, "noscript loading stale fast", acl="admin dangerous")
 def role(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     frontend = client.frontend
-    if frontend.replica.leads:
+    if reports_master(frontend):
         replicas: list[Reply] = []
-        for peer in known_peers(frontend):
+        for peer in connected_replicas(frontend):
             host, port = peer.client_host_and_port
-            if peer.is_connected:
+            if host:
                 replicas.append([host, b"%d" % port, b"%d" % peer.offset])
         return [b"master", frontend.replica.status().commit, replicas]
     address = leader_address(frontend)

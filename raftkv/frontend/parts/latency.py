@@ -25,6 +25,9 @@ ARG_BYTES_MAX: Final = 128
 SAMPLES_MAX: Final = 160
 """LATENCY keeps so many samples of each event, as in Redis."""
 
+UNKNOWN_ADDRESS: Final = "0.0.0.0:0"
+"""The address of a client that this member does not know. Libraries parse the field as host:port."""
+
 COMMAND: Final = "command"
 """The event of a slow command. The other events are in `machine/meter.py`."""
 
@@ -42,7 +45,7 @@ class LoggedCommand(msgspec.Struct, frozen=True):
 
     amount: microseconds, or bytes.
     args: the beginning of the command.
-    address, name: of the client. They are empty if it is connected to another member.
+    address, name: of the client. UNKNOWN_ADDRESS and no name if it is connected to another member.
     """
 
     id: int
@@ -118,7 +121,7 @@ class Latency(FrontendPart[PartClient]):
         self.slow_log.add(duration_ns // 1000, argv, *self._client_of(argv))
 
     def _client_of(self, argv: list[bytes]) -> tuple[str, bytes]:
-        """Return the address and the name of the client that waits for this command. They are empty if it is connected
+        """Return the address and the name of the client that waits for this command. It is unknown if it is connected
         to another member, or if the search would take too long: if an operator calls all commands slow, a log entry may
         have fifty thousand of them."""
         pass_ms, count = self._searched
@@ -132,7 +135,7 @@ class Latency(FrontendPart[PartClient]):
                 self._searched = pass_ms, count
                 return client.address, client.name
         self._searched = pass_ms, count
-        return "", b""
+        return UNKNOWN_ADDRESS, b""
 
     def on_long_event(self, event: str, duration_ns: int) -> None:
         duration_ms, limit_ms = duration_ns // 1_000_000, self.member.settings.log.latency_ms_min

@@ -112,6 +112,9 @@ class BlockedClients(FrontendPart[BlockedClient]):
         self._clients: dict[int, WaitingClient] = {}
         """Ticket -> client. It also has clients that are gone, until it is certain that they were not served."""
 
+        self._connected: set[WaitingClient] = set()
+        """Those of them that are not gone."""
+
         self._lost: OrderedDict[int, WaitingClient] = OrderedDict()
         """Clients of which nobody knows whether they were served. It may still turn out."""
 
@@ -124,11 +127,11 @@ class BlockedClients(FrontendPart[BlockedClient]):
 
     def __len__(self) -> int:
         """How many connected clients wait."""
-        return len(self.clients())
+        return len(self._connected)
 
     def clients(self) -> list[WaitingClient]:
         """Return the connected clients that wait."""
-        return [waiting for waiting in self._clients.values() if waiting.client is not None]
+        return list(self._connected)
 
     def new_ticket(self) -> int:
         """Return a number for a client that begins to wait. The numbers begin at a random one, so that no other member
@@ -143,6 +146,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
         member = self.member
         waiting = client.waiting = WaitingClient(self.new_ticket(), client, argv, client.db, only_reads)
         self._clients[waiting.ticket] = waiting
+        self._connected.add(waiting)
         if timeout_ms:
             heappush(self.deadlines, (member.now_ms() + max(timeout_ms, WAIT_MS_MIN), waiting.ticket))
             if len(self.deadlines) > 2 * len(self._clients) + _STALE_SPARE:
@@ -178,6 +182,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
     def on_closed(self, client: BlockedClient) -> None:
         """The client's connection is closed."""
         if client.waiting is not None:
+            self._connected.discard(client.waiting)
             client.waiting.client = None
             self.stop(client.waiting)
             client.waiting = None
@@ -221,6 +226,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
         client, asker = waiting.client, waiting.asker
         waiting.client = waiting.asker = None
         if client is not None:
+            self._connected.discard(waiting)
             client.waiting = None
             if self.member.is_stopping and not was_served:
                 client.close("stopping")  # client libraries then connect to another member, and wait there
