@@ -1,0 +1,74 @@
+"""Sphinx configuration for `make docs`.
+
+The source directory is the repository root, so that relative links work both on the site and in plain Markdown. Pages
+contain no Sphinx markup: the navigation and the generated references are added while a page is read.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sys
+import tomllib
+from collections.abc import Iterable
+from pathlib import Path
+
+from sphinx.application import Sphinx
+
+ROOT = Path(__file__).parents[1]
+sys.path.insert(0, str(ROOT))
+
+from docs.references import REFERENCES  # noqa: E402 (raftkv is not installed in the environment of `make docs`)
+
+project = "raftkv"
+release = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
+extensions = ["myst_parser", "sphinx.ext.autodoc"]
+root_doc = "README"
+include_patterns = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "benchmarks/*.md", "docs/**.md"]
+exclude_patterns = [".*", "build", "data", "tests"]
+
+myst_heading_anchors = 4
+highlight_language = "text"
+smartquotes = False  # would turn the two hyphens of a flag into a dash
+default_role = "code"
+autodoc_member_order = "bysource"
+toc_object_entries_show_parents = "hide"
+
+html_theme = "furo"
+html_title = f"raftkv {release}"
+html_show_copyright = False
+html_copy_source = False
+html_search_scorer = str(ROOT / "docs" / "search_scorer.js")
+
+
+def toctree(pages: Iterable[str], option: str) -> str:
+    return "\n".join(["", "```{toctree}", ":hidden:", option, "", *pages, "```", ""])
+
+
+def navigation(readme: str) -> str:
+    """One section for each row of the README's table of pages. Sphinx reports any page that the table omits."""
+    table = readme.partition("\n## Documentation\n")[2]
+    sections = []
+    for caption, cell in re.findall(r"(?m)^\| ([\w ]+) \| (\[.*) \|$", table):
+        links = re.findall(r"\[(.*?)\]\((.*?)\)", cell)
+        sections.append(toctree((f"{title} <{path}>" for title, path in links), f":caption: {caption}"))
+    return "".join(sections)
+
+
+def complete_page(_app: Sphinx, name: str, source: list[str]) -> None:
+    text = re.sub(r"<!-- generated: (\w+) -->", lambda marker: "\n\n".join(REFERENCES[marker[1]]()), source[0])
+    if name == root_doc:
+        text += navigation(text)
+    elif name == "docs/decisions/README":
+        text += toctree(["0*"], ":glob:")
+    source[0] = text
+
+
+def write_index(app: Sphinx, error: Exception | None) -> None:
+    if error is None:
+        shutil.copyfile(app.outdir / f"{root_doc}.html", app.outdir / "index.html")
+
+
+def setup(app: Sphinx) -> None:
+    app.connect("source-read", complete_page)
+    app.connect("build-finished", write_index)

@@ -1,0 +1,97 @@
+"""The references that are generated from the source. Each function yields the Markdown blocks of one page."""
+
+from __future__ import annotations
+
+import inspect
+import itertools
+import re
+import typing
+from collections.abc import Iterator
+from typing import Any
+
+from typer.main import get_command
+
+from raftkv.cli.commands import app
+from raftkv.commands.documentation import usage
+from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.group.system import commands as system_commands
+from raftkv.redis.registry import SPECS
+from raftkv.settings import SETTINGS, Setting, Settings
+from tests.support.surface import WHOLE_MODULES
+
+
+def escaped(text: str) -> str:
+    """Plain text as Markdown. Backticks keep their meaning."""
+    return re.sub(r"([*<|])", r"\\\1", text)
+
+
+def fenced(text: str, language: str = "text") -> str:
+    return f"```{language}\n{text}\n```"
+
+
+def settings() -> Iterator[str]:
+    sections = typing.get_type_hints(Settings)
+    for section, members in itertools.groupby(SETTINGS, lambda setting: setting.section):
+        yield f"## [{section}]"
+        yield escaped(sections[section].__doc__)
+        for setting in members:
+            yield f"### {setting.name}"
+            yield escaped(setting.doc)
+            yield "\n".join(setting_facts(setting))
+
+
+def setting_facts(setting: Setting) -> Iterator[str]:
+    default = setting.text(setting.default)
+    unit = f" ({setting.unit})" if setting.unit else ""
+    flags = " or ".join(f"`--{name}`" for name in (setting.dashed, setting.alias) if name)
+    changes = {
+        "cluster": f"`CONFIG SET {setting.dashed}` changes it on all members, persistently, and overrides the file.",
+        "member": f"`CONFIG SET {setting.dashed}` changes it on one member until it restarts. SIGHUP reloads it.",
+        "": "Changing it requires a restart.",
+    }
+    yield f"- Default: `{default}`{unit}." if default else "- Default: empty."
+    yield f"  Accepts {setting.expects}."
+    yield f"- Flag: {flags}. Variable: `{setting.variable}`."
+    yield f"- {changes[setting.set_for]}"
+
+
+def cli() -> Iterator[str]:
+    return cli_command(get_command(app), "raftkv", None)
+
+
+def cli_command(command: Any, name: str, parent: Any) -> Iterator[str]:
+    context = command.context_class(command, info_name=name, parent=parent)
+    yield f"## {context.command_path}"
+    yield fenced(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
+    for paragraph in inspect.cleandoc(command.help).split("\n\n"):
+        is_example = paragraph.startswith("\b")
+        yield fenced(paragraph.lstrip("\b\n")) if is_example else escaped(paragraph)
+    records = filter(None, (parameter.get_help_record(context) for parameter in command.params))
+    yield "\n".join(f"- `{option}`: {escaped(meaning)}" for option, meaning in records)
+    if hasattr(command, "commands"):
+        for child in command.list_commands(context):
+            yield from cli_command(command.commands[child], child, context)
+
+
+def commands() -> Iterator[str]:
+    specs = {spec.name: spec for spec in (*SPECS, *LOCAL_COMMANDS.values(), *system_commands.SPECS)}
+    for name in sorted(specs):
+        if not name.startswith(("raft.", "dirtyget")):
+            continue
+        for spec in specs[name].subcommands or [specs[name]]:
+            if spec.name.endswith("|help"):
+                continue
+            yield f"## {spec.name.upper().replace('|', ' ')}"
+            yield fenced(usage(spec))
+            yield escaped(f"{spec.summary}.")
+            yield escaped(f"Time complexity: {spec.complexity}.")
+
+
+def python() -> Iterator[str]:
+    current = [name for name in WHOLE_MODULES if not name.startswith("raftkv.machines.")]
+    for module in ("raftkv", *current):
+        yield f"## {module}"
+        yield fenced(f".. automodule:: {module}\n   :members:", "{eval-rst}")
+
+
+REFERENCES = {"settings": settings, "cli": cli, "commands": commands, "python": python}
