@@ -22,12 +22,14 @@ ifeq ($(OWN),yes)
 VENV ?= .venv
 DATA ?= data
 DIST ?= dist
+SITE ?= build/docs
 PYTEST = "$(VENV)/bin/python" -m pytest
 export PYTHONDONTWRITEBYTECODE :=
 else
 VENV ?= $(CACHE)/venv-$(firstword $(shell pwd | cksum))
 DATA ?= $(CACHE)/data
 DIST ?= $(CACHE)/dist
+SITE ?= $(CACHE)/docs
 PYTEST = env PYTHONDONTWRITEBYTECODE= PYTHONPYCACHEPREFIX="$(CACHE)/bytecode" "$(VENV)/bin/python" -m pytest -p no:cacheprovider
 export MYPY_CACHE_DIR := $(CACHE)/mypy
 export RUFF_CACHE_DIR := $(CACHE)/ruff
@@ -52,7 +54,7 @@ INPUTS ?= 20000
 IMAGE ?= raftkv
 DOCKER ?= docker
 
-.PHONY: help env programs run quick test test-long test-pure test-deep test-kubernetes image coverage applications differential hostile sanitize try-pythons try-lowest lint verify fix package bench sim sim-long clean
+.PHONY: help env programs run quick test test-long test-pure test-deep test-kubernetes image coverage applications differential hostile sanitize try-pythons try-lowest lint verify fix docs package bench sim sim-long clean
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 21
@@ -148,6 +150,13 @@ fix: env ## correct what a tool can correct, and write the generated files
 	@"$(VENV)/bin/python" -m raftkv settings > conf/raftkv.toml
 	@"$(VENV)/bin/python" -m tests.support.compatibility > docs/reference/redis-compatibility.md
 
+# Sphinx does not know which source files the generated references depend on, so it reads all pages every time.
+docs: override VENV := $(VENV)-docs
+docs: ## build the manual as a searchable site; fails on dead links
+	@.ci/make-env "$(PYTHON)" "$(VENV)" docs
+	@"$(VENV)/bin/python" -m sphinx --quiet --fresh-env --fail-on-warning --conf-dir docs . "$(SITE)"
+	@echo "To read it: $(PYTHON) -m http.server --bind 127.0.0.1 --directory $(SITE)"
+
 # Packages of other versions go, because `pip install dist/raftkv-*.whl` can take only one.
 package: override VENV := $(VENV)-package
 package: ## make a wheel and a source package in dist/
@@ -173,5 +182,5 @@ sim-long: env ## simulate many clusters: make sim-long SEED=1 SEEDS=2000
 	@"$(VENV)/bin/python" -m raftkv.testing --seed "$(SEED)" --seeds "$(SEEDS)" $(ARGS)
 
 clean: ## remove the environment and all caches; keeps the data
-	@rm -rf "$(VENV)" "$(VENV)-applications" "$(VENV)-package" .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage* build dist
+	@rm -rf "$(VENV)" "$(VENV)-applications" "$(VENV)-docs" "$(VENV)-package" .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage* build dist
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -18,7 +18,7 @@ from sphinx.application import Sphinx
 ROOT = Path(__file__).parents[1]
 sys.path.insert(0, str(ROOT))
 
-from docs.references import REFERENCES  # noqa: E402 (raftkv is not installed in the environment of `make docs`)
+from docs.references import REFERENCES, as_rst  # noqa: E402 (needs the path above)
 
 project = "raftkv"
 release = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
@@ -55,13 +55,23 @@ def navigation(readme: str) -> str:
     return "".join(sections)
 
 
+def without_directory_links(text: str, base: Path) -> str:
+    """The site offers source files as downloads, but has nothing to show for a directory."""
+    return re.sub(r"\[([^][]*)\]\(([\w./-]+)\)", lambda link: link[1] if (base / link[2]).is_dir() else link[0], text)
+
+
 def complete_page(_app: Sphinx, name: str, source: list[str]) -> None:
     text = re.sub(r"<!-- generated: (\w+) -->", lambda marker: "\n\n".join(REFERENCES[marker[1]]()), source[0])
+    text = without_directory_links(text, (ROOT / name).parent)
     if name == root_doc:
         text += navigation(text)
     elif name == "docs/decisions/README":
         text += toctree(["0*"], ":glob:")
     source[0] = text
+
+
+def convert_docstring(_app: Sphinx, _kind: str, _name: str, _value: object, _options: object, lines: list[str]) -> None:
+    lines[:] = "\n\n".join(as_rst("\n".join(lines))).split("\n")
 
 
 def write_index(app: Sphinx, error: Exception | None) -> None:
@@ -71,4 +81,5 @@ def write_index(app: Sphinx, error: Exception | None) -> None:
 
 def setup(app: Sphinx) -> None:
     app.connect("source-read", complete_page)
+    app.connect("autodoc-process-docstring", convert_docstring)
     app.connect("build-finished", write_index)

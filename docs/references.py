@@ -1,10 +1,11 @@
-"""The references that are generated from the source. Each function yields the Markdown blocks of one page."""
+"""The references that are generated from the source. `REFERENCES` yields each page's Markdown blocks."""
 
 from __future__ import annotations
 
 import inspect
 import itertools
 import re
+import textwrap
 import typing
 from collections.abc import Iterator
 from typing import Any
@@ -92,6 +93,28 @@ def python() -> Iterator[str]:
     for module in ("raftkv", *current):
         yield f"## {module}"
         yield fenced(f".. automodule:: {module}\n   :members:", "{eval-rst}")
+
+
+def as_rst(docstring: str) -> Iterator[str]:
+    """Docstrings are plain text with indented examples, but autodoc expects reStructuredText."""
+    for block in re.split(r"\n\n(?=\S)", docstring):
+        paragraph, _, example = block.partition("\n\n")
+        yield paragraph_as_rst(paragraph)
+        if example.strip():
+            yield example if paragraph.endswith("::") else f"::\n\n{example}"
+
+
+def paragraph_as_rst(paragraph: str) -> str:
+    """Turn `name: meaning` lines into a list, and keep other layouts as they are."""
+    field = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): ", re.MULTILINE)
+    if field.match(paragraph):
+        continued = re.sub(r"\n +", " ", paragraph)
+        items = field.sub(r"- ``\1``: ", continued)
+        return re.sub(r"\n(?!- |$)", " ", items)
+    is_rst = re.match(r"[-*] |\d\. |===", paragraph)
+    if "\n " in paragraph and not is_rst:
+        return "::\n\n" + textwrap.indent(paragraph, "    ")
+    return paragraph
 
 
 REFERENCES = {"settings": settings, "cli": cli, "commands": commands, "python": python}

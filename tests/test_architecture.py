@@ -353,7 +353,7 @@ def test_the_product_keeps_the_rule(rule: Rule) -> None:
 def test_no_imports_run_in_a_circle() -> None:
     """Two files that import each other can only be understood together, and which one works may depend on which is
     imported first. Imports for the type checker count too. Cut the class in two: functions work on the lower half,
-    which has the state, and the upper half calls the functions (ARCHITECTURE, "Cutting a class in two")."""
+    which has the state, and the upper half calls the functions."""
     sources = {dotted(path): parsed(path) for path in PRODUCT}
     graphlib.TopologicalSorter(import_graph(sources)).prepare()
 

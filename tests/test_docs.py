@@ -14,6 +14,7 @@ ROOT = Path(__file__).parent.parent
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benchmarks/*.md")])
 SOURCES = sorted(path for top in ("raftkv", "tests", "benchmarks", "examples") for path in (ROOT / top).rglob("*.py*"))
 SOURCES = [path for path in SOURCES if path.suffix in (".py", ".pyx")]
+DEPLOYMENT = sorted(path for top in ("deploy", "conf", ".ci") for path in (ROOT / top).rglob("*") if path.is_file())
 EXAMPLES = {"votes.py", "compiled_NAME.pyx"}
 
 
@@ -21,9 +22,29 @@ def page(name: str) -> str:
     return (ROOT / "docs" / name).read_text("utf-8")
 
 
+def headings(path: Path) -> list[str]:
+    prose = re.sub(r"(?s)```.*?```", "", path.read_text("utf-8"))
+    return re.findall(r"(?m)^#+ (.*)", prose)
+
+
 def anchors(path: Path) -> set[str]:
-    titles = re.findall(r"(?m)^#+ (.*)", path.read_text("utf-8"))
-    return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in titles}
+    return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in headings(path)}
+
+
+def dead_references(text: str) -> list[str]:
+    """A message refers to a page by its path, and to a section by an anchor or by a quoted heading next to the path."""
+    pattern = r"""(?:'([A-Z][^'\n]*)' in )?\b(docs/[\w/-]+\.md)(?:#([\w-]+)|, \\?"([^"\\\n]+))?"""
+    dead = []
+    for reference in re.finditer(pattern, text):
+        heading_before, name, anchor, heading_after = reference.groups()
+        heading, target = heading_before or heading_after, ROOT / name
+        if not target.exists():
+            dead.append(name)
+        elif anchor and anchor not in anchors(target):
+            dead.append(f"{name}#{anchor}")
+        elif heading and heading not in headings(target):
+            dead.append(f"{name}: {heading}")
+    return dead
 
 
 def test_all_links_lead_somewhere() -> None:
@@ -39,7 +60,7 @@ def test_all_links_lead_somewhere() -> None:
 @pytest.mark.slow
 def test_all_files_that_pages_and_comments_name_exist() -> None:
     """A name may leave out the first folders."""
-    parts = [path.relative_to(ROOT).parts for path in (*SOURCES, *ROOT.glob("*.py"))]
+    parts = [path.relative_to(ROOT).parts for path in (*SOURCES, *ROOT.glob("*.py"), *ROOT.glob("docs/*.py"))]
     known = EXAMPLES | {"/".join(each[start:]) for each in parts for start in range(len(each))}
     missing = [
         f"{path.relative_to(ROOT)}: {name}"
@@ -48,6 +69,26 @@ def test_all_files_that_pages_and_comments_name_exist() -> None:
         if name not in known and path.name != "test_architecture.py"  # its faulty examples have no files
     ]
     assert missing == []
+
+
+@pytest.mark.slow
+def test_errors_alerts_and_the_chart_refer_to_pages_that_exist() -> None:
+    files = [*SOURCES, *DEPLOYMENT, ROOT / "Makefile", ROOT / "pyproject.toml"]
+    dead = [f"{path}: {each}" for path in files for each in dead_references(path.read_text("utf-8"))]
+    assert dead == []
+
+
+@pytest.mark.parametrize(
+    "form", ["{}/gone.md", "{}/ARCHITECTURE.md#gone", "'Gone' in {}/ARCHITECTURE.md", r"{}/ARCHITECTURE.md, \"Gone\""]
+)
+def test_a_dead_reference_is_found(form: str) -> None:
+    assert len(dead_references(form.format("docs"))) == 1
+
+
+def test_the_readme_quotes_the_performance_page() -> None:
+    rows = re.findall(r"(?m)^\| (?:Workload|SET|GET).*", (ROOT / "README.md").read_text("utf-8"))
+    assert rows
+    assert [row for row in rows if row not in page("reference/performance.md")] == []
 
 
 def test_the_index_has_all_decisions() -> None:

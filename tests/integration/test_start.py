@@ -20,6 +20,7 @@ import pytest
 from tests.integration.cluster import Cluster, Member, ReplyError, free_ports, wait_until
 from tests.integration.workload import Load
 from tests.support.forked import run_raftkv
+from tests.support.ports import adjacent_ports
 
 pytestmark = pytest.mark.processes
 
@@ -361,17 +362,9 @@ def test_another_cluster_name(tmp_path: Path) -> None:
 # ---- raftkv dev
 
 
-def _adjacent_ports(count: int) -> int:
-    """Return the first of `count` consecutive free ports."""
-    while True:
-        ports = free_ports(count)
-        if ports[-1] - ports[0] == count - 1:
-            return ports[0]
-
-
 def test_dev(tmp_path: Path) -> None:
     """When the way to connect is shown, three members take every command. Ctrl-C ends them, and no process is left."""
-    first = _adjacent_ports(9)
+    first = adjacent_ports(9)
     command = [sys.executable, "-m", "raftkv", "dev", "--data", str(tmp_path / "data"), "--base-port", str(first)]
     command += ["--peer-base-port", str(first + 3), "--http-base-port", str(first + 6)]
     log = tmp_path / "log.txt"

@@ -72,7 +72,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "HKEYS, HVALS, HGETALL, HSCAN, SMEMBERS, SSCAN, SINTER, SUNION, SDIFF of a hash or set that is not compact",
-        "fields or members come in the order of insertion, and cursors are others",
+        "fields or members come in insertion order, and cursors are others",
         "all members of the cluster must have the same order",
     ),
     KeyDifference(
@@ -224,7 +224,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "PFMERGE a, SORT a STORE get STORE b, GEORADIUS a 1 1 1 km STORE a STORE b, for users with restrictions",
-        "the user needs the right to write the last key. Redis 7.0 overlooks it",
+        "the user needs permission to write the last key. Redis 7.0 overlooks it",
         "otherwise the user could replace any key",
     ),
     KeyDifference(
@@ -240,7 +240,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "ACL LOG",
-        "shows the refusals of the asked member. Commands inside scripts are refused as in Redis, but not shown",
+        "shows the refusals of this member. Commands inside scripts are refused as in Redis, but not shown",
         "every member runs scripts",
     ),
     KeyDifference(
@@ -250,18 +250,18 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "CLIENT TRACKING with BCAST",
-        "refused if the user may not read all keys with these prefixes; in Redis everybody hears of all keys",
+        "refused if the user may not read all keys with these prefixes; in Redis everybody is notified of all keys",
         "the names of keys may be secret, too",
     ),
     KeyDifference(
         "CLIENT TRACKING, when the client runs a script",
-        "the client hears of all keys that EVAL has named; in Redis only of those that the script has read",
+        "the client is notified of all keys that EVAL has named; in Redis only of those that the script has read",
         "the keys are noted before the script runs, and it may run on another member",
     ),
     KeyDifference(
         "MONITOR, when its user may no longer use it",
-        "the connection ends; in Redis it goes on",
-        "it would go on hearing all commands",
+        "the connection ends; in Redis it continues",
+        "it would still see all commands",
     ),
     KeyDifference(
         "a wrong password",
@@ -328,7 +328,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "DUMP of a hash or set that is not compact, of a list and of a set of integers",
-        "the bytes differ, but RESTORE makes the same value of them. Members come in the order of insertion, a list "
+        "the bytes differ, but RESTORE makes the same value of them. Members come in insertion order, a list "
         "is cut as if its elements had been pushed at the right end, and integers are as narrow as possible",
         "in Redis the bytes depend on the history of the value, and on chance",
     ),
@@ -355,14 +355,14 @@ DIFFERENCES: Final = (
         "a script ends with an error after 5000000 steps (`CONFIG SET script-steps-max`), which is about five seconds, "
         "or when it has made 512 MiB of strings and tables, also if it has dropped them. A short loop iteration is a "
         "step, and so is about a microsecond of other work, also of its commands. The scripts of a transaction share "
-        "the steps. What it has written is kept. In Redis it goes on, and all clients get BUSY until somebody sends "
+        "the steps. What it has written is kept. In Redis it continues, and all clients get BUSY until somebody sends "
         "SCRIPT KILL",
         "every member runs every script, and an endless one would stop all members",
     ),
     KeyDifference(
         "scripts",
         "`pairs()`, `cjson` and `cmsgpack` walk a table in the order in which its fields were added. If an array has "
-        "holes, `#` may stop at another one. At most 400 calls may be inside each other, and a loop with closures "
+        "holes, `#` may stop at another one. At most 400 calls may be nested, and a loop with closures "
         "counts as a call. `os.clock` counts steps. KEYS replies in sorted order. "
         "`redis.log` writes nothing. PUBLISH replies 0. Functions such as `math.log10` may differ in the last of 17 "
         "digits",
@@ -395,7 +395,7 @@ DIFFERENCES: Final = (
     KeyDifference(
         "the functions of Lua 5.1",
         "all that Redis has are there, except `string.dump`, which raises an error. `collectgarbage` and `gcinfo` "
-        "return constants, and `tostring` shows no addresses. About 100 coroutines may run inside each other. "
+        "return constants, and `tostring` shows no addresses. About 100 coroutines may run nested. "
         "`error(text, 2)` may name another line after a tail call. An error in a loaded text ends with the line of the "
         "script. As in Redis, there are no `io`, `debug`, `package`, `require`, `module`, `dofile`, "
         "`loadfile`, `print`, `getfenv` and `setfenv`",
@@ -414,7 +414,7 @@ DIFFERENCES: Final = (
         "a read does not change the state",
     ),
     KeyDifference(
-        "scripts that EVAL has brought",
+        "scripts cached by EVAL",
         "the 500 that were used last are kept. Those of SCRIPT LOAD stay until SCRIPT FLUSH. A script may have 256 KiB",
         "scripts are a part of the replicated state, and some applications send a new one each time",
     ),
@@ -423,6 +423,11 @@ DIFFERENCES: Final = (
         "have the same values at the beginning of each FCALL. In Redis, each server keeps its own values until it "
         "restarts. Use keys for values that must last",
         "a member that restarts must get the same results as the others",
+    ),
+    KeyDifference(
+        "SCRIPT KILL, FUNCTION KILL",
+        "always reply NOTBUSY: a running script cannot be killed, and is aborted at its step limit",
+        "all members must stop a script at the same point",
     ),
     KeyDifference(
         "SCRIPT DEBUG",
@@ -458,13 +463,13 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "MONITOR",
-        "shows the commands of the asked member's clients, but not those that scripts call; cuts words after 64 KiB, "
+        "shows the commands of this member's clients, but not those that scripts call; cuts words after 64 KiB, "
         "and earlier if there are many",
         "members do not tell each other what their clients do, scripts run on every member, and quoting takes long",
     ),
     KeyDifference(
         "CLIENT PAUSE",
-        "holds the clients of the asked member; CLIENT UNPAUSE is always executed",
+        "holds the clients of this member; CLIENT UNPAUSE is always executed",
         "a long pause can be ended",
     ),
     KeyDifference(
@@ -476,21 +481,21 @@ DIFFERENCES: Final = (
     KeyDifference(
         "BLPOP, BRPOP, BLMOVE, BRPOPLPUSH, BLMPOP, BZPOPMIN, BZPOPMAX, BZMPOP, XREAD, XREADGROUP",
         "a command that is longer than 1 MiB cannot wait; each word counts 256 bytes more than its length",
-        "members keep the commands of all waiting clients in memory",
+        "members keep the commands of all blocked clients in memory",
     ),
     KeyDifference(
         "BLPOP and the others, when SORT or ZUNIONSTORE replaces a value of another type",
-        "the clients that wait for this key are served. In Redis they go on waiting, although there is an element",
+        "the clients that wait for this key are served. In Redis they stay blocked, although there is an element",
         "nobody should wait in vain",
     ),
     KeyDifference(
         "XREADGROUP with BLOCK, when XGROUP SETID makes old entries new again",
-        "the clients that wait get them at once; in Redis only after the next XADD",
+        "the blocked clients get them at once; in Redis only after the next XADD",
         "nobody should wait in vain",
     ),
     KeyDifference(
         "XREAD and XREADGROUP with BLOCK, when a transaction adds an entry and deletes it again",
-        "the client goes on waiting; in Redis it gets a reply without entries",
+        "the client stays blocked; in Redis it gets a reply without entries",
         "it waits for entries",
     ),
     KeyDifference(
@@ -511,7 +516,7 @@ DIFFERENCES: Final = (
     KeyDifference(
         "XREADGROUP, XAUTOCLAIM",
         "deliver at most 100,000 entries of a stream at a time, also with a larger COUNT or without one. The next call "
-        "goes on from there",
+        "continues from there",
         "each member executes the command, and to deliver a million entries takes seconds",
     ),
     KeyDifference(
@@ -667,7 +672,7 @@ NEWER_DIFFERENCES: Final = (
     KeyDifference(
         "a small hash whose fields have times to live",
         "keeps the order of its fields; Redis sorts them by their ends. It is `listpackex`; in Valkey `hashtable`",
-        "all hashes have the order of insertion",
+        "all hashes have insertion order",
     ),
     KeyDifference(
         "DUMP of a hash whose fields have times to live",
@@ -681,7 +686,7 @@ NEWER_DIFFERENCES: Final = (
         "as in Redis 8",
     ),
     KeyDifference(
-        "members of sets and sorted sets with a time to live",
+        "members of sets and sorted sets with a TTL",
         "do not exist",
         "neither Redis 8.10 nor Valkey 9.1 has commands for them",
     ),
@@ -785,7 +790,7 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "scores such as 0x10 or with a space in front, MULTI inside MULTI, RESTORE of version 0, in Valkey",
-        "the score and the payload are accepted, and the transaction goes on. Valkey refuses all three",
+        "the score and the payload are accepted, and the transaction continues. Valkey refuses all three",
         _AS_IN_7,
     ),
     KeyDifference(
@@ -817,7 +822,7 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "DELIFEQ, in Valkey 9.1",
-        "needs the right to read the key, too",
+        "needs permission to read the key, too",
         "its reply tells whether a guess of the value was right",
     ),
     KeyDifference(
@@ -826,7 +831,7 @@ NEWER_DIFFERENCES: Final = (
         "programs send such numbers for a wait without end",
     ),
     KeyDifference(
-        "a client that waits, when its user loses the right to the key",
+        "a client that waits, when its user loses permission to the key",
         "gets -NOPERM at once, and ACL LOG does not show it; there only when the key has an element. If an entry "
         "serves it in this moment, its connection ends",
         "another member may serve the client",
@@ -881,7 +886,7 @@ NEWER_DIFFERENCES: Final = (
     KeyDifference(
         "CLUSTERSCAN",
         "other cursors; the first call already finds keys; not possible inside MULTI",
-        "the leader has all slots",
+        "any member scans all slots",
     ),
     KeyDifference(
         "WAITAOF",

@@ -77,8 +77,8 @@ def _newer_commands(old: set[str]) -> list[str]:
         *("", "## Newer commands", ""),
         "Older commands also have the options of Redis 8.10 and Valkey 9.1, such as `SET ... IFEQ`.",
         "",
-        f"- there: {names}",
-        *(f"- left out: {what}: {reason}" for what, reason in NEWER_LEFT_OUT.items()),
+        f"- supported: {names}",
+        *(f"- unsupported: {what}: {reason}" for what, reason in NEWER_LEFT_OUT.items()),
     ]
 
 
@@ -89,14 +89,14 @@ def document() -> str:
     lines = [
         "# Redis compatibility",
         "",
-        "Made from the command table by `make fix`; a test fails when it is not up to date. Subcommands count too.",
+        "raftkv reports itself as Redis 7.4. `make fix` generates this page from the command table.",
         "",
-        f"Of the {len(every)} commands of Redis 7.0: {counts}.",
-        "Beside them: [newer commands](#newer-commands), SENTINEL, DIRTYGET and RAFT.* (`raftkv help`).",
+        f"Of the {len(every)} commands and subcommands of Redis 7.0, the baseline of the tests: {counts}.",
+        "Those of Redis 7.2, 7.4, 8 and Valkey 9 are under [Newer commands](#newer-commands). raftkv also has",
+        "SENTINEL and [its own commands](raft-commands.md).",
         "",
-        "*Done* means: compared with a real redis-server 7.0 by tables of cases and by random sequences, reply for",
-        "reply, in RESP2 and RESP3 (the connection's own commands: by tables). *Different* means: compared in the same",
-        "way, but some replies differ. The [table at the end](#all-differences) says which, and why.",
+        "*Done* commands give the same replies as redis-server 7.0 in differential tests, in RESP2 and RESP3.",
+        "*Different* ones have [intentional differences](#all-differences).",
     ]
     for group in sorted({each.group for each in every}):
         mine = [each for each in every if each.group == group]
@@ -108,11 +108,11 @@ def document() -> str:
     lines += _newer_commands({each.name for each in every})
     tables = {"All differences": DIFFERENCES, "Further differences from Redis 8 and Valkey 9": NEWER_DIFFERENCES}
     for title, table in tables.items():
-        lines += ["", f"## {title}", "", "| about | here | why |", "|---|---|---|"]
+        lines += ["", f"## {title}", "", "| Command | In raftkv | Reason |", "|---|---|---|"]
         lines += [f"| {each.about} | {each.here} | {each.reason} |" for each in table]
     lines += [
         "",
-        "[Several groups](../operations/sharding.md#what-changes-for-an-application) have differences of their own.",
+        "[Sharding](../operations/sharding.md) adds further differences.",
     ]
     return "\n".join(lines) + "\n"
 

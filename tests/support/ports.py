@@ -44,3 +44,11 @@ def free_ports(count: int) -> list[int]:
             sock.bind(("127.0.0.1", port))
             found.append(port)
     return found
+
+
+def adjacent_ports(count: int) -> int:
+    """Return the first of `count` consecutive free ports."""
+    while True:
+        ports = free_ports(count)
+        if ports[-1] - ports[0] == count - 1:
+            return ports[0]
