@@ -34,13 +34,16 @@ from rich.progress import (
     TransferSpeedColumn,
 )
 
-from raftkv.cli.member_asking import REACH_S, leaders_view
 from raftkv.cli.options import full_address
 from raftkv.cli.source import Source, exists, is_folder, retrying_store
-from raftkv.cli.status import Status, as_ranges, fetch, fetch_all
+from raftkv.cli.status import as_ranges
 from raftkv.cli.tables import print_facts, print_line, spinner, warn
+from raftkv.client.admin import AdminClient
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import NOT_DONE_CODES, Unreachable
+from raftkv.client.status import (
+    MemberStatus,
+)
 from raftkv.commands.refusals import SNAPSHOT_FAILED
 from raftkv.datadir.backup import Backup, OnBytes, examine
 from raftkv.errors import CommandError, NotDone, StorageCorrupt, YourFault
@@ -103,9 +106,9 @@ def check_new(file: Path | str, force: bool) -> None:
 
 def fetch_backup(address: str, password: str, file: Path) -> Backup:
     """Copy all data of the member at `address` into `file`, and check it. Raises NotDone."""
-    member = full_address(address)
+    member = AdminClient(full_address(address), password)
     try:
-        return _make(member, password, str(file))
+        return _make(member, str(file))
     except Unreachable as error:
         raise NotDone(f"{error}. No backup was made") from error
     except DoNotFit as error:
@@ -142,40 +145,24 @@ def fetched_size(files: Files, path: str) -> int:
         return files.size(fd)
 
 
-def member_of_group(group: Status, password: str) -> tuple[str, Status]:
-    """Return the address and the status of a member that answers, if possible of a follower that knows its leader.
-    `group`: as RAFT.STATUS lists it. Raises NotDone."""
-    answers = fetch_all(
-        [each["client_address"] for each in group["members"] if each["client_address"]], password, REACH_S
-    )
-    found = [
-        (address, status)
-        for address, status in answers.items()
-        if isinstance(status, dict) and status["cluster_id"] == group["cluster_id"]
-    ]
-    if not found:
-        raise NotDone(f"no member of group {group['group']} answers at {', '.join(answers) or 'a known address'}")
-    return min(found, key=lambda each: (not each[1]["leader"], each[1]["role"] != "follower"))
-
-
-def _make(address: str, password: str, path: str) -> Backup:
-    own = fetch(address, password, TIMEOUT_S)
-    if "groups" not in own:
-        _wait_until_current(address, own, password)
-        with spinner(f"member at {address} takes a snapshot"):
-            index = _take_snapshot(address, password, "NOW")
-        return _copy(address, password, index, path)
-    addresses, absent, leaderless = _members_of_groups(address, own, password)
+def _make(admin: AdminClient, path: str) -> Backup:
+    own = admin.status(TIMEOUT_S)
+    if not own.is_sharded:
+        _wait_until_current(admin, own)
+        with spinner(f"member at {admin.address} takes a snapshot"):
+            index = _take_snapshot(admin, "NOW")
+        return _copy(admin, index, path)
+    members, absent, leaderless = _members_of_groups(admin, own)
     with spinner("a member of each group takes a snapshot"):
-        indexes = _at_one_moment({n: each for n, each in addresses.items() if n not in leaderless}, password)
+        indexes = _at_one_moment({n: each for n, each in members.items() if n not in leaderless})
     with TemporaryDirectory(prefix="raftkv-backup-", dir=Path(path).parent) as directory:
 
         def fetch_group(number: int, _cluster_id: str = "") -> GroupSnapshot:
-            if number not in addresses:
-                reason = absent.get(number, f"the member at {address} has not heard of group {number} yet")
+            if number not in members:
+                reason = absent.get(number, f"the member at {admin.address} has not heard of group {number} yet")
                 raise NotDone(f"{reason}. No backup was made")
-            index = indexes.get(number) or _take_snapshot(addresses[number], password, "NOW")
-            snapshot = snapshot_at(Files(), _copy(addresses[number], password, index, f"{directory}/{number}").path)
+            index = indexes.get(number) or _take_snapshot(members[number], "NOW")
+            snapshot = snapshot_at(Files(), _copy(members[number], index, f"{directory}/{number}").path)
             if number in leaderless:
                 _check_other_moment(number, snapshot)
             return snapshot
@@ -183,7 +170,7 @@ def _make(address: str, password: str, path: str) -> Backup:
         meta, slices = merge(fetch_group(FIRST_GROUP), fetch_group)
         with spinner("merging the groups"):
             merged = _write(snapshot_bytes(meta, slices), path)
-    print_line(f"copied the data of the groups {as_ranges(group['group'] for group in own['groups'])}")
+    print_line(f"copied the data of the groups {as_ranges(own.groups)}")
     return merged
 
 
@@ -197,32 +184,33 @@ def _check_other_moment(number: int, snapshot: GroupSnapshot) -> None:
     warn(f"Group {number} has no leader, so its data may be of another moment than the rest")
 
 
-def _members_of_groups(address: str, own: Status, password: str) -> tuple[dict[int, str], dict[int, str], set[int]]:
+def _members_of_groups(
+    admin: AdminClient, own: MemberStatus
+) -> tuple[dict[int, AdminClient], dict[int, str], set[int]]:
     """Return the member to copy for each group, why other groups have none, and the groups without a leader. A group
     without data may be down."""
-    addresses, absent, leaderless = {}, {}, set()
-    for group in own["groups"]:
-        number = group["group"]
+    members, absent, leaderless = {}, {}, set()
+    for number, group in own.groups.items():
         try:
-            member, status = (address, own) if number == own["group"] else member_of_group(group, password)
-            if not status.get("groups"):
-                raise NotDone(f"the member at {member} has not heard of the other groups yet")
+            member, status = (admin, own) if number == own.group else admin.answering_member(group)
+            if not status.groups:
+                raise NotDone(f"the member at {member.address} has not heard of the other groups yet")
         except NotDone as error:
             absent[number] = str(error)
             continue
-        addresses[number] = member
-        if not _wait_until_current(member, status, password):
+        members[number] = member
+        if not _wait_until_current(member, status):
             leaderless.add(number)
-    return addresses, absent, leaderless
+    return members, absent, leaderless
 
 
-def _at_one_moment(addresses: Mapping[int, str], password: str) -> dict[int, int]:
+def _at_one_moment(members: Mapping[int, AdminClient]) -> dict[int, int]:
     """Have these members take snapshots of one moment. Return the last entry of each. Raises NotDone."""
     failure = ""
     for ahead_s in AHEAD_S:
-        now_us = max((fetch(each, password, TIMEOUT_S)["moment_us"] for each in addresses.values()), default=0)
+        now_us = max((each.status(TIMEOUT_S).moment_us for each in members.values()), default=0)
         moment = str(now_us + int(ahead_s * 1_000_000))
-        taken = {_in_thread(address, password, moment): number for number, address in addresses.items()}
+        taken = {_in_thread(admin, moment): number for number, admin in members.items()}
         try:
             return {taken[each]: each.result() for each in as_completed(taken)}  # a refusal waits for no snapshot
         except NotDone as error:
@@ -236,13 +224,13 @@ def _at_one_moment(addresses: Mapping[int, str], password: str) -> dict[int, int
     )
 
 
-def _in_thread(address: str, password: str, moment: str) -> Future[int]:
+def _in_thread(admin: AdminClient, moment: str) -> Future[int]:
     """Nobody waits for the thread itself, so Ctrl-C ends the command at once."""
     taken: Future[int] = Future()
 
     def take() -> None:
         try:
-            taken.set_result(_take_snapshot(address, password, "AT", moment))
+            taken.set_result(_take_snapshot(admin, "AT", moment))
         except Exception as error:
             taken.set_exception(error)
 
@@ -250,9 +238,9 @@ def _in_thread(address: str, password: str, moment: str) -> Future[int]:
     return taken
 
 
-def _copy(address: str, password: str, index: int, path: str) -> Backup:
+def _copy(admin: AdminClient, index: int, path: str) -> Backup:
     """Copy the member's snapshot that ends with this entry."""
-    with BlockingConnection(address, TIMEOUT_S, password, as_text=False) as connection:
+    with admin.connect(TIMEOUT_S, as_text=False) as connection:
         listed = connection.call("RAFT.SNAPSHOT", "LIST")
         size = next((each[b"bytes"] for each in listed if each[b"index"] == index), None)
         if size is None:
@@ -260,44 +248,42 @@ def _copy(address: str, password: str, index: int, path: str) -> Backup:
         return _write(_chunks(connection, index, size), path)
 
 
-def _take_snapshot(address: str, password: str, *when: str) -> int:
+def _take_snapshot(admin: AdminClient, *when: str) -> int:
     try:
-        with BlockingConnection(address, TIMEOUT_S, password, as_text=False) as connection:
-            index: int = connection.call_patiently(
-                "RAFT.SNAPSHOT", *when, look=lambda: fetch(address, password, TIMEOUT_S)
-            )
+        with admin.connect(TIMEOUT_S, as_text=False) as connection:
+            index: int = connection.call_patiently("RAFT.SNAPSHOT", *when, look=lambda: admin.status(TIMEOUT_S))
     except CommandError as error:
         if SNAPSHOT_FAILED not in str(error):
             raise
         raise NotDone(
-            f"{str(error).removeprefix('ERR ')}. This happened at {address}, perhaps because its disk is full. No"
+            f"{str(error).removeprefix('ERR ')}. This happened at {admin.address}, perhaps because its disk is full. No"
             " backup was made. Ask another member"
         ) from error
     return index
 
 
-def _wait_until_current(address: str, own: Status, password: str) -> bool:
+def _wait_until_current(admin: AdminClient, own: MemberStatus) -> bool:
     """Wait until the member has every write that was acknowledged before the backup began. Return whether a leader has
     told how far that is."""
-    leader = leaders_view(own, password)
-    if leader.get("role") != "leader":
+    leader = admin.leaders_view(own)
+    if not leader.is_leader:
         typer.secho(
-            f"Warning: no leader answers. The backup has the data of the member at {address}, which may lack the newest"
-            " writes.",
+            f"Warning: no leader answers. The backup has the data of the member at {admin.address}, which may lack"
+            " the newest writes.",
             err=True,
             fg="yellow",
         )
         return False
-    wanted, patient_until = leader["commit"], time.monotonic() + CATCH_UP_S
-    with spinner(f"member at {address} catches up"):
-        while own["applied"] < wanted:
-            if time.monotonic() > patient_until:
+    wanted, patient_until = leader.commit, admin.clock.now_s() + CATCH_UP_S
+    with spinner(f"member at {admin.address} catches up"):
+        while own.applied < wanted:
+            if admin.clock.now_s() > patient_until:
                 raise NotDone(
-                    f"the member at {address} is too far behind for a backup: it has applied entry {own['applied']} of"
-                    f" {wanted}. No backup was made. Ask another member"
+                    f"the member at {admin.address} is too far behind for a backup: it has applied entry {own.applied}"
+                    f" of {wanted}. No backup was made. Ask another member"
                 )
-            time.sleep(CATCH_UP_LOOK_S)
-            own = fetch(address, password, TIMEOUT_S)
+            admin.clock.sleep(CATCH_UP_LOOK_S)
+            own = admin.status(TIMEOUT_S)
     return True
 
 

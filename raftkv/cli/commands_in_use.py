@@ -17,9 +17,8 @@ from time import monotonic
 from typing import Final
 
 from raftkv.cli.archive import shown_args
-from raftkv.cli.member_asking import REACH_S
 from raftkv.cli.options import explained
-from raftkv.client.blocking import BlockingConnection
+from raftkv.client.admin import AdminClient
 from raftkv.commands.keys import ALL_KEYS_COMMANDS, SlotFinder, hash_slot, slots_of_keys, split_step
 from raftkv.commands.numbers import parse_integer
 from raftkv.errors import RaftkvError
@@ -185,7 +184,7 @@ def watch(addresses: Sequence[str], password: str, database: int, seconds: float
     def one(address: str) -> Findings:
         reader = MonitorReader(database)
         try:
-            with BlockingConnection(address, REACH_S, password) as connection:
+            with AdminClient(address, password).connect() as connection:
                 due_s = monotonic() + seconds
                 for line in connection.monitor(lambda: is_over.is_set() or monotonic() >= due_s):
                     reader.read(line)

@@ -8,9 +8,14 @@ from typing import Final
 
 from rich.text import Text
 
-from raftkv.cli.status import Status, leader_of
 from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Unreachable
+from raftkv.client.status import (
+    Answers,
+    MemberStatus,
+    leader_of,
+    statuses_in,
+)
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.wire.visible import visible
 from raftkv.wording import counted
@@ -21,9 +26,6 @@ TOLD_OTHERWISE: Final = {"peer_disconnected", "peer_unreachable", "joining_delay
 
 EXPLAINING: Final = ("reason", "hint", "to_do")
 """The fields of the log that have sentences."""
-
-Answers = Mapping[str, Status | RaftkvError]
-"""Name of a member -> its status, or the error that came instead."""
 
 
 def plain_line(line: str) -> Text | None:
@@ -59,11 +61,11 @@ class ClusterNews:
 
     def lines(self, answers: Answers) -> Iterator[str]:
         for name, answer in answers.items():
-            if isinstance(answer, Mapping):
-                if answer["uptime_ms"] < self._uptimes_ms.get(name, 0):
+            if isinstance(answer, MemberStatus):
+                if answer.uptime_ms < self._uptimes_ms.get(name, 0):
                     self._came_back.add(name)
                     yield f"{name} is back"
-                self._uptimes_ms[name] = answer["uptime_ms"]
+                self._uptimes_ms[name] = answer.uptime_ms
             elif isinstance(answer, Unreachable) and not is_busy(answer):
                 self._uptimes_ms[name] = float("inf")
                 if name in self._came_back:
@@ -75,13 +77,13 @@ class ClusterNews:
             yield state
 
 
-def _state_of(answers: Sequence[Status | RaftkvError]) -> str:
+def _state_of(answers: Sequence[MemberStatus | RaftkvError]) -> str:
     """Empty during an election, and while members are busy. Both end by themselves."""
     if leader := leader_of(answers):
         return _who_leads(leader)
-    heard = [each for each in answers if isinstance(each, Mapping)]
-    if heard and len(heard) < heard[0]["quorum"] and not any(each["leader"] for each in heard):
-        return f"no majority: writes need {heard[0]['quorum']} of the {len(answers)} members"
+    heard = statuses_in(answers)
+    if heard and len(heard) < heard[0].quorum and not any(each.leader for each in heard):
+        return f"no majority: writes need {heard[0].quorum} of the {len(answers)} members"
     return ""
 
 
@@ -99,7 +101,7 @@ def summary_of(answers: Answers, *, is_short: bool = False) -> tuple[str, bool]:
 
     A member answers nothing while it executes a long command. It still leads then, and the others know it.
     """
-    heard = [answer for answer in answers.values() if isinstance(answer, Mapping)]
+    heard = statuses_in(answers.values())
     if not heard and (refusal := next((each for each in answers.values() if isinstance(each, CommandError)), None)):
         return f"the members do not tell their state ({visible(refusal.code)})", True
     absent = [name for name, answer in answers.items() if answer not in heard]
@@ -110,18 +112,18 @@ def summary_of(answers: Answers, *, is_short: bool = False) -> tuple[str, bool]:
     if any_is_busy:
         more += " (perhaps busy with a long command)"
     leader = leader_of(heard) or max(
-        (answer for answer in heard if answer["leader"]), key=lambda answer: int(answer["term"]), default=None
+        (answer for answer in heard if answer.leader), key=lambda answer: answer.term, default=None
     )
     if leader is not None and is_short:
-        return f"node{leader['leader']} leads{f', {more}' if absent else ''}", True
+        return f"node{leader.leader} leads{f', {more}' if absent else ''}", True
     if leader is not None:
-        return f"{_who_leads(leader)}, {more}, {counted(leader['commit'], 'entry', 'entries')} committed", True
+        return f"{_who_leads(leader)}, {more}, {counted(leader.commit, 'entry', 'entries')} committed", True
     return f"{'waiting' if any_is_busy and not heard else 'no leader'}, {more}", False
 
 
-def _who_leads(status: Status) -> str:
-    return f"node{status['leader']} leads in term {status['term']}"
+def _who_leads(status: MemberStatus) -> str:
+    return f"node{status.leader} leads in term {status.term}"
 
 
-def is_busy(answer: Status | RaftkvError) -> bool:
+def is_busy(answer: MemberStatus | RaftkvError) -> bool:
     return isinstance(answer, Unreachable) and answer.reason == TIMED_OUT

@@ -4,30 +4,32 @@ from __future__ import annotations
 
 from rich.text import Text
 
-from raftkv.cli.member_asking import REACH_S, asker_of_first_group, groups_at
 from raftkv.cli.options import full_address
 from raftkv.cli.status import as_ranges, print_json
 from raftkv.cli.tables import print_line, print_table, spinner
-from raftkv.client.blocking import BlockingConnection
+from raftkv.client.admin import AdminClient
+from raftkv.client.status import (
+    read_group_list,
+)
 from raftkv.commands.slots import count_slots, slots_in
 
 
 def show_groups(at: str, password: str, *, as_json: bool = False) -> None:
-    with BlockingConnection(full_address(at), REACH_S, password) as connection:
-        groups = connection.call("RAFT.GROUP", "LIST")
+    reply = AdminClient(full_address(at), password).call("RAFT.GROUP", "LIST")
     if as_json:
-        return print_json(groups)
+        return print_json(reply)
+    groups = read_group_list(reply)
     rows = [
         (
-            str(group["group"]),
-            str(group["leader"]) if group["leader"] else Text("none", "red"),
-            ", ".join(str(member["id"]) for member in group["members"]),
-            as_ranges(group["databases"]) or "-",
+            str(group.number),
+            str(group.leader) if group.leader else Text("none", "red"),
+            ", ".join(str(member.id) for member in group.members),
+            as_ranges(group.databases) or "-",
         )
         for group in groups
     ]
     print_table(("group", "leader", "members", "databases"), rows, right=("group", "leader"))
-    spread = sorted((each["db"], group["group"], each["ranges"]) for group in groups for each in group["slots"])
+    spread = sorted((each.db, group.number, each.ranges) for group in groups for each in group.slots)
     if spread:
         print_line("")
         shares = [(str(db), str(group), str(count_slots(own)), as_ranges(slots_in(own))) for db, group, own in spread]
@@ -36,7 +38,7 @@ def show_groups(at: str, password: str, *, as_json: bool = False) -> None:
 
 
 def remove(group: int, at: str, password: str) -> None:
-    asker = asker_of_first_group(groups_at(full_address(at), password), full_address(at), password)
+    admin = AdminClient(full_address(at), password).for_first_group()
     with spinner("waiting until the cluster has done it"):
-        asker.execute(["RAFT.GROUP", "REMOVE", str(group)])
+        admin.execute(["RAFT.GROUP", "REMOVE", str(group)])
     print_line(f"group {group} was removed, and its members stop. No other group can have its number")

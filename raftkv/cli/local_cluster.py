@@ -17,7 +17,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
@@ -28,8 +28,13 @@ from rich.console import Console
 from rich.live import Live
 from rich.text import Text
 
-from raftkv.cli.dev_news import Answers, ClusterNews, is_busy, plain_line, summary_of_groups
-from raftkv.cli.status import fetch_all, leader_of
+from raftkv.cli.dev_news import ClusterNews, is_busy, plain_line, summary_of_groups
+from raftkv.client.admin import AdminClient
+from raftkv.client.status import (
+    Answers,
+    MemberStatus,
+    leader_of,
+)
 
 HOST = "127.0.0.1"
 SERVE = (sys.executable, "-m", "raftkv", "serve")
@@ -233,7 +238,8 @@ class LocalCluster:
             await trio.sleep(POLL_SECONDS if are_led else POLL_SECONDS / 4)
 
     def _ask(self) -> Answers:
-        answers = fetch_all([f"{HOST}:{member.port}" for member in self._members], self._password, POLL_SECONDS)
+        addresses = [f"{HOST}:{member.port}" for member in self._members]
+        answers = AdminClient(addresses[0], self._password).statuses(addresses, POLL_SECONDS)
         return {member.name: answers[f"{HOST}:{member.port}"] for member in self._members}
 
     def _takes_writes(self) -> bool:
@@ -248,8 +254,8 @@ class LocalCluster:
         if len(running) < len(self._members):
             return True  # a new cluster would wait for the version of the missing member
         return all(
-            each["machine_version_effective"] == each["machine_version"]
-            if isinstance(each, Mapping)
+            each.machine_version_effective == each.machine_version
+            if isinstance(each, MemberStatus)
             else not is_busy(each)
             for each in self._ask().values()
         )

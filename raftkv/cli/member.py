@@ -1,6 +1,6 @@
 """``raftkv member ...`` and ``raftkv transfer``: change or show the members of a cluster and its leader.
 
-Each command can be sent to any member. `member_asking.py` waits until the change is done. Meanwhile a spinner on the
+Each command can be sent to any member. `client/admin.py` waits until the change is done. Meanwhile a spinner on the
 terminal shows how much of the log the changed member has.
 
 With several groups, a command that names a member concerns its group. The others go over all groups.
@@ -13,14 +13,19 @@ from contextlib import suppress
 from typing import Any
 
 import typer
+from msgspec.structs import asdict
 from rich.text import Text
 
-from raftkv.cli.member_asking import REACH_S, address_in, execute, groups_at
 from raftkv.cli.options import full_address
-from raftkv.cli.status import Groups, Status, fetch, groups_of, print_json
+from raftkv.cli.status import print_json
 from raftkv.cli.tables import print_line, print_table, spinner
-from raftkv.client.blocking import BlockingConnection
+from raftkv.client.admin import AdminClient
 from raftkv.client.protocol import Unreachable
+from raftkv.client.status import (
+    GroupList,
+    ListedGroup,
+    MemberStatus,
+)
 from raftkv.commands.refusals import NO_MEMBER
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, YourFault
 from raftkv.settings import FIRST_GROUP
@@ -37,25 +42,28 @@ OUTCOMES = {
 def add(member_id: int, address: str, learner: bool, at: str, password: str, group: int | None = None) -> None:
     """Add a member, and wait until it has all data. `address`: its peer address. `group`: None if it is not named."""
     command = ["RAFT.NODE", "ADD", str(member_id), full_address(address), *(["LEARNER"] if learner else [])]
-    groups = groups_at(full_address(at), password)
-    group = group or _group_with(groups, member_id)
+    admin = _admin(at, password)
+    groups = admin.groups()
+    if not group and (listed := _group_with(groups, member_id)):
+        group = listed.number
     if groups and group is None:
         raise YourFault(f"the cluster has several groups. Say with --group which one member {member_id} is for")
     if group not in (groups or (None, FIRST_GROUP)):
         raise YourFault(f"there is no group {group}")
-    _change(command, member_id, address_in(groups[group]) if groups and group else at, password)
+    _change(command, member_id, admin.for_group(groups.get(group or FIRST_GROUP)))
     typer.echo(f"member {member_id} is a {'learner' if learner else 'voter'} at {full_address(address)}")
 
 
 def change(action: str, member_id: int, at: str, password: str) -> None:
     """`action`: one of OUTCOMES."""
-    command, groups = ["RAFT.NODE", action, str(member_id)], groups_at(full_address(at), password)
-    number = _group_with(groups, member_id)
+    command, admin = ["RAFT.NODE", action, str(member_id)], _admin(at, password)
+    groups = admin.groups()
+    own_group = _group_with(groups, member_id)
     # A member that is not listed may have been removed. Only its own group remembers that.
-    asked: Sequence[Status | None] = [groups[number]] if number else [*groups.values()] or [None]
+    asked: Sequence[ListedGroup | None] = [own_group] if own_group else [*groups.values()] or [None]
     for group in asked:
         try:
-            _change(command, member_id, address_in(group) if group else at, password)
+            _change(command, member_id, admin.for_group(group))
             break
         except CommandError as error:
             if group is asked[-1] or f"{NO_MEMBER} {member_id}" not in str(error):
@@ -63,30 +71,25 @@ def change(action: str, member_id: int, at: str, password: str) -> None:
     typer.echo(f"member {member_id} {OUTCOMES[action]}")
 
 
-def _group_with(groups: Groups, member_id: int) -> int | None:
-    return next(
-        (number for number, group in groups.items() for each in group["members"] if each["id"] == member_id), None
-    )
+def _admin(at: str, password: str) -> AdminClient:
+    return AdminClient(full_address(at), password)
 
 
-def _near(member_id: int, at: str, password: str) -> str:
-    """The address of a member in the same group as this one."""
-    groups = groups_at(full_address(at), password)
-    group = _group_with(groups, member_id)
-    return at if group is None else address_in(groups[group])
+def _group_with(groups: GroupList, member_id: int) -> ListedGroup | None:
+    return next((group for group in groups.values() if group.has_member(member_id)), None)
 
 
-def _in_each_group(at: str, password: str, work: Callable[[str], object]) -> list[object]:
-    """Call `work` with an address in each group, and return the results. A group that is down does not keep the others
+def _in_each_group(admin: AdminClient, work: Callable[[AdminClient], object]) -> list[object]:
+    """Call `work` with a client for each group, and return the results. A group that is down does not keep the others
     from their turn: its error is raised at the end."""
-    groups = groups_at(full_address(at), password)
+    groups = admin.groups()
     if not groups:
-        return [work(at)]
+        return [work(admin)]
     results, failures = [], []
     for number, group in groups.items():
         print_line(f"group {number}" if number == min(groups) else f"\ngroup {number}", "bold")
         try:
-            results.append(work(address_in(group)))
+            results.append(work(admin.for_group(group)))
         except (NotDone, OutcomeUnknown) as error:
             print_line("failed", "red")
             failures.append(f"group {number}: {error}")
@@ -97,17 +100,17 @@ def _in_each_group(at: str, password: str, work: Callable[[str], object]) -> lis
 
 def show_members(at: str, password: str, *, as_json: bool = False) -> None:
     """Print a table of all members, as the leader sees them, or as the member at `at` does if no leader answers."""
-    here = full_address(at)
-    status = fetch(here, password, REACH_S)
+    admin = _admin(at, password)
+    status = admin.status()
     try:
-        rows = _rows(status.get("leader_address") or here, password)
+        rows = _rows(admin.at(status.leader_address or admin.address))
     except Unreachable:
-        rows = _rows(here, password)
-    if groups := groups_of(status):
+        rows = _rows(admin)
+    if groups := status.groups:
         rows = [
             {"group": number, **row}
             for number, group in groups.items()
-            for row in (rows if number == status["group"] else _rows_of_other_group(group, password))
+            for row in (rows if number == status.group else _rows_of_other_group(group, admin))
         ]
     if as_json:
         print_json(rows)
@@ -115,29 +118,36 @@ def show_members(at: str, password: str, *, as_json: bool = False) -> None:
         _show_rows(rows)
 
 
-def _rows_of_other_group(group: Status, password: str) -> list[dict[str, Any]]:
+def _rows_of_other_group(group: ListedGroup, admin: AdminClient) -> list[dict[str, Any]]:
     """If no member of the group answers, the list of groups tells all but the roles."""
-    for member in sorted(group["members"], key=lambda each: each["id"] != group["leader"]):
+    for member in sorted(group.members, key=lambda each: each.id != group.leader):
         with suppress(Unreachable):
-            if member["connected"] and member["client_address"]:
-                return _rows(member["client_address"], password)
-    unknown = {"role": "unknown", "match": None}
-    return [{**member, "leads": int(member["id"] == group["leader"]), **unknown} for member in group["members"]]
+            if member.connected and member.client_address:
+                return _rows(admin.at(member.client_address))
+    return [
+        asdict(member)
+        | {
+            "connected": int(member.connected),
+            "leads": int(member.id == group.leader),
+            "role": "unknown",
+            "match": None,
+        }
+        for member in group.members
+    ]
 
 
-def _rows(address: str, password: str) -> list[dict[str, Any]]:
-    with BlockingConnection(address, REACH_S, password) as connection:
-        rows: list[dict[str, Any]] = connection.call("RAFT.NODE", "LIST")
+def _rows(admin: AdminClient) -> list[dict[str, Any]]:
+    rows: list[dict[str, Any]] = admin.call("RAFT.NODE", "LIST")
     return [row for row in rows if row["role"] != "none"]  # "none": it was removed, and does not know this yet
 
 
 def verify(at: str, password: str) -> bool:
     """Compare the data of all members at one entry of the log, and print the result. Returns whether it is equal."""
-    return all(_in_each_group(at, password, lambda address: _verify(address, password)))
+    return all(_in_each_group(_admin(at, password), _verify))
 
 
-def _verify(at: str, password: str) -> bool:
-    verdict = _change(["RAFT.VERIFY"], None, at, password)
+def _verify(admin: AdminClient) -> bool:
+    verdict = _change(["RAFT.VERIFY"], None, admin)
     members, index = verdict["members"], verdict["index"]
     compared = [each for each in members if each["digest"]]
     _show_verdicts(members)
@@ -151,33 +161,34 @@ def _verify(at: str, password: str) -> bool:
 
 def transfer(member_id: int | None, at: str, password: str) -> None:
     """Make another member the leader. None: the one with the newest log."""
+    admin = _admin(at, password)
     if member_id is None:
-        _in_each_group(at, password, lambda address: _transfer(None, address, password))
+        _in_each_group(admin, lambda each: _transfer(None, each))
     else:
-        _transfer(member_id, _near(member_id, at, password), password)
+        _transfer(member_id, admin.for_group(_group_with(admin.groups(), member_id)))
 
 
-def _transfer(member_id: int | None, at: str, password: str) -> None:
+def _transfer(member_id: int | None, admin: AdminClient) -> None:
     command = ["RAFT.TRANSFER_LEADER", *([] if member_id is None else [str(member_id)])]
-    _change(command, member_id, at, password)
-    leader = member_id or fetch(full_address(at), password, REACH_S).get("leader")
+    _change(command, member_id, admin)
+    leader = member_id or admin.status().leader
     print_line(f"member {leader} leads" if leader else "another member leads")
 
 
-def _change(command: Sequence[str], member_id: int | None, at: str, password: str) -> Any:
+def _change(command: Sequence[str], member_id: int | None, admin: AdminClient) -> Any:
     with spinner("waiting until the cluster has done it") as show:
-        return execute(command, full_address(at), password, lambda status: show(progress(status, member_id)))
+        return admin.execute(command, lambda status: show(progress(status, member_id)))
 
 
-def progress(status: Status, member_id: int | None) -> str:
+def progress(status: MemberStatus, member_id: int | None) -> str:
     """The text of the spinner, made from the leader's `status`."""
-    for peer in status.get("peers", ()):
-        if peer.get("id") == member_id:
-            if not peer.get("connected"):
-                return f"the leader cannot reach member {member_id}. Does it run, at {peer.get('address')}?"
-            if peer.get("match") is not None:
-                return f"member {member_id} has {peer['match']:,} of {status.get('last', 0):,} entries"
-    leader = status.get("leader")
+    for peer in status.peers:
+        if peer.id == member_id:
+            if not peer.connected:
+                return f"the leader cannot reach member {member_id}. Does it run, at {peer.address}?"
+            if peer.match is not None:
+                return f"member {member_id} has {peer.match:,} of {status.last:,} entries"
+    leader = status.leader
     return f"waiting for member {leader}, the leader" if leader else "waiting for a leader"
 
 

@@ -7,7 +7,7 @@ who is to have them (`slot_plans.py`), and sends RAFT.GROUP MOVE for the differe
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from typing import Final, NamedTuple
@@ -16,11 +16,17 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
 from raftkv.cli.commands_in_use import watch
-from raftkv.cli.member_asking import REACH_S, RETRY_S, GroupAsker, Tell, asker_of_first_group, groups_at
 from raftkv.cli.slot_plans import Owners, Plan, owners_after, plan_move, plan_spread, read_groups, read_slots
-from raftkv.cli.status import Groups, Status, as_ranges, describe_move, fetch_all, groups_of, move_in
+from raftkv.cli.status import as_ranges, describe_move, move_in
 from raftkv.cli.tables import escape, print_line, print_table, spinner, warn
-from raftkv.client.blocking import BlockingConnection
+from raftkv.client.admin import RETRY_S, AdminClient, OnStatus
+from raftkv.client.status import (
+    GroupList,
+    ListedGroup,
+    MemberStatus,
+    MoveStatus,
+    statuses_in,
+)
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges, count_slots, slots_in
 from raftkv.errors import CommandError, NotDone, YourFault
@@ -45,29 +51,33 @@ class MoveFlags(NamedTuple):
     yes: bool
     watch_s: int
 
+    @property
+    def admin(self) -> AdminClient:
+        return AdminClient(self.at, self.password)
+
 
 def move(options: MoveFlags, target: int, slots: str | None) -> None:
     ranges = ALL_SLOTS if slots is None else read_slots(slots)
-    groups = groups_at(options.at, options.password)
+    groups = options.admin.groups()
     _check_groups([target], groups)
     _run(options, groups, lambda owners: plan_move(owners, ranges, target))
 
 
 def spread(options: MoveFlags, over: str | None) -> None:
     named = [] if over is None else read_groups(over)
-    groups = groups_at(options.at, options.password)
+    groups = options.admin.groups()
     _check_groups(named or sorted(groups) or [FIRST_GROUP + 1], groups)
     _run(options, groups, lambda owners: plan_spread(owners, named or sorted(groups)))
 
 
 def stop(at: str, password: str) -> None:
-    asker = asker_of_first_group(groups_at(at, password), at, password)
-    if (moving := asker.status().get("moving")) is None:
+    admin = AdminClient(at, password).for_first_group()
+    if (moving := admin.group_status().moving) is None:
         return print_line("no move is under way")
-    return print_line(f"the move has ended: {_stop(asker, moving['db'], password)}")
+    return print_line(f"the move has ended: {_stop(admin, moving.db)}")
 
 
-def _check_groups(named: Sequence[int], groups: Groups) -> None:
+def _check_groups(named: Sequence[int], groups: GroupList) -> None:
     for number in named:
         if number != FIRST_GROUP and number not in groups:
             raise YourFault(
@@ -75,36 +85,36 @@ def _check_groups(named: Sequence[int], groups: Groups) -> None:
             )
 
 
-def _run(options: MoveFlags, groups: Groups, make_plan: Callable[[Owners], Plan]) -> None:
-    database, password = options.database, options.password
-    asker = asker_of_first_group(groups, options.at, password)
+def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Plan]) -> None:
+    database = options.database
+    admin = options.admin.for_group(groups.get(FIRST_GROUP))
     if not groups:  # the member only has to say whether there is such a database
-        asker.execute(["RAFT.GROUP", "MOVE", str(database), str(FIRST_GROUP)])
+        admin.execute(["RAFT.GROUP", "MOVE", str(database), str(FIRST_GROUP)])
         return print_line(f"nothing to move: database {database} is in group {FIRST_GROUP}")
     _owners(groups, database)  # a wrong number is told without any wait
-    with _stopping_at_ctrl_c(asker, options, has_sent=False):
-        status = _when_no_move_is_left(asker, password, "waiting for an earlier move")
-        owners = _owners(groups_of(status), database)
+    with _stopping_at_ctrl_c(admin, options, has_sent=False):
+        status = _when_no_move_is_left(admin, "waiting for an earlier move")
+        owners = _owners(status.groups, database)
         if plan := make_plan(owners):
             _ask_for_yes(options, owners, plan)
     if plan:
-        with _stopping_at_ctrl_c(asker, options, has_sent=True), _progress(options, plan) as tell:
+        with _stopping_at_ctrl_c(admin, options, has_sent=True), _progress(options, plan) as tell:
             for target, slots in plan.items():
-                _send(asker, options, target, slots, tell)
+                _send(admin, options, target, slots, tell)
     return print_line(("" if plan else "nothing to move: ") + _where(database, owners_after(owners, plan)))
 
 
-def _send(asker: GroupAsker, options: MoveFlags, target: int, slots: SlotRanges, tell: Tell) -> None:
+def _send(admin: AdminClient, options: MoveFlags, target: int, slots: SlotRanges, tell: OnStatus) -> None:
     command = ["RAFT.GROUP", "MOVE", str(options.database), str(target)]
     try:
         for start in range(0, len(slots), RANGES_MAX):
             some = [] if slots == ALL_SLOTS else ["SLOTS", *map(str, chain(*slots[start : start + RANGES_MAX]))]
-            asker.execute([*command, *some, *["FORCE"] * options.yes], tell)
+            admin.execute([*command, *some, *["FORCE"] * options.yes], tell)
     except CommandError as error:
         if error.code != "MOVESTOPPED":
             raise
         told = str(error).removeprefix("MOVESTOPPED ")
-        where = _where(options.database, _owners(groups_of(asker.status()), options.database))
+        where = _where(options.database, _owners(admin.group_status().groups, options.database))
         force = ". For FORCE, add --yes" if "FORCE" in told and not options.yes else ""
         raise NotDone(f"{told}{force}\n{where}") from error
 
@@ -112,11 +122,11 @@ def _send(asker: GroupAsker, options: MoveFlags, target: int, slots: SlotRanges,
 # ---- who has what
 
 
-def _owners(groups: Groups, database: int) -> Owners:
+def _owners(groups: GroupList, database: int) -> Owners:
     """Raises YourFault if there is no such database."""
     owners, known = [FIRST_GROUP] * SLOTS, set[int]()
     for number, group in groups.items():
-        parts = {each["db"]: each["ranges"] for each in group["slots"]} | dict.fromkeys(group["databases"], ALL_SLOTS)
+        parts = {each.db: each.ranges for each in group.slots} | dict.fromkeys(group.databases, ALL_SLOTS)
         known.update(parts)
         for slot in slots_in(parts.get(database, ())):
             owners[slot] = number
@@ -138,9 +148,9 @@ def _where(database: int, owners: Owners) -> str:
 
 def _ask_for_yes(options: MoveFlags, owners: Owners, plan: Plan) -> None:
     """Say what an operator may not expect. Raises YourFault if there is something, and --yes is missing."""
-    groups, after = groups_at(options.at, options.password), owners_after(owners, plan)
+    groups, after = options.admin.groups(), owners_after(owners, plan)
     pairs = sorted({pair for pair in zip(owners, after, strict=True) if pair[0] != pair[1]})
-    doubts = [*_about_voters(groups, pairs, options.password), *_about_streams(options, groups, after)]
+    doubts = [*_about_voters(groups, pairs, options.admin), *_about_streams(options, groups, after)]
     if len({*owners}) == 1 and len({*after}) > 1 and options.watch_s:
         doubts += _about_commands(options, groups)
     if doubts and not options.yes:
@@ -149,17 +159,17 @@ def _ask_for_yes(options: MoveFlags, owners: Owners, plan: Plan) -> None:
         warn(doubt)
 
 
-def _addresses(group: Status) -> list[str]:
-    return [each["client_address"] for each in group["members"] if each["connected"] and each["client_address"]]
+def _addresses(group: ListedGroup) -> list[str]:
+    return [each.client_address for each in group.members if each.connected and each.client_address]
 
 
-def _about_voters(groups: Groups, pairs: Sequence[tuple[int, int]], password: str) -> Iterator[str]:
+def _about_voters(groups: GroupList, pairs: Sequence[tuple[int, int]], admin: AdminClient) -> Iterator[str]:
     """`pairs`: (source, target)."""
     voters = {}
     for number in sorted({*chain(*pairs)}):
-        answers = fetch_all(_addresses(groups[number]), password, REACH_S).values()
-        if statuses := [each for each in answers if isinstance(each, Mapping)]:
-            voters[number] = len(max(statuses, key=lambda each: each["applied"])["voters"])
+        answers = admin.statuses(_addresses(groups[number])).values()
+        if statuses := statuses_in(answers):
+            voters[number] = len(max(statuses, key=lambda each: each.applied).voters)
         else:
             yield f"No member of group {number} answers, so its voters could not be counted."
     for source, target in pairs:
@@ -168,22 +178,21 @@ def _about_voters(groups: Groups, pairs: Sequence[tuple[int, int]], password: st
             yield f"Group {target} has {few}, and group {source} has {voters[source]}: the data gets less safe."
 
 
-def _about_streams(options: MoveFlags, groups: Groups, after: Owners) -> Iterator[str]:
-    with BlockingConnection(options.at, REACH_S, options.password) as connection:
-        if not any(connection.call("CONFIG", "GET", "notify-stream").values()):
-            return
+def _about_streams(options: MoveFlags, groups: GroupList, after: Owners) -> Iterator[str]:
+    if not any(options.admin.call("CONFIG", "GET", "notify-stream").values()):
+        return
     yield (
         "notify-stream is set, and each group has a stream of its own, in a database that it has whole. Readers miss"
         " the changes of the keys that move, unless they read the stream of their new group."
     )
     sharing = {*after}
     for number, group in groups.items():
-        has_whole = sharing == {number} or {*group["databases"]} - {options.database}
-        if not has_whole and (number in sharing or any(each["db"] != options.database for each in group["slots"])):
+        has_whole = sharing == {number} or {*group.databases} - {options.database}
+        if not has_whole and (number in sharing or any(each.db != options.database for each in group.slots)):
             yield f"Group {number} would have no whole database, and so lose its events. Move one there first."
 
 
-def _about_commands(options: MoveFlags, groups: Groups) -> Iterator[str]:
+def _about_commands(options: MoveFlags, groups: GroupList) -> Iterator[str]:
     """Also prints the commands."""
     addresses = [address for group in groups.values() for address in _addresses(group)]
     members, seconds = counted(len(addresses), "member"), counted(options.watch_s, "second")
@@ -205,14 +214,14 @@ def _about_commands(options: MoveFlags, groups: Groups) -> Iterator[str]:
 
 
 @contextmanager
-def _progress(options: MoveFlags, plan: Plan) -> Iterator[Tell]:
+def _progress(options: MoveFlags, plan: Plan) -> Iterator[OnStatus]:
     """Show how far a plan is, on the error output: a bar on a terminal, and otherwise a line now and then."""
     console, due_s = Console(stderr=True, soft_wrap=True, highlight=False), time.monotonic() + LINE_S
     columns = (BarColumn(20), TaskProgressColumn(), TextColumn("{task.description}"))
 
-    def tell(status: Status) -> None:
+    def tell(status: MemberStatus) -> None:
         nonlocal due_s
-        groups, moving = groups_of(status), newest_move(status, options.password)
+        groups, moving = status.groups, newest_move(status, options.admin)
         share = share_moved(groups, moving, options.database, plan)
         text = escape(describe_move(moving, groups) if moving else "waiting for the leaders of the groups")
         bar.update(task, completed=share, description=text)
@@ -225,53 +234,53 @@ def _progress(options: MoveFlags, plan: Plan) -> Iterator[Tell]:
         yield tell
 
 
-def newest_move(status: Status, password: str) -> Status | None:
+def newest_move(status: MemberStatus, admin: AdminClient) -> MoveStatus | None:
     """The move that is under way, as the leader of its source sees it. Only this member counts the keys."""
-    moving: Status | None = status.get("moving")
-    if moving is None or "keys" in moving:
+    moving = status.moving
+    if moving is None or moving.keys is not None:
         return moving
-    source = groups_of(status)[moving["from"]]
-    addresses = [each["client_address"] for each in source["members"] if each["id"] == source["leader"]]
-    return move_in([status, *fetch_all([*filter(None, addresses)], password, REACH_S).values()], moving)
+    source = status.groups[moving.source]
+    addresses = [each.client_address for each in source.members if each.id == source.leader]
+    return move_in([status, *admin.statuses([*filter(None, addresses)]).values()], moving)
 
 
-def share_moved(groups: Groups, moving: Status | None, database: int, plan: Plan) -> float:
+def share_moved(groups: GroupList, moving: MoveStatus | None, database: int, plan: Plan) -> float:
     """From 0 to 1. A whole database changes its group at once, so its keys count, and not its slots."""
-    if moving and moving["slots"] == SLOTS and moving.get("keys"):
-        return float(min(1, moving["keys_copied"] / moving["keys"]))
+    if moving and moving.slots == SLOTS and moving.keys:
+        return float(min(1, moving.keys_copied / moving.keys))
     owners = _owners(groups, database)
     moved = sum(owners[slot] == target for target, slots in plan.items() for slot in slots_in(slots))
     return moved / sum(map(count_slots, plan.values()))
 
 
-def _when_no_move_is_left(asker: GroupAsker, password: str, doing: str) -> Status:
-    due_s = time.monotonic() + 2 * RETRY_S
-    while (status := asker.status()).get("moving"):
-        if time.monotonic() >= due_s and (moving := newest_move(status, password)):
-            warn(f"{doing}: {describe_move(moving, groups_of(status))}")
-            due_s = time.monotonic() + LINE_S
-        time.sleep(RETRY_S)
+def _when_no_move_is_left(admin: AdminClient, doing: str) -> MemberStatus:
+    due_s = admin.clock.now_s() + 2 * RETRY_S
+    while (status := admin.group_status()).moving:
+        if admin.clock.now_s() >= due_s and (moving := newest_move(status, admin)):
+            warn(f"{doing}: {describe_move(moving, status.groups)}")
+            due_s = admin.clock.now_s() + LINE_S
+        admin.clock.sleep(RETRY_S)
     return status
 
 
-def _stop(asker: GroupAsker, database: int, password: str) -> str:
+def _stop(admin: AdminClient, database: int) -> str:
     """Return who has the database afterwards."""
-    asker.execute(["RAFT.GROUP", "STOP"])
-    status = _when_no_move_is_left(asker, password, "stopping")
-    return _where(database, _owners(groups_of(status), database))
+    admin.execute(["RAFT.GROUP", "STOP"])
+    status = _when_no_move_is_left(admin, "stopping")
+    return _where(database, _owners(status.groups, database))
 
 
 @contextmanager
-def _stopping_at_ctrl_c(asker: GroupAsker, options: MoveFlags, *, has_sent: bool) -> Iterator[None]:
+def _stopping_at_ctrl_c(admin: AdminClient, options: MoveFlags, *, has_sent: bool) -> Iterator[None]:
     """The move of another database is not ours to stop. has_sent: a move of ours may begin at any moment."""
     try:
         yield
     except KeyboardInterrupt:
         try:
-            moving = asker.status().get("moving")
-            if moving["db"] == options.database if moving else has_sent:
+            moving = admin.group_status().moving
+            if moving.db == options.database if moving else has_sent:
                 warn("stopping the move. Press Ctrl-C again if you do not want to wait")
-                where = _stop(asker, options.database, options.password)
+                where = _stop(admin, options.database)
                 warn(f"the move was interrupted. {NOTHING_LOST}: {where}. To go on, repeat the command")
             else:
                 warn("interrupted. No move of this database is under way. To go on, repeat the command")

@@ -9,45 +9,48 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.cli.backup import member_of_group
-from raftkv.cli.member_asking import REACH_S, leaders_view
 from raftkv.cli.moments import entry_name
-from raftkv.cli.status import Status, fetch
 from raftkv.cli.tables import spinner, warn
+from raftkv.client.admin import AdminClient
+from raftkv.client.status import (
+    MemberStatus,
+)
 from raftkv.errors import CommandError, NotDone
 from raftkv.storage.archive import Archive
 
 WAIT_S: Final = 30
 LOOK_S: Final = 0.5
+STATUS_S: Final = 10.0
 
 
 def wait_for_present(archives: Sequence[Archive], address: str, password: str) -> None:
     """Does nothing for an archive of another cluster. Raises NotDone."""
+    admin = AdminClient(address, password)
     try:
-        own = fetch(address, password, 5 * REACH_S)
+        own = admin.status(STATUS_S)
     except CommandError as error:
         warn(f"The archive may lack the newest writes. This user cannot ask the cluster for them: {error}")
         return
-    listed, wanted = {group["cluster_id"]: group for group in own.get("groups", ())}, list[tuple[Archive, Status]]()
+    listed, wanted = {group.cluster_id: group for group in own.groups.values()}, list[tuple[Archive, MemberStatus]]()
     for archive in archives:
-        if archive.cluster_id == own["cluster_id"]:
+        if archive.cluster_id == own.cluster_id:
             wanted.append((archive, own))
         elif archive.cluster_id in listed:
             try:
-                wanted.append((archive, member_of_group(listed[archive.cluster_id], password)[1]))
+                wanted.append((archive, admin.answering_member(listed[archive.cluster_id])[1]))
             except NotDone as error:
                 raise NotDone(f"{error}, so nothing was changed. To take what the archive has, add --no-wait") from None
     # All groups are asked first. Otherwise each would have newer entries by its turn, and the waits would add up.
-    views = [(archive, each, leaders_view(each, password)) for archive, each in wanted if _is_of(archive, each)]
+    views = [(archive, each, admin.leaders_view(each)) for archive, each in wanted if _is_of(archive, each)]
     patient_until = time.monotonic() + WAIT_S
     for archive, status, leader in views:
-        _wait(archive, max(status["commit"], leader["commit"]), patient_until)
-        archive.has_present = leader["role"] == "leader"
+        _wait(archive, max(status.commit, leader.commit), patient_until)
+        archive.has_present = leader.is_leader
 
 
-def _is_of(archive: Archive, status: Status) -> bool:
+def _is_of(archive: Archive, status: MemberStatus) -> bool:
     """`status`: that of a member with the archive's cluster id."""
-    return not (archive.histories and status.get("history")) or status["history"] in archive.histories
+    return not (archive.histories and status.history) or status.history in archive.histories
 
 
 def _wait(archive: Archive, commit: int, patient_until: float) -> None:

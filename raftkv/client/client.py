@@ -18,8 +18,11 @@ from raftkv.client.attempts import PendingCommand
 from raftkv.client.connection import Connection, background_tasks, open_connection
 from raftkv.client.protocol import Command, Lost, Moved, NotSent, complete_address, hello
 from raftkv.client.session import NUMBERS_MAX, OnceSession
+from raftkv.client.status import (
+    read_status,
+)
 from raftkv.client.tls import make_context
-from raftkv.errors import CommandError, NoLeaderFound, NotDone, RaftkvError
+from raftkv.errors import CommandError, NoLeaderFound, NotDone, ProtocolError, RaftkvError
 from raftkv.net.dialling import time_limit
 from raftkv.wire.arguments import Argument
 
@@ -271,13 +274,12 @@ class Client:
         began_s = trio.current_time()
         self._next_look_s = began_s + LOOK_FOR_LEADER_S
         try:
-            [status] = await connection.ask([("RAFT.STATUS",)])
-        except (NotSent, Lost):
-            return
-        if not isinstance(status, dict):
+            [reply] = await connection.ask([("RAFT.STATUS",)])
+            status = read_status(reply)
+        except (NotSent, Lost, ProtocolError):
             return  # the member does not say, perhaps because it is just starting
-        leader = (status[b"leader_address"] or b"").decode()
-        known = [(peer[b"client_address"] or b"").decode() for peer in status[b"peers"]] + [leader]
+        leader = status.leader_address or ""
+        known = [*status.client_addresses, leader]
         self._addresses += [address for address in dict.fromkeys(known) if address and address not in self._addresses]
         if leader:
             await self._go_to(leader, connection)

@@ -25,18 +25,25 @@ transaction (`_carry_alone`). They may be executed twice.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from itertools import groupby, islice, takewhile
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 import trio
 
 from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, complete_address, hello, reply_error, user_of_variables
+from raftkv.client.retries import MemberRotation, ToolClock
+from raftkv.client.status import (
+    MemberStatus,
+    read_status,
+)
 from raftkv.client.tls import context_from_variables
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
 from raftkv.migration.layout import Layout, is_out_of_reach, layout_of
+
+T = TypeVar("T")
 
 STATE_KEY: Final = b"raftkv:import"
 """In each of `Layout.homes`. It is deleted when the import is complete."""
@@ -133,11 +140,13 @@ class Carrier:
     async def open(self) -> State | None:
         """Connect. Return what an earlier import has left, if it was not completed. Raises NotDone and YourFault."""
         status = await self._status()
-        statuses = await self._ask_groups(status, ("RAFT.STATUS",)) if b"groups" in status else [status]
-        streams = tuple(number for each in statuses if (number := each.get(b"stream_db", 0)) is not None)
+        statuses = [status]
+        if status.is_sharded:
+            statuses = [read_status(reply) for reply in await self._ask_groups(status, ("RAFT.STATUS",))]
+        streams = tuple(each.stream_db for each in statuses if each.stream_db is not None)
         state = await self._homes[0].begin()
         homes = (state.homes if state else ()) or (0,)
-        self.layout = layout_of(status.get(b"groups", ()))._replace(streams=streams, homes=homes)
+        self.layout = layout_of(status.groups)._replace(streams=streams, homes=homes)
         for number in homes[1:]:
             if (other := await self._connect(number)) and state and other.batch > state.batch:
                 state = other
@@ -151,7 +160,7 @@ class Carrier:
         return state
 
     async def _connect(self, home: int) -> State | None:
-        self._homes[home] = _Home(self._homes[0].addresses, self._password, self._nursery, home)
+        self._homes[home] = _Home(self._homes[0].members.addresses, self._password, self._nursery, home)
         return await self._homes[home].begin()
 
     async def ask(self, *commands: Command) -> list[Any]:
@@ -159,23 +168,23 @@ class Carrier:
         CommandError if one is refused."""
         return await self._homes[0].ask(*commands)
 
-    async def _status(self) -> dict[bytes, Any]:
-        """Empty if the user may not ask for it."""
+    async def _status(self) -> MemberStatus:
+        """If the user may not ask for it, the cluster counts as one group."""
         try:
             [status] = await self.ask(("RAFT.STATUS",))
         except CommandError:
-            return {}
-        return dict(status)
+            return MemberStatus()
+        return read_status(status)
 
-    async def _ask_groups(self, status: dict[bytes, Any], command: Command) -> list[Any]:
+    async def _ask_groups(self, status: MemberStatus, command: Command) -> list[Any]:
         """Return the reply of each group that has keys."""
-        if b"groups" not in status:
+        if not status.is_sharded:
             return await self.ask(command)
         replies = []
-        for group in (group for group in status[b"groups"] if group[b"databases"] or group[b"slots"]):
-            addresses = [each[b"client_address"].decode() for each in group[b"members"] if each[b"client_address"]]
+        for group in (group for group in status.groups.values() if group.databases or group.slots):
+            addresses = group.client_addresses
             if not addresses:
-                raise NotDone(f"no member of group {group[b'group']} is connected")
+                raise NotDone(f"no member of group {group.number} is connected")
             asked = _Home(addresses, self._password, self._nursery)
             replies += await asked.ask(command)
             asked.disconnect("is not used any more")
@@ -187,8 +196,8 @@ class Carrier:
         before = await self._status()
         texts = await self._ask_groups(before, ("INFO", "keyspace"))
         after = await self._status()
-        if after.get(b"moving") or before.get(b"groups") != after.get(b"groups"):
-            numbers = layout_of(after.get(b"groups", ())).firsts or self.layout.firsts
+        if after.moving or before.groups != after.groups:
+            numbers = layout_of(after.groups).firsts or self.layout.firsts
             sizes = {number: (await ask_in(self, number, [("DBSIZE",)]))[0] for number in numbers}
             texts = [f"db{number}:keys={size},subexpiry={size}" for number, size in sizes.items() if size]
         return "\n".join(text if isinstance(text, str) else text.decode() for text in texts)
@@ -347,7 +356,7 @@ class _Home:
     watches STATE_KEY there."""
 
     def __init__(self, addresses: Sequence[str], password: str, nursery: trio.Nursery, database: int = 0) -> None:
-        self.addresses = [complete_address(address) for address in addresses]
+        self.members = MemberRotation(map(complete_address, addresses), PAUSE_S, ToolClock(now_s=trio.current_time))
         self._database = database
         self._password = password
         self._tls = context_from_variables()
@@ -370,23 +379,16 @@ class _Home:
 
     async def ask(self, *commands: Command) -> list[Any]:
         """See `Carrier.ask`."""
-        until_s = self._patience()
-        while True:
-            try:
-                return await (await self._connected()).call_all(commands)
-            except (NotDone, OutcomeUnknown) as error:
-                await self._pause(error, until_s)
+        return await self._with_retries(lambda connection: connection.call_all(commands))
 
     async def commit(self, batch: Sequence[ImportCommand], state: bytes | None) -> list[Outcome] | _Refusal:
         """Execute a transaction that leaves `state` in STATE_KEY."""
         transaction, places = _transaction(batch, state, self._database)
-        until_s, refusal = self._patience(), None
-        while True:
-            try:
-                connection = await self._connected()
-                if self._found == state:
-                    self._left = state
-                    return [UNANSWERED] * len(batch)
+        refusal: _Refusal | None = None
+
+        async def attempt(connection: Connection) -> list[Outcome] | _Refusal:
+            nonlocal refusal
+            while self._found != state:
                 if self._found != self._left:
                     raise YourFault("another import into this cluster has begun, so this one has stopped")
                 if refusal is not None:
@@ -401,27 +403,40 @@ class _Home:
                 _check_right(replies[-3])
                 refusal = _refusal(reply, [replies[1 + place] for place in places])
                 self.disconnect("has refused a transaction")
-            except (NotDone, OutcomeUnknown) as error:
-                await self._pause(error, until_s)
+                connection = await self._connected(self.members.addresses[0])
+            self._left = state
+            return [UNANSWERED] * len(batch)
+
+        return await self._with_retries(attempt)
 
     # ---- the connection
 
-    async def _connected(self) -> Connection:
+    async def _with_retries(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
+        """Raises NotDone if the attempts have failed for long."""
+        failure = None
+        async for address in self.members.attempts(PATIENCE_S if self._has_connected else FIRST_PATIENCE_S):
+            try:
+                return await attempt(await self._connected(address))
+            except (NotDone, OutcomeUnknown) as error:
+                failure = error
+                self.disconnect("is not used any more")
+        raise NotDone(f"the cluster takes no commands: {failure}") from failure
+
+    async def _connected(self, address: str) -> Connection:
         """Return a connection that watches STATE_KEY, to the leader if possible."""
         if self._connection is not None and not self._connection.is_closed:
             return self._connection
-        connection = await self._open(self.addresses[0])
-        [status] = await connection.ask([("RAFT.STATUS",)])
-        if isinstance(status, dict):
-            if status.get(b"groups") == []:
+        connection = await self._open(address)
+        [reply] = await connection.ask([("RAFT.STATUS",)])
+        if isinstance(reply, dict):
+            status = read_status(reply)
+            if status.is_sharded and not status.groups:
                 connection.close("is of no use")
                 raise NotDone("this member has not heard of the other groups yet")
-            leader = (status[b"leader_address"] or b"").decode()
-            known = [(peer[b"client_address"] or b"").decode() for peer in status[b"peers"]]
-            self.addresses += [each for each in known if each and each not in self.addresses]
-            if leader and leader != connection.address:
+            self.members.learn(status.client_addresses)
+            if status.leader_address and status.leader_address != address:
                 connection.close("another member leads")
-                connection = await self._open(leader)
+                connection = await self._open(status.leader_address)
         try:
             if self._database:
                 await connection.call_all([("SELECT", self._database)])
@@ -438,22 +453,10 @@ class _Home:
         await connection.log_in(self._nursery, hello(self._password, user_of_variables()))
         return connection
 
-    def _patience(self) -> float:
-        """Return until when to try."""
-        return trio.current_time() + (PATIENCE_S if self._has_connected else FIRST_PATIENCE_S)
-
     def disconnect(self, reason: str) -> None:
         if self._connection is not None:
             self._connection.close(reason)
             self._connection = None
-
-    async def _pause(self, error: RaftkvError, until_s: float) -> None:
-        """Wait before the next attempt, which asks another member. Raises NotDone if that has been tried for long."""
-        self.disconnect("is not used any more")
-        if trio.current_time() > until_s:
-            raise NotDone(f"the cluster takes no commands: {error}") from error
-        self.addresses.append(self.addresses.pop(0))
-        await trio.sleep(PAUSE_S)
 
 
 class _Refusal(NamedTuple):

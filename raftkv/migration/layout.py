@@ -6,9 +6,12 @@ notes how far it is (`carrier.py`).
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Mapping
+from typing import NamedTuple
 
+from raftkv.client.status import (
+    GroupList,
+)
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import ACROSS_GROUPS, IS_SPREAD
 from raftkv.errors import CommandError
@@ -49,11 +52,10 @@ class Layout(NamedTuple):
         return len({self.firsts[each] for each in databases_named(database, args) if each in self.firsts}) > 1
 
 
-def layout_of(groups: Sequence[dict[bytes, Any]]) -> Layout:
-    """`groups`: as RAFT.STATUS lists them."""
-    whole = {group[b"group"]: group[b"databases"] for group in groups}
+def layout_of(groups: GroupList) -> Layout:
+    whole = {group.number: group.databases for group in groups.values()}
     firsts = {each: databases[0] for databases in whole.values() for each in databases}
-    spread = {each[b"db"]: each[b"db"] for group in groups for each in group[b"slots"]}
+    spread = {each.db: each.db for group in groups.values() for each in group.slots}
     return Layout(firsts | spread, min(whole.get(FIRST_GROUP, ()), default=0))
 
 

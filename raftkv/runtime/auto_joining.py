@@ -13,6 +13,10 @@ from typing import Any, Final
 
 import trio
 
+from raftkv.client.retries import MemberRotation
+from raftkv.client.status import (
+    MemberStatus,
+)
 from raftkv.datadir import auto_id, data_directory, origin
 from raftkv.datadir.auto_id import ClusterView, Stored
 from raftkv.datadir.origin import ClusterOrigin
@@ -33,7 +37,6 @@ from raftkv.runtime.joining import (
     peer_address,
     status_of,
 )
-from raftkv.runtime.joining import Status as Status
 from raftkv.settings import Settings
 from raftkv.storage.files import Files
 
@@ -43,25 +46,20 @@ LOOK_S: Final = 2.0
 before this member was added has stepped down by then."""
 
 
-def addresses_in_status(status: Status) -> dict[int, str]:
-    """The peer addresses of the other members, from RAFT.STATUS."""
-    return {peer[b"id"]: peer[b"address"].decode() for peer in status[b"peers"]}
-
-
-async def find_leader(settings: Settings, address: str, log: Any) -> tuple[str, Status]:
+async def find_leader(settings: Settings, address: str, log: Any) -> tuple[str, MemberStatus]:
     """Return the address and the RAFT.STATUS of the leader of this member's group, by the member at `address`. Raises
     RaftkvError."""
     address, status = await own_group_at(settings, address, log)
-    if status[b"role"] != b"leader" and (address := addresses_in_status(status).get(status[b"leader"], "")):
+    if not status.is_leader and (address := status.peer_addresses.get(status.leader or 0, "")):
         status = await status_of(settings, address, log)
-    if status[b"role"] != b"leader":
-        raise NotDone(f"cluster {status[b'cluster_id'].decode()} has no leader")
+    if not status.is_leader:
+        raise NotDone(f"cluster {status.cluster_id} has no leader")
     return address, status
 
 
-def _view_of(address: str, status: Status) -> ClusterView:
-    addresses = {status[b"id"]: address, **addresses_in_status(status)}
-    return ClusterView(status[b"cluster_id"].decode(), status.get(b"history", b"").decode(), addresses)
+def _view_of(address: str, status: MemberStatus) -> ClusterView:
+    addresses = {status.id: address, **status.peer_addresses}
+    return ClusterView(status.cluster_id, status.history, addresses)
 
 
 class AutoJoiner(Joiner):
@@ -71,9 +69,6 @@ class AutoJoiner(Joiner):
         super().__init__(settings, log)
         self._stored = stored
         self._machine = machine
-        self._reasons: dict[str, str] = {}
-        """Address -> why the last attempt there has failed."""
-
         self.problem = "this member looks for a leader in cluster.join"
         if stored is not None:
             self.has_unusable_data = True
@@ -81,22 +76,21 @@ class AutoJoiner(Joiner):
 
     async def _look(self) -> None:
         """Return when a leader has accepted this member. Raises Removed, and ConfigError if it does not fit."""
-        while True:
-            for address in addresses_in(self._settings.cluster.join):
-                try:
-                    began = await self._ask_for_place(address)
-                except (ConfigError, Fatal):
+        members = MemberRotation(addresses_in(self._settings.cluster.join), RETRY_S)
+        async for address in members.attempts():
+            try:
+                began = await self._ask_for_place(address)
+            except (ConfigError, Fatal):
+                raise
+            except JoinRefusal:
+                with blamed_on_settings(self._settings):
                     raise
-                except JoinRefusal:
-                    with blamed_on_settings(self._settings):
-                        raise
-                except Exception as error:  # another server may say anything
-                    if self._reasons.get(address) != str(error):
-                        self._log.info("joining_delayed", by=address, reason=str(error))
-                    self._reasons[address] = str(error)
-                else:
-                    return await self._decide(None, began)
-            await trio.sleep(RETRY_S)
+            except Exception as error:  # another server may say anything
+                if members.is_news(error):
+                    self._log.info("joining_delayed", by=address, reason=str(error))
+            else:
+                await self._decide(None, began)
+                return
 
     async def _ask_for_place(self, address: str) -> ClusterOrigin:
         settings, own_address = self._settings, peer_address(self._settings)
@@ -125,7 +119,7 @@ class AutoJoiner(Joiner):
         for address in [] if request.addresses else addresses_in(self._settings.cluster.join):
             other_id = ""
             with suppress(Exception):
-                other_id = (await status_of(self._settings, address, self._log))[b"cluster_id"].decode()
+                other_id = (await status_of(self._settings, address, self._log)).cluster_id
             if other_id:
                 raise NotDone(f"the member at {address} belongs to cluster {other_id}, so no other one was begun")
         return await super()._begin(request)

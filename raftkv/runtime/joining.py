@@ -21,6 +21,13 @@ from typing import Any
 import trio
 
 from raftkv.client.client import Client, connect
+from raftkv.client.retries import MemberRotation
+from raftkv.client.status import (
+    ListedGroup,
+    MemberStatus,
+    read_group_list,
+    read_status,
+)
 from raftkv.datadir import origin
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, ConfigError, NotDone, RaftkvError, Unavailable, YourFault
@@ -38,9 +45,6 @@ PATIENCE_S = 30
 
 RETRY_S = 0.5
 ANSWER_S_MAX = 5
-
-Status = dict[bytes, Any]
-"""The reply to RAFT.STATUS."""
 
 
 class JoinRefusal(CommandError):
@@ -79,28 +83,26 @@ def blamed_on_settings(settings: Settings) -> Iterator[None]:
 async def ask_to_join(settings: Settings, addresses: Sequence[str], patience_s: float, log: Any) -> ClusterOrigin:
     """Ask the addresses in turn how their cluster began. Raises JoinRefusal, and NotDone if none gives a good answer in
     `patience_s`."""
-    reasons: dict[str, str] = {}
+    members = MemberRotation(addresses, RETRY_S)
     last: Exception | None = None
     refusal: YourFault | None = None
     """Says more than the silence of another member, which may have come later."""
 
     with suppress(trio.TooSlowError), time_limit(patience_s, "no answer"):
-        while True:
-            for address in addresses:
-                try:
-                    began = await cluster_at(settings, address, log)
-                except JoinRefusal:
-                    raise
-                except Exception as error:  # another server may say anything: that must not end this member
-                    if str(error) != reasons.get(address):
-                        log.warning("joining_delayed", by=address, reason=str(error))
-                    last, reasons[address] = error, str(error)
-                    refusal = error if isinstance(error, YourFault) else refusal
-                else:
-                    if began.began_empty:
-                        log.info("joining", cluster_id=began.cluster_id, by=address)
-                    return began
-            await trio.sleep(RETRY_S)
+        async for address in members.attempts():
+            try:
+                began = await cluster_at(settings, address, log)
+            except JoinRefusal:
+                raise
+            except Exception as error:  # another server may say anything: that must not end this member
+                if members.is_news(error):
+                    log.warning("joining_delayed", by=address, reason=str(error))
+                last = error
+                refusal = error if isinstance(error, YourFault) else refusal
+            else:
+                if began.began_empty:
+                    log.info("joining", cluster_id=began.cluster_id, by=address)
+                return began
     reason = refusal or last
     raise NotDone(f"none of these members lets this one join: {reason or _no_answer(addresses)}") from reason
 
@@ -117,10 +119,10 @@ async def cluster_at(settings: Settings, address: str, log: Any) -> ClusterOrigi
     """
     if (begun := await group_begun_at(settings, address, log)) is not None:
         return begun
-    _, fields = await own_group_at(settings, address, log)
-    _check_nobody_else_is(settings.node.id, fields)
-    own_id, cluster_id = settings.node.id, fields[b"cluster_id"].decode()
-    if own_id in fields[b"voters"]:
+    _, status = await own_group_at(settings, address, log)
+    _check_nobody_else_is(settings.node.id, status)
+    own_id, cluster_id = settings.node.id, status.cluster_id
+    if own_id in status.voters:
         # Either this member has lost its data: then it has forgotten whom it voted for, and which entries it has
         # confirmed. Or another member has the same number: then this one would take its place.
         raise YourFault(
@@ -128,26 +130,25 @@ async def cluster_at(settings: Settings, address: str, log: Any) -> ClusterOrigi
             " member, give it a number that was never used there (node.id). If it is the same member and has lost its"
             " data, start it with cluster.rebuild"
         )
-    return origin_in(fields, own_id)
+    return origin_in(status, own_id)
 
 
-def origin_in(status: Status, own_id: int) -> ClusterOrigin:
+def origin_in(status: MemberStatus, own_id: int) -> ClusterOrigin:
     """How the cluster with this RAFT.STATUS began, for a member that joins it. Raises NotDone."""
-    founders = {int(member_id): peer.decode() for member_id, peer in status[b"founders"].items()}
-    group = _group_of(status)
-    first_id = "" if group == FIRST_GROUP else _id_of_group(status, FIRST_GROUP)
-    cluster_id = status[b"cluster_id"].decode()
-    return ClusterOrigin(cluster_id, founders, began_empty=own_id, group=group, first_cluster_id=first_id)
+    first_id = "" if status.group == FIRST_GROUP else _id_of_group(status, FIRST_GROUP)
+    return ClusterOrigin(
+        status.cluster_id, status.founders, began_empty=own_id, group=status.group, first_cluster_id=first_id
+    )
 
 
-def _check_nobody_else_is(own_id: int, fields: Status, own_address: str = "") -> None:
+def _check_nobody_else_is(own_id: int, status: MemberStatus, own_address: str = "") -> None:
     """Raise CommandError if another process is connected to the cluster as this member.
 
-    fields: RAFT.STATUS of a member of the cluster.
+    status: RAFT.STATUS of a member of the cluster.
     own_address: where clients reach this member. Empty: it has not connected to the cluster yet."""
-    for peer in fields[b"peers"]:
-        address = (peer[b"client_address"] or b"").decode()
-        if peer[b"id"] == own_id and peer[b"connected"] and address != own_address:
+    for peer in status.peers:
+        address = peer.client_address or ""
+        if peer.id == own_id and peer.connected and address != own_address:
             raise CommandError(
                 f"ERR another process runs as member {own_id}, at {address}. Give this member a number that was never"
                 " used in the cluster (node.id), and an empty data directory"
@@ -173,17 +174,17 @@ async def connected(settings: Settings, address: str, log: Any) -> AsyncIterator
             ) from error
 
 
-async def status_of(settings: Settings, address: str, log: Any) -> Status:
+async def status_of(settings: Settings, address: str, log: Any) -> MemberStatus:
     """RAFT.STATUS of the cluster at `address`. Raises RaftkvError."""
     try:
         with time_limit(ANSWER_S_MAX, "no answer"):
             async with connected(settings, address, log) as client:
-                fields: Status = await client.call("RAFT.STATUS")
+                status = read_status(await client.call("RAFT.STATUS"))
     except trio.TooSlowError as error:
         raise _no_answer([address]) from error
-    if not fields[b"cluster_id"]:
+    if not status.cluster_id:
         raise NotDone(f"the member at {address} has no cluster: it waits for RAFT.CLUSTER INIT or RAFT.CLUSTER JOIN")
-    return fields
+    return status
 
 
 async def cluster_id_at(settings: Settings, address: str, log: Any) -> str:
@@ -229,7 +230,7 @@ async def _ask(
     addresses: Sequence[str],
     command: Sequence[Argument],
     log: Any,
-    check: Callable[[Status], None] = lambda _: None,
+    check: Callable[[MemberStatus], None] = lambda _: None,
 ) -> None:
     """Send a command to one member after the other, until one has done it. To repeat it is harmless. Before the
     command, `check` gets the member's RAFT.STATUS.
@@ -238,39 +239,36 @@ async def _ask(
     without the entries that the first has acknowledged. So it must find out: before the command, and, if both began at
     the same moment, after it."""
     own_id, own_address = settings.node.id, settings.client.address
-    reasons: dict[str, str] = {}
-    while True:
-        for address in addresses:
-            try:
-                member, status = await own_group_at(settings, address, log)
-                async with connected(settings, member, log) as client:
-                    _check_nobody_else_is(own_id, status, own_address)
-                    check(status)
-                    await client.call(*command)
-                    _check_nobody_else_is(own_id, await client.call("RAFT.STATUS"), own_address)
-            except Exception as error:
-                if isinstance(error, CommandError) and error.code == "ERR":
-                    raise
-                if str(error) != reasons.get(address):
-                    log.warning("joining_delayed", by=address, reason=str(error))
-                reasons[address] = str(error)
-            else:
-                return
-        await trio.sleep(RETRY_S)
+    members = MemberRotation(addresses, RETRY_S)
+    async for address in members.attempts():
+        try:
+            member, status = await own_group_at(settings, address, log)
+            async with connected(settings, member, log) as client:
+                _check_nobody_else_is(own_id, status, own_address)
+                check(status)
+                await client.call(*command)
+                _check_nobody_else_is(own_id, read_status(await client.call("RAFT.STATUS")), own_address)
+        except Exception as error:
+            if isinstance(error, CommandError) and error.code == "ERR":
+                raise
+            if members.is_news(error):
+                log.warning("joining_delayed", by=address, reason=str(error))
+        else:
+            return
 
 
-def _check_cluster(cluster_id: str, machine: str, status: Status) -> None:
+def _check_cluster(cluster_id: str, machine: str, status: MemberStatus) -> None:
     """Raises NotDone for a member of another cluster. This may be a member that has lost its data, and must not stop
     others. Also raises as `check_machine`."""
-    if status[b"cluster_id"].decode() != cluster_id:
+    if status.cluster_id != cluster_id:
         raise NotDone("it belongs to another cluster, or to none")
     check_machine(machine, status)
 
 
-def check_machine(machine: str, status: Status) -> None:
+def check_machine(machine: str, status: MemberStatus) -> None:
     """Raises JoinRefusal if the cluster has another machine. A member with this one would execute nothing of the log,
     and could still lead."""
-    other = status[b"machine"].decode()
+    other = status.machine
     if other != machine:
         raise JoinRefusal(
             f"ERR the cluster has the state machine {other!r}, and this member has {machine!r}: set machine.class as on"
@@ -281,56 +279,50 @@ def check_machine(machine: str, status: Status) -> None:
 # ---- several groups
 
 
-def _group_of(status: Status) -> int:
-    return int(status.get(b"group", FIRST_GROUP))
-
-
-def _listed(status: Status, group: int) -> dict[bytes, Any]:
+def _listed(status: MemberStatus, group: int) -> ListedGroup:
     """What the list of groups says about one. Raises NoSuchGroup, and NotDone if the member has no list yet."""
-    groups: list[dict[bytes, Any]] | None = status.get(b"groups")
-    if groups == []:
-        raise NotDone(f"group {_group_of(status)} has not heard of group 1 yet")
-    for listed in groups or ():
-        if listed[b"group"] == group:
-            return listed
-    raise NoSuchGroup(f"the cluster has no group {group}")
+    if status.is_sharded and not status.groups:
+        raise NotDone(f"group {status.group} has not heard of group 1 yet")
+    if group not in status.groups:
+        raise NoSuchGroup(f"the cluster has no group {group}")
+    return status.groups[group]
 
 
-def _id_of_group(status: Status, group: int) -> str:
+def _id_of_group(status: MemberStatus, group: int) -> str:
     """Raises as `_listed`."""
-    return str((status if _group_of(status) == group else _listed(status, group))[b"cluster_id"].decode())
+    return status.cluster_id if status.group == group else _listed(status, group).cluster_id
 
 
-async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str, Status]:
+async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str, MemberStatus]:
     """Return the address and the status of a member of this member's group. That is the one at `address`, or one that
     it lists. Raises RaftkvError, such as NoSuchGroup and JoinRefusal."""
     status, group, own_id = await status_of(settings, address, log), settings.cluster.group, settings.node.id
-    _check_fits(settings, status.get(b"groups") or [])
-    if _group_of(status) == group:
+    _check_fits(settings, status.listed_groups or ())
+    if status.group == group:
         return address, status
     listed = _listed(status, group)
-    others = [member for member in listed[b"members"] if member[b"id"] != own_id]
+    others = [member for member in listed.members if member.id != own_id]
     if not others:
         raise JoinRefusal(
             f"ERR member {own_id} is the only member of group {group}, so nobody can send it the data of this group."
             " Start it with its old data directory, or restore a backup"
         )
-    for member in sorted(others, key=lambda each: (each[b"id"] != listed[b"leader"], not each[b"connected"])):
+    for member in sorted(others, key=lambda each: (each.id != listed.leader, not each.connected)):
         with suppress(RaftkvError):
-            found = await status_of(settings, member[b"peer_address"].decode(), log)
-            if found[b"cluster_id"] == listed[b"cluster_id"]:
-                return member[b"peer_address"].decode(), found
+            found = await status_of(settings, member.peer_address, log)
+            if found.cluster_id == listed.cluster_id:
+                return member.peer_address, found
     raise NotDone(f"no member of group {group} answers at the peer addresses that the cluster lists")
 
 
-def _check_fits(settings: Settings, groups: list[dict[bytes, Any]]) -> None:
+def _check_fits(settings: Settings, groups: Sequence[ListedGroup]) -> None:
     """Raises JoinRefusal if this member does not fit into a cluster with this list of groups."""
     own_id, databases = settings.node.id, set[int]()
     for listed in groups:
-        databases.update(listed[b"databases"], (spread[b"db"] for spread in listed[b"slots"]))
-        if listed[b"group"] != settings.cluster.group and any(each[b"id"] == own_id for each in listed[b"members"]):
+        databases.update(listed.databases, (spread.db for spread in listed.slots))
+        if listed.number != settings.cluster.group and listed.has_member(own_id):
             raise JoinRefusal(
-                f"ERR member {own_id} is in group {listed[b'group']}, and a member's number is unique in the whole"
+                f"ERR member {own_id} is in group {listed.number}, and a member's number is unique in the whole"
                 " cluster. Give this member another number (node.id), or its own group (cluster.group)"
             )
     if groups and len(databases) != settings.redis.databases:
@@ -351,10 +343,10 @@ async def group_begun_at(settings: Settings, address: str, log: Any) -> ClusterO
         if _id_of_group(status, group) != (begun and begun.cluster_id):
             return None
     check_machine(settings.machine.class_, status)
-    if status[b"machine_version_effective"] < GROUPS_SINCE:
+    if status.machine_version_effective < GROUPS_SINCE:
         raise NotDone("several groups need a leader, and a newer version of raftkv on all members of the cluster")
     async with connected(settings, address, log) as client:
-        _check_fits(settings, await client.call("RAFT.GROUP", "LIST"))
+        _check_fits(settings, read_group_list(await client.call("RAFT.GROUP", "LIST")))
         return await _begin_group(settings, client, _id_of_group(status, FIRST_GROUP))
 
 

@@ -12,6 +12,9 @@ from typing import Any, Literal, overload
 
 import trio
 
+from raftkv.client.status import (
+    as_text,
+)
 from raftkv.commands.command import Kind
 from raftkv.errors import (
     LastServer,
@@ -211,7 +214,7 @@ class EmbeddedServer:
         member = self._member
         if what == "log":
             return _newest_entries(member)
-        status: dict[str, Any] = _plain(status_of(member.frontend))
+        status: dict[str, Any] = as_text(status_of(member.frontend))
         return status | {"restarts": self._supervisor.restarts}
 
     async def ping(self) -> Literal["pong"]:
@@ -280,12 +283,3 @@ def _newest_entries(member: Incarnation) -> list[dict[str, Any]]:
         entries += found
         first = found[-1].index + 1
     return [{"index": e.index, "term": e.term, "kind": e.kind, "bytes": len(e.data)} for e in entries]
-
-
-def _plain(reply: Any) -> Any:
-    """Return a reply with text instead of bytes."""
-    if isinstance(reply, bytes):
-        return reply.decode(errors="replace")
-    if isinstance(reply, dict):
-        return {_plain(key): _plain(value) for key, value in reply.items()}
-    return [_plain(item) for item in reply] if isinstance(reply, list) else reply

@@ -31,6 +31,9 @@ import trio
 
 from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, hello
+from raftkv.client.status import (
+    read_status,
+)
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.frontend.access import DENIED, protects_from
 from raftkv.frontend.frontend import Frontend
@@ -282,12 +285,12 @@ class Console:
         may["backup"] &= not self._frontend.replica.groups.are_several
         asked = [*ASKED, SLOW] if may["slow"] else list(ASKED)
         own = await self._ask(session, self._own_address, asked, address)
-        status = own[0]
-        members = {status[b"id"]: _plain(own)}
-        others = {peer[b"id"]: (peer[b"client_address"], peer[b"address"]) for peer in status[b"peers"]}
-        for group in status.get(b"groups", ()):
-            if group[b"group"] != status[b"group"]:
-                others |= {each[b"id"]: (each[b"client_address"], each[b"peer_address"]) for each in group[b"members"]}
+        status = read_status(own[0])
+        members = {status.id: _plain(own)}
+        others = {peer.id: (peer.client_address, peer.address) for peer in status.peers}
+        for group in status.groups.values():
+            if group.number != status.group:
+                others |= {each.id: (each.client_address, each.peer_address) for each in group.members}
 
         async def ask(peer_id: int, at: str | None) -> None:
             try:
@@ -300,12 +303,12 @@ class Console:
 
         async with trio.open_nursery() as nursery:
             for peer_id, (at, _) in others.items():
-                nursery.start_soon(ask, peer_id, None if at is None else at.decode())
-        addresses = {status[b"id"]: self._own_address} | {
-            peer_id: (at or peer_address or b"").decode() for peer_id, (at, peer_address) in others.items()
+                nursery.start_soon(ask, peer_id, at)
+        addresses = {status.id: self._own_address} | {
+            peer_id: at or peer_address for peer_id, (at, peer_address) in others.items()
         }
         return {
-            "asked": status[b"id"],
+            "asked": status.id,
             "now_ms": clock.wall_ms(),
             "may": may,
             "members": [{"id": each, "address": addresses[each], **members[each]} for each in sorted(members)],

@@ -23,12 +23,14 @@ from rich.console import Console
 from raftkv.cli.dev import BasePorts, check_directories, check_owner, check_ports, plan
 from raftkv.cli.dev_news import ClusterNews, plain_line, summary_of, summary_of_groups
 from raftkv.cli.local_cluster import LocalCluster, LocalMember
-from raftkv.cli.status import Status
 from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Lost, NotSent
+from raftkv.client.status import (
+    read_status,
+)
 from raftkv.config import load
 from raftkv.datadir.origin import ClusterOrigin, origin_from_settings, store
-from raftkv.errors import CommandError, RaftkvError, YourFault
+from raftkv.errors import CommandError, YourFault
 from raftkv.storage.directory import Owner, store_identity
 from raftkv.storage.files import Files
 from tests.cli.fake_member import status
@@ -49,15 +51,16 @@ STUBBORN = (
 # ---- the lines about the cluster ----
 
 
-def named(*answers: Status | RaftkvError) -> dict[str, Status | RaftkvError]:
-    return {f"node{number}": answer for number, answer in enumerate(answers, 1)}
+def named(*answers):
+    typed = [read_status(answer) if isinstance(answer, dict) else answer for answer in answers]
+    return {f"node{number}": answer for number, answer in enumerate(typed, 1)}
 
 
 def test_the_line_tells_a_busy_leader_from_a_lost_one() -> None:
     follows, candidate = status(2, leader=1, term=3), status(2, leader=None, term=3)
     busy, dead = Lost("127.0.0.1:7001", TIMED_OUT, []), NotSent("127.0.0.1:7001", "Connection refused")
 
-    def line(*answers: Status | RaftkvError) -> str:
+    def line(*answers) -> str:
         return summary_of(named(*answers))[0]
 
     up = status(1, leader=1, term=3)
@@ -73,7 +76,7 @@ def test_each_event_has_one_line() -> None:
     news = ClusterNews()
     busy, dead = Lost("127.0.0.1:7001", TIMED_OUT, []), NotSent("127.0.0.1:7001", "Connection refused")
 
-    def lines(*answers: Status | RaftkvError) -> list[str]:
+    def lines(*answers) -> list[str]:
         return list(news.lines(named(*answers)))
 
     one, two, three = (status(number, leader=1) for number in (1, 2, 3))

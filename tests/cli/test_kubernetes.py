@@ -13,6 +13,9 @@ import trio
 from raftkv import config
 from raftkv.cli.kubernetes import api, begin, secrets, start, stop
 from raftkv.cli.kubernetes import pod as pods
+from raftkv.client.status import (
+    read_status,
+)
 from raftkv.datadir import data_directory
 from raftkv.errors import NotDone, YourFault
 from raftkv.runtime.certificates import make_contexts
@@ -45,7 +48,7 @@ class Pod(pods.Pod):
         self.api, self.answers, self.ready, self.sent = Api(), {2: EMPTY, 3: EMPTY}, set(), []
 
     async def statuses(self, ordinals):
-        return {ordinal: self.answers[ordinal] for ordinal in ordinals if ordinal in self.answers}
+        return {ordinal: read_status(self.answers[ordinal]) for ordinal in ordinals if ordinal in self.answers}
 
     async def call(self, *args):
         self.sent.append(args)
@@ -162,7 +165,8 @@ def test_the_leader_removes_silent_members_only_if_they_were_scaled_away(make_po
     pod = make_pod()
     pod.api.scale = replicas
     peers = [{"id": at, "address": address(at), "connected": at in (2, 5)} for at in (2, 3, 4, 5)]
-    trio.run(start._remove_lost_pods, pod, [*peers, {"id": 9, "address": "other-9.example.com:8001", "connected": 0}])
+    peers.append({"id": 9, "address": "other-9.example.com:8001", "connected": 0})
+    trio.run(start._remove_lost_pods, pod, read_status({"peers": peers}).peers)
     assert pod.sent == [("RAFT.NODE", "REMOVE", member) for member in removed]
 
 

@@ -9,14 +9,17 @@ from collections.abc import Callable
 import pytest
 from typer.testing import CliRunner, Result
 
-from raftkv.cli import member_asking
 from raftkv.cli.commands import app
 from raftkv.cli.member import progress
-from raftkv.cli.member_asking import execute
-from raftkv.cli.status import Status
-from raftkv.client import blocking
+from raftkv.client import admin, blocking
+from raftkv.client.admin import AdminClient
+from raftkv.client.status import (
+    MemberStatus,
+    read_status,
+)
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown
 from tests.cli.fake_member import GONE, HELLO, in_turn, member, peer, status
+from tests.support.tool_clock import use_virtual_clock
 from tests.support.waiting import TIMEOUT_S
 
 LEADS = status(1, leader=1)
@@ -25,11 +28,9 @@ TRY_AGAIN = Exception("TRYAGAIN The leader changed")
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(member_asking, "RETRY_S", 0.001)
-    monkeypatch.setattr(member_asking, "PATIENCE_S", 20)
+    use_virtual_clock(monkeypatch)
     monkeypatch.setattr(blocking, "LOOK_S", TIMEOUT_S)
-    for module in ("member", "member_asking"):
-        monkeypatch.setattr(f"raftkv.cli.{module}.REACH_S", TIMEOUT_S)
+    monkeypatch.setattr(admin, "REACH_S", TIMEOUT_S)
 
 
 @pytest.fixture
@@ -79,8 +80,8 @@ def test_what_cannot_be_is_exit_code_2(arguments: list[str]) -> None:
     assert run(*arguments).exit_code == 2
 
 
-def ask(at: str, tell: Callable[[Status], None] = lambda _status: None) -> object:
-    return execute(["RAFT.NODE", "REMOVE", "2"], at, "", tell)
+def ask(at: str, tell: Callable[[MemberStatus], None] = lambda _status: None) -> object:
+    return AdminClient(at).execute(["RAFT.NODE", "REMOVE", "2"], tell)
 
 
 def test_an_answer_that_says_to_try_again_is_obeyed() -> None:
@@ -125,7 +126,7 @@ def test_one_that_redirects_is_followed() -> None:
 def test_patience_ends_and_says_what_is_certain(
     monkeypatch: pytest.MonkeyPatch, reply: object, family: type[Exception], said: str
 ) -> None:
-    monkeypatch.setattr(member_asking, "PATIENCE_S", 0)
+    monkeypatch.setattr(admin, "PATIENCE_S", 0)
     with (
         member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.NODE": reply}) as address,
         pytest.raises(family, match=said),
@@ -136,7 +137,7 @@ def test_patience_ends_and_says_what_is_certain(
 @pytest.mark.usefixtures("polling")
 def test_to_wait_for_a_leader_that_never_comes_ends_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each attempt takes a while, since the member waits for a leader before it refuses: that is no progress."""
-    monkeypatch.setattr(member_asking, "PATIENCE_S", 0)
+    monkeypatch.setattr(admin, "PATIENCE_S", 0)
     looked = threading.Event()
 
     def refuse_late(_command: list[str]) -> object:
@@ -150,18 +151,19 @@ def test_to_wait_for_a_leader_that_never_comes_ends_too(monkeypatch: pytest.Monk
 
 def test_where_nobody_is_the_answer_comes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Often the port is wrong. Then it does not help to wait."""
-    monkeypatch.setattr("time.sleep", lambda _seconds: pytest.fail("waits"))
+    clock = use_virtual_clock(monkeypatch)
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
         with pytest.raises(NotDone, match="nothing was done: 127"):
             ask(f"127.0.0.1:{unused.getsockname()[1]}")
+    assert not clock.pauses
 
 
 @pytest.mark.usefixtures("polling")
 def test_while_it_takes_time_the_leaders_view_is_told() -> None:
     """The member that was asked answers only when the leader has been looked at."""
     looked = threading.Event()
-    told: list[Status] = []
+    told: list[MemberStatus] = []
 
     def after_a_look(_command: list[str]) -> object:
         return "OK" if looked.wait(TIMEOUT_S) else GONE
@@ -169,7 +171,7 @@ def test_while_it_takes_time_the_leaders_view_is_told() -> None:
     def look(_command: list[str]) -> object:
         return status(1, leader=1, peers=[peer(4, connected=True, heard_ms=1)])
 
-    def tell(view: Status) -> None:
+    def tell(view: MemberStatus) -> None:
         told.append(view)
         looked.set()
 
@@ -177,7 +179,7 @@ def test_while_it_takes_time_the_leaders_view_is_told() -> None:
         own = status(2, leader=1, leader_address=leader)
         with member({"HELLO": HELLO, "RAFT.STATUS": own, "RAFT.NODE": after_a_look}) as address:
             assert ask(address, tell) == "OK"
-    assert told[0]["id"] == 1
+    assert told[0].id == 1
     assert progress(told[0], 4) == "member 4 has 30 of 42 entries"
 
 
@@ -199,9 +201,9 @@ def test_a_member_that_hangs_is_noticed_by_looking() -> None:
 
 def test_what_the_spinner_says() -> None:
     away = status(1, leader=1, peers=[peer(4, connected=False, heard_ms=None)])
-    assert progress(away, 4) == "the leader cannot reach member 4. Does it run, at 127.0.0.1:8004?"
-    assert progress(status(2, leader=1), 4) == "waiting for member 1, the leader"
-    assert progress(status(2, leader=None), None) == "waiting for a leader"
+    assert progress(read_status(away), 4) == "the leader cannot reach member 4. Does it run, at 127.0.0.1:8004?"
+    assert progress(read_status(status(2, leader=1)), 4) == "waiting for member 1, the leader"
+    assert progress(read_status(status(2, leader=None)), None) == "waiting for a leader"
 
 
 def node(number: int, role: str, **more: object) -> dict[str, object]:

@@ -12,13 +12,14 @@ from contextlib import ExitStack
 import pytest
 from typer.testing import CliRunner
 
-from raftkv.cli import member_asking, move
+from raftkv.cli import move
 from raftkv.cli.commands import app
-from raftkv.client import blocking
+from raftkv.client import admin, blocking
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
 from raftkv.errors import RaftkvError
 from tests.cli.fake_member import GONE, HELLO, member, peer, status
+from tests.support.tool_clock import use_virtual_clock
 
 GROUP_OF = {1: 1, 2: 1, 3: 2, 4: 3}
 MOVING = {"db": 0, "from": 1, "to": 2, "slots": SLOTS, "slots_moved": 0}
@@ -99,11 +100,10 @@ class Cluster:
 
 @pytest.fixture
 def cluster(monkeypatch):
-    monkeypatch.setattr(member_asking, "RETRY_S", 0.001)
+    use_virtual_clock(monkeypatch)
     monkeypatch.setattr(move, "RETRY_S", 0)
     monkeypatch.setattr(blocking, "LOOK_S", 60)
-    for module in ("group", "move", "member_asking", "commands_in_use"):
-        monkeypatch.setattr(f"raftkv.cli.{module}.REACH_S", 60)
+    monkeypatch.setattr(admin, "REACH_S", 60)
     with ExitStack() as stack:
         yield Cluster(stack)
 
@@ -183,7 +183,7 @@ def test_the_command_outlasts_timeouts_failovers_and_its_member(cluster):
 
 
 def test_a_failure_after_a_first_part_does_not_claim_that_nothing_was_done(cluster, monkeypatch):
-    monkeypatch.setattr(member_asking, "PATIENCE_S", 0)
+    monkeypatch.setattr(admin, "PATIENCE_S", 0)
     cluster.replies += [Exception("CLUSTERDOWN no leader"), "OK", Exception("CLUSTERDOWN no leader")]
     assert cluster.run("spread --db 0").startswith("error: nothing was done")
     assert cluster.run("spread --db 0").startswith("error: it is not certain")

@@ -121,7 +121,9 @@ class FakeCluster:
 
     def status(self, member: FakeMember) -> Reply:
         leader = self.leader.address.encode() if self.leader else None
-        peers: list[Reply] = [{b"client_address": m.address.encode()} for m in self.members if m is not member]
+        peers: list[Reply] = [
+            {b"id": n, b"client_address": m.address.encode()} for n, m in enumerate(self.members, 1) if m is not member
+        ]
         return {b"peers": peers, b"leader_address": leader}
 
     async def start(self, nursery: trio.Nursery, count: int = 1) -> None:

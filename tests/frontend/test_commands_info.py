@@ -9,6 +9,9 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.cli.status import show_tables
+from raftkv.client.status import (
+    read_status,
+)
 from raftkv.commands.replies import OK, Error, Simple, Verbatim
 from raftkv.commands.unsupported import LEFT_OUT
 from raftkv.frontend.handlers.info import human
@@ -376,15 +379,7 @@ def test_status_of_a_follower_does_not_show_other_members_logs(follower: Client)
 
 
 def test_the_command_line_can_show_it(three: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    def text(value: object) -> object:
-        if isinstance(value, dict):
-            return {text(name): text(part) for name, part in value.items()}
-        if isinstance(value, list):
-            return [text(part) for part in value]
-        return value.decode() if isinstance(value, bytes) else value
-
-    status = text(three.connect(resp3=True).ask("raft.status"))
-    assert isinstance(status, dict)
+    status = read_status(three.connect(resp3=True).ask("raft.status"))
     show_tables({"127.0.0.1:7001": status})
     members, followers = capsys.readouterr().out.split("\n\n")
     assert len(members.splitlines()) == 2

@@ -29,8 +29,7 @@ PATIENT = ("--raft-no-leader-wait-ms", "60000", "--raft-request-timeout-ms", "60
 
 @pytest.fixture(autouse=True)
 def patient_commands(monkeypatch):
-    for module in ("commands_in_use", "group", "member", "member_asking", "move"):
-        monkeypatch.setattr(f"raftkv.cli.{module}.REACH_S", PATIENCE_S)
+    monkeypatch.setattr("raftkv.client.admin.REACH_S", PATIENCE_S)
 
 
 def status(member):

@@ -22,6 +22,9 @@ from raftkv.cli.archive import machine_maker
 from raftkv.cli.kubernetes.pod import Pod
 from raftkv.cli.past import state_at
 from raftkv.cli.source import opened
+from raftkv.client.status import (
+    MemberStatus,
+)
 from raftkv.datadir import auto_id, data_directory
 from raftkv.datadir.backup import restore_state
 from raftkv.datadir.hold import held
@@ -29,7 +32,6 @@ from raftkv.datadir.origin import ClusterOrigin
 from raftkv.datadir.recovery import Recovery
 from raftkv.errors import NotDone, OutcomeUnknown, YourFault
 from raftkv.runtime import clock
-from raftkv.runtime.auto_joining import Status
 from raftkv.server.machine_loading import make_machine
 from raftkv.storage.files import Files
 
@@ -45,7 +47,7 @@ def ways_on(pod: Pod, are_several_groups: bool) -> list[str]:
 def from_this_member(yes: bool) -> None:
     pod = Pod()
     statuses, stored = _statuses_without_leader(pod), pod.stored()
-    survivors = {ordinal: status[b"commit"] for ordinal, status in statuses.items() if status[b"cluster_id"]}
+    survivors = {ordinal: status.commit for ordinal, status in statuses.items() if status.cluster_id}
     best = max(survivors, key=lambda ordinal: (survivors[ordinal], ordinal == pod.ordinal), default=pod.ordinal)
     if best != pod.ordinal:
         raise YourFault(f"{pod.name_of(best)} has more data than this pod. Nothing was changed. Run the command there")
@@ -59,7 +61,7 @@ def from_this_member(yes: bool) -> None:
         typer.echo(recover.what_is_recovered(it.plan, Path(pod.data_dir)))
         recover.ask(yes)
         recover.execute(it, Path(pod.data_dir))
-        others = {*it.plan.after.removed, *(statuses[ordinal][b"id"] for ordinal in survivors)} - {stored.member_id}
+        others = {*it.plan.after.removed, *(statuses[ordinal].id for ordinal in survivors)} - {stored.member_id}
         _note(pod, stored.cluster_id, [*map(str, others)])
 
 
@@ -77,10 +79,10 @@ def anew(address: str, until: str, key_file: Path | None, yes: bool) -> None:
         if address:
             replay = state_at(stack.enter_context(opened(address, key_file)), until, "", machine_maker("", None))
         typer.echo(f"A new cluster begins in this pod, {'with this data' if address else 'WITHOUT DATA'}.")
-        if having := [pod.name_of(ordinal) for ordinal, status in sorted(statuses.items()) if status[b"cluster_id"]]:
+        if having := [pod.name_of(ordinal) for ordinal, status in sorted(statuses.items()) if status.cluster_id]:
             typer.echo(f"GIVEN UP: the data of {', '.join(having)}. It is set aside on the same volume.")
         recover.ask(yes)
-        with _replacing(pod, [status[b"cluster_id"].decode() for status in statuses.values()]):
+        with _replacing(pod, [status.cluster_id for status in statuses.values()]):
             if replay is None:
                 begin_empty(pod)
             else:
@@ -110,12 +112,12 @@ def _replacing(pod: Pod, given_up: list[str]) -> Iterator[None]:
         _note(pod, stored.cluster_id, given_up)
 
 
-def _statuses_without_leader(pod: Pod) -> dict[int, Status]:
+def _statuses_without_leader(pod: Pod) -> dict[int, MemberStatus]:
     """Ordinal -> RAFT.STATUS. Raises YourFault if the cluster works, and NotDone without the API server."""
     ordinals = range(1, pod.api.replicas() + 1)
     statuses = trio.run(pod.statuses, ordinals)
     for ordinal, status in statuses.items():
-        if status[b"leader"]:
+        if status.leader:
             raise YourFault(f"{pod.name_of(ordinal)} knows a leader, so the cluster works. Nothing was changed")
     if silent := [pod.name_of(ordinal) for ordinal in ordinals if ordinal not in statuses]:
         typer.echo(f"No answer from {', '.join(silent)}. Any data there will be GIVEN UP.")

@@ -14,11 +14,14 @@ import trio
 
 from raftkv import config
 from raftkv.cli.kubernetes.api import Api, open_directly
+from raftkv.client.status import (
+    MemberStatus,
+    read_status,
+)
 from raftkv.datadir import auto_id
 from raftkv.datadir.auto_id import Stored
 from raftkv.errors import RaftkvError, YourFault
 from raftkv.net.dialling import time_limit
-from raftkv.runtime.auto_joining import Status
 from raftkv.runtime.joining import ANSWER_S_MAX
 from raftkv.runtime.logs import open_log
 from raftkv.runtime.peers.commands import connect_to_peer
@@ -54,14 +57,14 @@ class Pod:
         is_ours = parts is not None and (parts["name"], parts["rest"]) == (self.set_name, self._rest)
         return parts is not None and is_ours and 0 < replicas < int(parts["ordinal"])
 
-    async def statuses(self, ordinals: Iterable[int]) -> dict[int, Status]:
+    async def statuses(self, ordinals: Iterable[int]) -> dict[int, MemberStatus]:
         """Ordinal -> RAFT.STATUS, of those pods that answer."""
-        found: dict[int, Status] = {}
+        found: dict[int, MemberStatus] = {}
 
         async def ask(ordinal: int) -> None:
             with suppress(RaftkvError, trio.TooSlowError), time_limit(ANSWER_S_MAX, "no answer"):
                 async with connect_to_peer(self.settings, self._address_of(ordinal), self.log) as member:
-                    found[ordinal] = await member.call("RAFT.STATUS")
+                    found[ordinal] = read_status(await member.call("RAFT.STATUS"))
 
         async with trio.open_nursery() as nursery:
             for ordinal in ordinals:

@@ -18,6 +18,10 @@ import trio
 from raftkv import config
 from raftkv.cli.kubernetes.begin import begin_empty, ways_on
 from raftkv.cli.kubernetes.pod import Pod
+from raftkv.client.status import (
+    ListedPeer,
+    read_status,
+)
 from raftkv.datadir.data_directory import set_aside_once
 from raftkv.datadir.hold import held, is_held
 from raftkv.errors import NotDone, RaftkvError, ServerStopped
@@ -87,7 +91,7 @@ async def _is_first_start(pod: Pod) -> bool:
         return False
     others = range(2, pod.api.replicas() + 1)
     statuses = await pod.statuses(others)
-    if any(status[b"cluster_id"] or status[b"unusable_data"] for status in statuses.values()):
+    if any(status.cluster_id or status.unusable_data for status in statuses.values()):
         return False
     if missing := [pod.name_of(ordinal) for ordinal in others if ordinal not in statuses]:
         raise NotDone(f"no answer from {', '.join(missing)}, which may have data")
@@ -111,20 +115,20 @@ async def _look_after(pod: Pod, server: EmbeddedServer, log: Any) -> None:
     while True:
         await trio.sleep(LOOK_S)
         try:
-            status = server.inspect()
-            looks_without_leader = 0 if status["leader"] else looks_without_leader + 1
+            status = read_status(server.inspect())
+            looks_without_leader = 0 if status.leader else looks_without_leader + 1
             if looks_without_leader % LOOKS_BETWEEN_WARNINGS == LOOKS_TO_WARN:
                 reason = (
                     "no pod leads. If pods are only down or starting, wait. If most volumes are lost, choose a way on"
                 )
-                log.error("cluster_down", reason=reason, to_do=ways_on(pod, "groups" in status))
+                log.error("cluster_down", reason=reason, to_do=ways_on(pod, status.is_sharded))
             if looks_without_leader:
                 await _in_thread(partial(_set_aside_if_given_up, pod))
-            if status["role"] != "leader":
+            if not status.is_leader:
                 noted = None  # another leader may note something else
             else:
-                await _remove_lost_pods(pod, status["peers"])
-                cluster = status["cluster_id"], [each["group"] for each in status.get("groups", ())] or [FIRST_GROUP]
+                await _remove_lost_pods(pod, status.peers)
+                cluster = status.cluster_id, list(status.groups) or [FIRST_GROUP]
                 if cluster != noted:
                     await _in_thread(partial(_note, pod, *cluster))
                     noted = cluster
@@ -142,13 +146,13 @@ def _note(pod: Pod, cluster_id: str, groups: list[int]) -> None:
         pod.api.note_groups(groups)
 
 
-async def _remove_lost_pods(pod: Pod, peers: list[dict[str, Any]]) -> None:
+async def _remove_lost_pods(pod: Pod, peers: tuple[ListedPeer, ...]) -> None:
     """Remove the members of pods that were scaled away, and could not leave, because their node was down."""
-    if silent := [peer for peer in peers if not peer["connected"]]:
+    if silent := [peer for peer in peers if not peer.connected]:
         replicas = await _in_thread(pod.api.replicas)
         for peer in silent:
-            if pod.is_above(peer["address"], replicas):
-                await pod.call("RAFT.NODE", "REMOVE", peer["id"])
+            if pod.is_above(peer.address, replicas):
+                await pod.call("RAFT.NODE", "REMOVE", peer.id)
 
 
 async def _in_thread(work: Callable[[], T]) -> T:

@@ -14,8 +14,10 @@ import trio
 
 from raftkv.cli.kubernetes.api import Gone
 from raftkv.cli.kubernetes.pod import Pod
+from raftkv.client.status import (
+    MemberStatus,
+)
 from raftkv.errors import NotDone, RaftkvError
-from raftkv.runtime.auto_joining import Status, addresses_in_status
 
 RETRY_S: Final = 0.5
 NO_LEADER_S: Final = 15.0
@@ -37,22 +39,22 @@ async def _wait(pod: Pod) -> None:
         except NotDone:
             pass
         status = (await pod.statuses([pod.ordinal])).get(pod.ordinal)
-        if replicas == 0 or (status is not None and not status[b"cluster_id"]):
+        if replicas == 0 or (status is not None and not status.cluster_id):
             return
-        if status is not None and status[b"leader"]:
+        if status is not None and status.leader:
             useful_s = time.monotonic()
             if replicas is not None and pod.ordinal > replicas:
                 with suppress(RaftkvError):
-                    await pod.call("RAFT.NODE", "REMOVE", status[b"id"])
+                    await pod.call("RAFT.NODE", "REMOVE", status.id)
                     return
             elif not _is_needed(pod, status):
                 return
         await trio.sleep(RETRY_S)
 
 
-def _is_needed(pod: Pod, status: Status) -> bool:
-    voters = status[b"voters"]
-    if status[b"id"] not in voters or len(voters) <= status[b"quorum"]:  # then no wait would help
+def _is_needed(pod: Pod, status: MemberStatus) -> bool:
+    voters = status.voters
+    if status.id not in voters or len(voters) <= status.quorum:  # then no wait would help
         return False
-    others = [address for member, address in addresses_in_status(status).items() if member in voters]
-    return bool(sum(map(pod.is_ready, others)) < status[b"quorum"])
+    others = [address for member, address in status.peer_addresses.items() if member in voters]
+    return sum(map(pod.is_ready, others)) < status.quorum
