@@ -396,3 +396,13 @@ def test_an_overdue_key_does_not_stop_a_new_leader_that_hands_over(cluster: Clus
     replica.on_clock(replica.node.now_ms + 200)
     replica.apply()
     assert not replica._proposer.proposals.waiting
+
+
+def test_no_change_of_the_members_needs_the_vote_of_one_that_has_never_caught_up(cluster: Cluster) -> None:
+    leader = leader_of(cluster)
+    cluster.cut_off = {3}
+    assert cluster.connect().ask("SET k v") == OK
+    leader.health.blank.add(3)
+    assert 0 < leader.node.progress[3].match < leader.node.log.commit
+    ask(cluster, "RAFT.NODE REMOVE 2")
+    assert membership(cluster).voters == (1, 2, 3)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from raftkv.commands.command import Kind
 from raftkv.commands.keys import hash_slot
 from raftkv.group.events import ClientServed
+from raftkv.group.settings import GroupSettings
 from raftkv.group.system.groups import RemoveGroup, groups_command
 from raftkv.machine.internal_commands import evict_command, exec_command, last_change_command, watch_command
 from raftkv.testing.simulator.history import Operation
@@ -325,3 +326,12 @@ def test_a_group_without_keys_is_not_removed_before_its_notes() -> None:
     assert not end_of_move(simulation)
     assert ask(simulation, 1, 0, groups_command(RemoveGroup(2))) == b"OK"
     assert read(simulation, "MGET one two", at=1) == [b"1", b"1"]
+
+
+def test_a_pipeline_of_reads_goes_one_by_one_if_a_group_cannot_send_all_replies_at_once(monkeypatch) -> None:
+    simulation, value = spread(), b"x" * 600
+    ask(simulation, 2, 0, [b"MSET", b"one", b"1", b"two", value])
+    monkeypatch.setattr(GroupSettings, "message_bytes_max", 1000)
+    assert "too large for several groups" in ask(simulation, 2, 0, "MGET one two two", Kind.READ)[1]
+    reads = send(simulation, 2, 0, "MGET one two", "MGET one two", kind=Kind.READ)
+    assert replies(simulation, reads) == [[b"1", value]] * 2

@@ -21,7 +21,13 @@ from tests.simulation.directing import IMPATIENT, PATIENT, elect, separate
 
 
 def grouped(
-    raft=PATIENT, *, groups: int = 2, added: int = 2, moves: MoveLimits | None = None, ahead_ms: int = 0
+    raft=PATIENT,
+    *,
+    groups: int = 2,
+    added: int = 2,
+    moves: MoveLimits | None = None,
+    ahead_ms: int = 0,
+    spares: int = 0,
 ) -> Simulation:
     """`ahead_ms`: how far the clocks of group 2 are ahead."""
     settings = GroupSettings(
@@ -35,6 +41,7 @@ def grouped(
     )
     scenario = Scenario(
         groups=groups,
+        spares=spares,
         replica=settings,
         delay_us=(1000, 1000),
         sync_us=(500, 500),
@@ -42,12 +49,12 @@ def grouped(
         frames=False,
     )
     simulation = Simulation(scenario)
-    for member in (4, 5, 6):
-        simulation.members[member].clock.wall_offset_ms = ahead_ms
+    for member in simulation.groups[2].observed.members.values():
+        member.clock.wall_offset_ms = ahead_ms
     simulation.start()
     simulation.run_for(20)
-    for leader in range(1, 3 * groups, 3):
-        elect(simulation, leader)
+    for group in simulation.groups.values():
+        elect(simulation, min(group.observed.members))
     simulation.set_up_groups(added)
     simulation.run_for(100)
     return simulation
@@ -376,3 +383,12 @@ def test_a_group_that_has_not_heard_of_group_1_serves_nobody_and_takes_no_member
     assert ask(simulation, 4, 0, "SET k 1") == ("error", error.text)
     assert ask(simulation, 4, 0, "RAFT.NODE ADD 7 member7:1 LEARNER", Kind.ADMIN) == ("error", error.text)
     assert events == [WaitEnded(1, error)]
+
+
+def test_a_shared_change_does_not_wait_for_a_linked_process_that_is_no_member() -> None:
+    simulation = grouped(spares=1)
+    leader = simulation.members[1].replica
+    assert 4 in leader.group.links.connected - leader.node.members
+    change = send(simulation, 1, 0, settings_command({"any": "new"}))
+    replies(simulation, change, within_ms=leader.group.settings.no_leader_wait_ms // 2)
+    assert simulation.members[5].replica.system_machine.settings == {"any": "new"}

@@ -17,9 +17,9 @@ PATIENCE_MS = 2000
 SLOWLY = SnapshotSettings(log_entries_max=2, send_bytes_per_s_max=1000, send_chunk_bytes=20)
 
 
-def with_slow_transfer(restarts_max: int) -> tuple[Simulation, list[int]]:
+def with_slow_transfer(restarts_max: int, after_bytes: int = 500) -> tuple[Simulation, list[int]]:
     """Return a cluster whose follower needs a snapshot that takes longer than PATIENCE_MS, and the times at which the
-    transfer has restarted. It restarts whenever 500 bytes have arrived."""
+    transfer has restarted. It restarts whenever `after_bytes` have arrived."""
     simulation = directed(3, WITHOUT_MEMORY, snapshots=SLOWLY)
     simulation.scenario = replace(simulation.scenario, converge_ms_max=PATIENCE_MS)
     leader = leader_of(simulation)
@@ -34,7 +34,7 @@ def with_slow_transfer(restarts_max: int) -> tuple[Simulation, list[int]]:
     def interrupt() -> None:
         assert follower.replica is not None
         receiver = follower.replica.snapshots.receiver
-        if receiver.progress is not None and receiver.progress[0] >= 500:
+        if receiver.progress is not None and receiver.progress[0] >= after_bytes:
             follower.crash()
             follower.start()
             restarts.append(simulation.schedule.now_us)
@@ -46,7 +46,8 @@ def with_slow_transfer(restarts_max: int) -> tuple[Simulation, list[int]]:
 
 
 def test_a_transfer_that_restarts_once_has_time_to_finish() -> None:
-    simulation, restarts = with_slow_transfer(restarts_max=1)
+    """Even getting back to where it was takes longer than PATIENCE_MS."""
+    simulation, restarts = with_slow_transfer(restarts_max=1, after_bytes=2300)
     simulation.converge()
     [restarted_us] = restarts
     assert simulation.schedule.now_us - restarted_us > PATIENCE_MS * 1000
@@ -66,3 +67,15 @@ def test_a_transfer_that_restarts_again_and_again_is_a_livelock(log_grows: bool)
     with pytest.raises(RuleBroken, match="progress in the recovery of the cluster"):
         simulation.converge()
     assert 1 < len(restarts) < 50
+
+
+def test_the_time_for_the_recovery_begins_after_the_last_slow_sync() -> None:
+    simulation = directed(1, WITHOUT_MEMORY)
+    simulation.scenario = replace(simulation.scenario, converge_ms_max=PATIENCE_MS)
+    leader = leader_of(simulation)
+    leader.disk.slow_factor = 8000
+    simulation.clients.ask(leader, Kind.WRITE, [[b"SET", b"other", b"1"]], lambda _: None)
+    simulation.run_for(50)
+    leader.disk.slow_factor = 1
+    assert leader.disk.sync_left_us() > PATIENCE_MS * 1000
+    simulation.converge()

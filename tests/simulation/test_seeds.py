@@ -23,47 +23,17 @@ def test_seed(seed: int) -> None:
     assert report.operations["ok"] > 0
 
 
-def test_a_member_votes_and_learns_in_the_same_step_that_it_has_lost_data() -> None:
-    assert first_run(10249).operations["ok"] > 0
-
-
-def test_a_history_that_needs_two_of_many_writes_that_nobody_has_seen() -> None:
-    assert first_run(11812).operations["unknown"] > 0
-
-
-def test_no_disk_is_emptied_while_another_member_has_its_first_entry_only_in_memory() -> None:
-    assert first_run(2026122700144).operations["ok"] > 0
-
-
-def test_no_change_of_the_members_needs_the_vote_of_one_that_has_never_caught_up() -> None:
-    assert first_run(2026122702655).operations["ok"] > 0
-
-
-@pytest.mark.deep
-def test_a_snapshot_in_tiny_chunks_has_time_for_slow_files() -> None:
-    assert first_run(2026122702628).operations["ok"] > 0
-
-
-@pytest.mark.deep
-def test_a_pipeline_of_reads_goes_one_by_one_if_a_group_cannot_send_all_replies_at_once() -> None:
-    assert first_run(2026122702817).operations["ok"] > 0
-
-
-def test_one_write_may_have_a_snapshot_and_the_entries_behind_it() -> None:
-    assert first_run(2026122701291).operations["ok"] > 0
-
-
-def test_the_time_for_the_recovery_begins_after_the_last_slow_sync() -> None:
-    assert first_run(2026122701732).operations["ok"] > 0
-
-
-def test_full_disks_let_in_a_part_of_a_pipeline_whose_outcome_is_unknown() -> None:
-    assert first_run(2026122700252).operations["unknown"] > 0
-
-
-@pytest.mark.deep
-def test_a_shared_change_does_not_wait_for_a_linked_process_that_is_no_member() -> None:
-    assert first_run(2026122700051).operations["ok"] > 0
+@pytest.mark.parametrize(
+    "seed",
+    [
+        *(10249, 11812, 2026122700144, 2026122700252, 2026122701291, 2026122701732, 2026122702655, 2026122800162),
+        *(pytest.param(seed, marks=pytest.mark.deep) for seed in (2026122700051, 2026122702628, 2026122702817)),
+    ],
+)
+def test_seed_that_has_failed(seed: int) -> None:
+    """A seed keeps its unusual settings, but loses its order of events at any change of the messages. So each of these
+    cases also has a directed test, most of them in test_rare_cases.py and test_recovery.py."""
+    assert first_run(seed).operations["ok"] > 0
 
 
 def test_commands_that_are_deferred_are_executed_once(monkeypatch: pytest.MonkeyPatch) -> None:
