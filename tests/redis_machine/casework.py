@@ -93,7 +93,8 @@ def context(
 
 
 class MachineClient:
-    """Sends each command to a machine as a batch or a read of its own, as a server would."""
+    """Sends each command to a machine as a batch or a read of its own, as a server would. A server turns an
+    unexpected exception in a write into an error reply. This client fails, unless `expects_exceptions` is set."""
 
     def __init__(self, machine: RedisMachine | None = None, time_ms: int = START_MS) -> None:
         self.machine = machine or RedisMachine()
@@ -101,6 +102,7 @@ class MachineClient:
         self.date_ahead_ms = 0
         self.index = 0
         self.database = 0
+        self.expects_exceptions = False
 
     def call(self, *argv: bytes) -> Any:
         databases = {0: self.database} if self.database else {}
@@ -108,16 +110,22 @@ class MachineClient:
         if spec is not None and spec.kind in (Kind.READ, Kind.DIRTY):
             [reply] = self.machine.handle_read(ReadContext(self.time_ms, databases, self.date_ahead_ms), [list(argv)])
         else:
-            self.index += 1
-            entry = context(self.index, self.time_ms, databases, self.date_ahead_ms)
-            [reply] = self.machine.handle_write(entry, [list(argv)])
+            [reply] = self._write([list(argv)], databases)
         return with_arrays(reply)
 
     def advance(self, milliseconds: int) -> None:
         """Move the log time with an empty batch."""
         self.time_ms += milliseconds
+        self._write([], IN_DATABASE_0)
+
+    def _write(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Any]:
         self.index += 1
-        self.machine.handle_write(context(self.index, self.time_ms, IN_DATABASE_0, self.date_ahead_ms), [])
+        entry = context(self.index, self.time_ms, databases, self.date_ahead_ms)
+        replies = self.machine.handle_write(entry, commands)
+        if entry.exceptions and not self.expects_exceptions:
+            name, exception = entry.exceptions[0]
+            raise AssertionError(f"{name} has raised {exception!r}") from exception
+        return replies
 
 
 def with_arrays(reply: Any) -> Any:
