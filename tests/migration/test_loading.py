@@ -330,10 +330,10 @@ def test_damaged_files(tmp_path: Path, problem: str) -> None:
         load(MachineCarrier(), store(tmp_path, DAMAGED[problem]))
 
 
-@pytest.mark.parametrize("name", made.REFUSED)
+@pytest.mark.parametrize("name", made.REFUSED | made.FATAL_TO_REDIS)
 def test_bad_values_are_refused_by_the_cluster(tmp_path: Path, name: str) -> None:
     """The reader only looks for the end of a value. It either notices the error, or sends the value as it is."""
-    content = rdb(9, key(b"a", made.REFUSED[name]), key(b"b", WORD))
+    content = rdb(9, key(b"a", (made.REFUSED | made.FATAL_TO_REDIS)[name]), key(b"b", WORD))
     try:
         report = load(MachineCarrier(), store(tmp_path, content))
     except YourFault:

@@ -22,7 +22,16 @@ from tests.redis_machine.casework import (
     error,
     run_on_machine,
 )
-from tests.redis_machine.rdb.made import OLD_FORMS, REFUSED, REFUSED_IF_CHECKED, listpack, payload, resealed, string
+from tests.redis_machine.rdb.made import (
+    FATAL_TO_REDIS,
+    OLD_FORMS,
+    REFUSED,
+    REFUSED_IF_CHECKED,
+    listpack,
+    payload,
+    resealed,
+    string,
+)
 
 BUSY = Error("BUSYKEY Target key name already exists.")
 BAD = error("Bad data format")
@@ -210,7 +219,7 @@ def test_the_ttl_counts_from_the_time_of_the_entry() -> None:
 
 def test_a_refused_payload_changes_nothing(client: MachineClient) -> None:
     client.call(b"SET", b"a", b"1", b"PX", b"1000")
-    for whole in REFUSED.values():
+    for whole in (REFUSED | FATAL_TO_REDIS).values():
         assert client.call(b"RESTORE", b"a", b"0", whole, b"REPLACE") == BAD
     assert client.call(b"GET", b"a") == b"1"
     assert client.machine.deadline_ms() == START_MS + 1000

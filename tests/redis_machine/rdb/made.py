@@ -164,7 +164,7 @@ REFUSED: dict[str, bytes] = {
     "a module's value": payload(7, string(b"x")),
     "nothing": sealed(b"\x0a\x00"),
     "a string that is cut off": payload(0, length(100), b"x"),
-    "a string that claims to be longer than all memory": payload(0, b"\x81" + b"\xff" * 7 + b"\xf7"),
+    "a string that claims to be longer than all memory": payload(0, b"\x81\x3f" + b"\xff" * 7),
     "an invalid length": payload(0, b"\x82\x00"),
     "an unknown form of a string": payload(0, b"\xc4\x01\x01\x01\x01"),
     "an empty list": payload(1, length(0)),
@@ -196,6 +196,11 @@ REFUSED: dict[str, bytes] = {
     "LZF that becomes larger than it may": payload(0, b"\xc3\x06\x08\x00a\xe0\xff\x00\x00"),
 }
 """Payloads that Redis 7.0 refuses as "Bad data format"."""
+
+FATAL_TO_REDIS: dict[str, bytes] = {
+    "a string whose length overflows the allocation size": payload(0, b"\x81" + b"\xff" * 7 + b"\xf7"),
+}
+"""Payloads that raftkv must refuse. They crash builds of Redis 7.0 that lack recent security patches."""
 
 REFUSED_IF_CHECKED: dict[str, bytes] = {
     "an intset out of order": payload(11, string(struct.pack("<II2h", 2, 2, 5, 4))),

@@ -266,8 +266,8 @@ def announces_too_much(whole: bytes) -> bool:
 
 @pytest.mark.slow
 def test_random_damage_is_judged_as_by_redis(redis: RespConnection, ours: MachineClient) -> None:
-    """One difference is known, and does not occur here: Redis accepts a listpack whose backward lengths are longer than
-    needed."""
+    """Two differences are known, and do not occur here. Redis accepts a listpack whose backward lengths are longer than
+    needed. It refuses the score "infinit" in the oldest format of sorted sets, which raftkv accepts."""
     chance = Random(1)
     originals = samples(redis)
     accepted = 0
