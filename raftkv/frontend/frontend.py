@@ -29,6 +29,7 @@ from raftkv.frontend.part import FrontendPart
 from raftkv.frontend.parts.audit import Audit, AuditedCommand
 from raftkv.frontend.parts.blocking.clients import BlockedClients, WaitingClient
 from raftkv.frontend.parts.copies import RdbCopies
+from raftkv.frontend.parts.ended_watches import EndedWatches
 from raftkv.frontend.parts.housekeeping import ServerCron
 from raftkv.frontend.parts.latency import Latency
 from raftkv.frontend.parts.limits import LIGHT_BYTES, Limits
@@ -44,7 +45,7 @@ from raftkv.frontend.parts.usage import Usage
 from raftkv.frontend.parts.users import Account, Accounts
 from raftkv.frontend.table import CommandTable
 from raftkv.group.events import Event
-from raftkv.machine.internal_commands import WATCH, on_behalf_command
+from raftkv.machine.internal_commands import WATCH, WatchStamp, on_behalf_command
 from raftkv.net.event_loop import Transport
 from raftkv.net.rate_limit import RateLimit
 from raftkv.net.tls import TlsSocket
@@ -129,6 +130,7 @@ class Frontend(Member):
         self.pause = Pause(self)
         self.waiting = BlockedClients(self, self.tracking.report_also)
         self.client_counts = ClientCounts(self.clients, self.commands, self.waiting)
+        self.ended_watches = EndedWatches(self)
         self.copies = RdbCopies(self)
         self.polling = Polling(self)
         self.limits = Limits(self, self.clients, self.stats)
@@ -145,6 +147,7 @@ class Frontend(Member):
             self.tracking,  # before `waiting`: caches hear of a change before a reply shows it
             self.pause,
             self.waiting,
+            self.ended_watches,
             self.copies,
             self.polling,  # late: the replies depend on what the others have done in this tick
             self.limits,  # last: counts the memory of all that the others have sent
@@ -492,10 +495,19 @@ class ClientState(Transport, ABC):
             or self in self.frontend.monitors.clients
         )
 
+    def take_watches(self) -> list[WatchStamp]:
+        """Forget the watched keys, and return those that have a stamp. The caller sees to their release."""
+        watched, self.watched = self.watched, {}
+        return [(database, key, stamp) for (database, key), stamp in watched.items() if stamp is not None]
+
+    def unwatch(self) -> None:
+        if self.watched:
+            self.frontend.ended_watches.release(self.take_watches())
+
     def end_transaction(self) -> None:
         """Forget the queued commands and the watched keys, however the transaction has ended."""
         self.transaction = None
-        self.watched = {}
+        self.unwatch()
         if self.tracking is not None:
             self.tracking.is_marked = False  # a CLIENT CACHING in the transaction ends with it
 

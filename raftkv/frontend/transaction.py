@@ -26,7 +26,7 @@ from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.table import lowest_kind
 from raftkv.group.request import LEADERSHIP_LOST, NO_REFUSALS, REPLY_TOO_LARGE
-from raftkv.machine.internal_commands import WATCH, exec_command, watch_command
+from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches, watch_command
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_interleave import interleave
@@ -115,7 +115,7 @@ def whole_transaction(client: ClientState, commands: list[list[bytes]], start: i
 def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
     """Have the machine watch keys. The reply is a stamp, by which EXEC will know whether a key has changed. Keys
     in several groups get one each."""
-    watched = client.watched  # UNWATCH replaces this dictionary, so a stamp that comes later has no effect
+    watched = client.watched  # UNWATCH replaces this dictionary, perhaps before the stamp arrives
     database = client.db
     for key in keys:
         watched[database, key] = None
@@ -125,8 +125,10 @@ def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
         if not isinstance(stamps, int | list):
             return reply
         for key, stamp in zip(keys, stamps if isinstance(stamps, list) else repeat(stamps), strict=False):
-            if watched[database, key] is None:
+            if watched is client.watched and watched[database, key] is None:
                 watched[database, key] = stamp
+            else:
+                client.frontend.ended_watches.release([(database, key, stamp)])
         return OK
 
     return ForMachine(WRITE, watch_command(keys), note)
@@ -173,7 +175,7 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
     frontend = client.frontend
     frontend.stats.commands += len(transaction.queue)
     kind, commands, databases, cost = _plan(client, transaction)
-    watched = [(database, key, stamp) for (database, key), stamp in client.watched.items() if stamp is not None]
+    watched = client.take_watches()
     if not commands and not watched:
         replies: list[Reply] = []
         for spec, argv in transaction.queue:  # HELLO changes the protocol of its reply and of the later ones
@@ -181,14 +183,22 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
             replies.append(Encoded(encode(reply, client.resp3)))
         client.end_transaction()
         return replies
-    argv = exec_command(list(map(client.account.limited, commands)), databases, watched)
+    kept = watched if watched and frontend.ended_watches.should_release(kind, watched) else []
+    stamps = keeping_watches(watched) if kept else watched
+    argv = exec_command(list(map(client.account.limited, commands)), databases, stamps)
     if len(argv[1]) > frontend.commands.bytes_max:
+        frontend.ended_watches.release(watched)
         client.end_transaction()
         return exec_abort(too_large(frontend.commands.bytes_max))
     if transaction.own_commands:
-        return TransactionRequest(client, transaction).submit(kind, argv, len(argv[1]))
+        return TransactionRequest(client, transaction, kept).submit(kind, argv, len(argv[1]))
     client.end_transaction()
-    return ForMachine(kind, argv, _exec_reply, cost)
+
+    def on_reply(reply: Reply) -> Reply:
+        client.frontend.ended_watches.release(kept)
+        return _exec_reply(reply)
+
+    return ForMachine(kind, argv, on_reply, cost)
 
 
 def exec_abort(refusal: Error) -> Error:
@@ -211,11 +221,12 @@ def _own_reply(client: ClientState, spec: Command, argv: list[bytes]) -> Reply:
 
 class TransactionRequest(InternalRequest):
     """An EXEC whose transaction has commands of the connection itself. The client keeps its transaction until the reply
-    is there."""
+    is there. kept: the watches to release then."""
 
-    def __init__(self, client: ClientState, transaction: Transaction) -> None:
+    def __init__(self, client: ClientState, transaction: Transaction, kept: list[WatchStamp]) -> None:
         super().__init__(client, next((argv for spec, argv in transaction.queue if spec.key_specs), [b"exec"]))
         self._transaction = transaction
+        self._kept = kept
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
         reply = replies[start]
@@ -246,6 +257,7 @@ class TransactionRequest(InternalRequest):
     def _end(self, answer: Callable[[], object]) -> None:
         """Answer the client. What it has published to itself follows the reply."""
         self.client.end_transaction()
+        self.client.frontend.ended_watches.release(self._kept)
         held = self.client.take_held()
         answer()
         if held:

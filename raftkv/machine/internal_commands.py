@@ -44,6 +44,11 @@ def exec_command(commands: list[list[bytes]], databases: dict[int, int], watched
     return [EXEC, _encode(WatchedTransaction(commands, databases, watched))]
 
 
+def keeping_watches(watched: list[WatchStamp]) -> list[WatchStamp]:
+    """Mark watches that EXEC is to check without releasing them. The mark is a negative stamp."""
+    return [(database, key, -stamp) for database, key, stamp in watched]
+
+
 def watch_command(keys: list[bytes]) -> list[bytes]:
     """Make the internal command for WATCH. Its reply is the stamp for these keys."""
     return [WATCH, *keys]

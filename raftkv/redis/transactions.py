@@ -19,6 +19,7 @@ from raftkv.commands.replies import NULL_ARRAY, Reply
 from raftkv.machine.internal_commands import MALFORMED, WatchStamp, decode_transaction
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG
+from raftkv.redis.engine.versions import KEPT_WATCHES_SINCE
 
 Run = Callable[[Keyspace, list[list[bytes]], Mapping[int, int]], list[Reply]]
 """(keyspace, commands, their databases) -> their replies"""
@@ -58,12 +59,14 @@ def execute(keyspace: Keyspace, packed: bytes, run: Run, check_work: CheckWork, 
 
 def are_unchanged(keyspace: Keyspace, watched: list[WatchStamp]) -> bool:
     databases = keyspace.databases
+    if not keyspace.is_before(KEPT_WATCHES_SINCE):
+        watched = [(number, key, abs(stamp)) for number, key, stamp in watched]  # see `keeping_watches`
     return all(0 <= at < len(databases) and databases[at].is_unchanged(key, stamp) for at, key, stamp in watched)
 
 
 def unwatch(keyspace: Keyspace, watched: list[WatchStamp]) -> None:
     for number, key, stamp in watched:
-        if 0 <= number < len(keyspace.databases):
+        if stamp > 0 and 0 <= number < len(keyspace.databases):
             keyspace.databases[number].unwatch(key, stamp)
 
 

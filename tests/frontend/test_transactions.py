@@ -410,7 +410,7 @@ def test_a_watched_key_is_asked_for_even_when_nothing_is_queued(desk: Packed, cl
     send(client, "watch b", "multi", "ping", "exec")
     request = desk.take()
     assert request.kind is Kind.READ
-    assert unpacked(desk.argv).watched == [(1, b"a", 5), (1, b"b", 5)]
+    assert unpacked(desk.argv).watched == [(1, b"a", -5), (1, b"b", -5)], "a read keeps its watches"
     request.answer(NullArray())
     assert replies(client, 6) == [OK, OK, OK, OK, QUEUED, NULL_ARRAY]
 

@@ -76,5 +76,5 @@ def watch(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
 @command("unwatch", 1, "noscript loading stale fast allow_busy", is_quick=True)
 def unwatch(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    client.watched = {}
+    client.unwatch()
     return OK

@@ -101,6 +101,13 @@ class Groups(Part):
         """Linked foreign member -> its group."""
         return self.group.links.foreign
 
+    def all_have_version(self, version: int) -> bool:
+        """Whether this machine version is in force here, and no foreign member runs an older machine than this one."""
+        state, known = self.group.state, self.group.admission.versions.known
+        if state.system_machine.version < version:
+            return False
+        return all(known.get(member, 1) >= state.machine.version for member in self.addresses)
+
     def owner_of(self, database: int) -> DatabaseOwner:
         """The newest that this member has heard of."""
         return NEVER_MOVED if self.routing is None else self.routing.placement.owners.get(database, NEVER_MOVED)

@@ -72,5 +72,8 @@ GROUPS_SINCE: Final = 12
 SCRIPTS_CHECK_MEMORY_SINCE: Final = 13
 """An entry says whether memory is full, and a script fails at its first write if that write needs memory."""
 
+KEPT_WATCHES_SINCE: Final = 13
+"""EXEC can check a watch without releasing it (`keeping_watches`)."""
+
 NEWEST: Final = 13
 """Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""

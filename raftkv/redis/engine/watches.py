@@ -15,8 +15,8 @@ key that comes into the table again gets a new version, above all earlier stamps
 the meantime.
 
 A transaction that writes also ends its watches (`leave`). So the table is soon empty again if clients behave well.
-`watchers` counts the transactions that are still to come. The log does not hear of UNWATCH and of lost connections;
-these entries end by time.
+`watchers` counts the transactions that are still to come. The client's member releases all other watches in batches
+(`frontend/parts/ended_watches.py`). Those of a member that has crashed end by time.
 """
 
 from __future__ import annotations

@@ -1,0 +1,116 @@
+"""Watches that have ended leave the replicated table, and so do not evict live ones."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftkv.commands.replies import NULL_ARRAY, OK
+from tests.frontend.test_groups import ask, pipeline
+
+ENDINGS = {
+    "unwatch": ["UNWATCH"],
+    "discard": ["MULTI", "DISCARD"],
+    "reset": ["RESET"],
+    "aborted": ["MULTI", "NONSENSE", "EXEC"],
+    "empty": ["MULTI", "EXEC"],
+    "read": ["MULTI", "GET b", "EXEC"],
+    "read with a local command": ["MULTI", "GET b", "PING", "EXEC"],
+    "read in the log": ["SET {b}x 1", "MULTI", "GET b", "EXEC"],
+    "write": ["MULTI", "SET {b}x 1", "EXEC"],
+    "write with a local command": ["MULTI", "SET {b}x 1", "PING", "EXEC"],
+    "conflict": ["SET c 1", "MULTI", "SET {b}x 1", "EXEC"],
+    "disconnect": [],
+}
+
+
+@pytest.fixture(params=["leader", "follower", "spread"])
+def cluster(request, make_cluster):
+    cluster = make_cluster(voters=3, at=1 if request.param == "leader" else 2, newest=True)
+    if request.param == "spread":
+        cluster.add_group(2, [4])
+        assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
+    return cluster
+
+
+def watch_many(number: int) -> str:
+    return "WATCH " + " ".join(f"{number}:{each}" for each in range(100))
+
+
+def commit(client):
+    return pipeline(client, "MULTI", "SET b 1", "EXEC")[-1]
+
+
+@pytest.mark.parametrize("is_pipelined", [False, True])
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_a_live_watch_outlasts_ended_ones(cluster, monkeypatch, ending, is_pipelined) -> None:
+    """Both clients watch b, so the transaction also fails if a watch is released twice."""
+    monkeypatch.setattr("raftkv.redis.engine.watches.WATCHED_KEYS_MAX", 350)
+    live = cluster.connect()
+    assert ask(live, "WATCH a b {b}own") == OK
+    for number in range(10):
+        other, watch = cluster.connect(), f"{watch_many(number)} b c"
+        if is_pipelined:
+            pipeline(other, watch, *ENDINGS[ending])
+        else:
+            ask(other, watch)
+            pipeline(other, *ENDINGS[ending])
+        if ending == "disconnect":
+            other.close()
+    assert commit(live) == [OK]
+
+
+@pytest.mark.parametrize("rounds_per_pipeline", [1, 100])
+def test_20_000_ended_watches(make_cluster, rounds_per_pipeline) -> None:
+    cluster = make_cluster(newest=True)
+    live, other = cluster.connect(), cluster.connect()
+    live.ask("WATCH b")
+    for first in range(0, 200, rounds_per_pipeline):
+        numbers = range(first, first + rounds_per_pipeline)
+        other.pipeline(*(line for number in numbers for line in (watch_many(number), "UNWATCH")))
+    assert commit(live) == [OK]
+
+
+def test_ended_watches_of_long_keys(cluster, monkeypatch) -> None:
+    monkeypatch.setattr("raftkv.redis.engine.watches.WATCHED_BYTES_MAX", 300_000)
+    live, other = cluster.connect(), cluster.connect()
+    ask(live, "WATCH b")
+    for number in range(10):
+        pipeline(other, f"WATCH {{b}}{number:050000}", "UNWATCH")
+    assert commit(live) == [OK]
+
+
+def test_a_reading_transaction_sees_a_conflict(cluster) -> None:
+    client = cluster.connect()
+    assert pipeline(client, "WATCH a b", "MULTI", "GET b", "EXEC")[-1] == [None]
+    assert pipeline(client, "WATCH a b", "SET a 1", "MULTI", "GET b", "EXEC")[-1] == NULL_ARRAY
+
+
+def test_a_few_ended_watches_add_no_entry(make_cluster) -> None:
+    cluster = make_cluster(newest=True)
+    client, log = cluster.connect(), cluster.replicas[1].node.log
+    client.ask("WATCH a b")
+    last_index = log.last_index
+    client.ask("UNWATCH")
+    assert log.last_index == last_index
+
+
+def test_unwatch_waits_for_no_commit(make_cluster) -> None:
+    cluster = make_cluster(voters=3, newest=True)
+    client = cluster.connect()
+    client.pipeline(watch_many(1), watch_many(2))
+    cluster.cut_off |= {2, 3}
+    assert client.pipeline("UNWATCH", "ECHO x") == [OK, b"x"]
+
+
+def test_a_group_that_is_not_upgraded_gets_stamps_that_it_knows(make_cluster, monkeypatch) -> None:
+    cluster = make_cluster(voters=3, newest=True)
+    for replica in cluster.replicas.values():
+        replica.machine.version = type(replica.machine).version
+    monkeypatch.setattr("raftkv.redis.machine.RedisMachine.version", 12)
+    cluster.add_group(2, [4])
+    cluster.replicas[1].admission.versions.known[4] = 12  # as in a real handshake
+    client = cluster.connect()
+    assert ask(client, "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
+    assert cluster.replicas[4].system_machine.version == 12
+    assert ask(client, "WATCH a b") == OK
+    assert commit(client) == [OK]
