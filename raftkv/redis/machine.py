@@ -198,7 +198,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return free_some()
 
     def settings(self) -> Mapping[str, int | bytes]:
-        return msgspec.structs.asdict(self.keyspace.thresholds) | {
+        return msgspec.structs.asdict(self.keyspace.configured_thresholds) | {
             SCRIPT_STEPS.decode(): self.keyspace.scripts.steps_max or STEPS_MAX,
             change_stream.TEXT.decode(): self.keyspace.stream_setting.text,
             change_stream.LENGTH_MAX.decode(): self.keyspace.stream_setting.length_max,
@@ -210,7 +210,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
     def state_hash(self) -> bytes:
         watches = self.keyspace.watches
         digest = hashlib.sha256(b"%d" % self.keyspace.log_time_ms)
-        digest.update(msgspec.msgpack.encode((self.keyspace.thresholds, watches.version, watches.entries())))
+        digest.update(msgspec.msgpack.encode((self.keyspace.configured_thresholds, watches.version, watches.entries())))
         if self.keyspace.stream_setting != StreamSetting():
             digest.update(msgspec.msgpack.encode(self.keyspace.stream_setting))
         for script in self.keyspace.scripts.stored():
@@ -529,10 +529,10 @@ def _configure(db: Database, argv: list[bytes]) -> Reply:
         stream_setting = change_stream.take_setting(keyspace.stream_setting, args)
     if keyspace.is_first_version:
         args = [b"unknown" if arg.startswith(b"stream_") else arg for arg in args]
-    thresholds = changed(keyspace.thresholds, args)
+    thresholds = changed(keyspace.configured_thresholds, args)
     if thresholds is None or stream_setting is None or (steps_max or 0) < 0:
         return Error("ERR no such settings")
-    keyspace.thresholds = thresholds
+    keyspace.configure_thresholds(thresholds)
     # A member that begins with a snapshot of such a version takes this number for the default. So all members do.
     is_default = steps_max == FIRST_STEPS_MAX and keyspace.is_before(LONG_SCRIPTS_SINCE)
     keyspace.scripts.steps_max = None if is_default else steps_max

@@ -30,12 +30,13 @@ Libraries = tuple[dict[bytes, bytes], dict[bytes, bytes]]
 
 
 def settings_of(keyspace: Keyspace) -> SharedMachineSettings:
-    stream = keyspace.stream_setting
-    return SharedMachineSettings(keyspace.thresholds, keyspace.scripts.steps_max, stream.text, stream.length_max)
+    thresholds, stream = keyspace.configured_thresholds, keyspace.stream_setting
+    return SharedMachineSettings(thresholds, keyspace.scripts.steps_max, stream.text, stream.length_max)
 
 
 def use_settings(keyspace: Keyspace, settings: SharedMachineSettings) -> None:
-    keyspace.thresholds, keyspace.scripts.steps_max = settings.thresholds, settings.steps_max
+    keyspace.configure_thresholds(settings.thresholds)
+    keyspace.scripts.steps_max = settings.steps_max
     change_stream.use_setting(keyspace, StreamSetting(settings.stream_text, settings.stream_length_max))
 
 

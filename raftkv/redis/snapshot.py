@@ -220,7 +220,7 @@ def digests_of(keyspace: Keyspace) -> Iterator[int]:
 
 def _head(keyspace: Keyspace) -> SnapshotHead:
     return SnapshotHead(
-        FORMAT, keyspace.log_time_ms, len(keyspace.databases), keyspace.thresholds, keyspace.watches.version
+        FORMAT, keyspace.log_time_ms, len(keyspace.databases), keyspace.configured_thresholds, keyspace.watches.version
     )
 
 
@@ -521,7 +521,7 @@ class _Reader:
             raise ConfigError("settings", "redis.databases", databases, reason)
         self._head = head
         self._space.log_time_ms = self._space.clock_ms = head.log_time_ms
-        self._space.thresholds = head.thresholds
+        self._space.configure_thresholds(head.thresholds)
 
     def _take_strings(self, record: ShortStrings) -> None:
         self._values[record.database].update(zip(record.names, record.values, strict=True))

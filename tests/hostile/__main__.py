@@ -20,7 +20,8 @@ from tests.integration.cluster import Cluster
 WAIT_S_MAX = 1.0
 """What other clients may have to wait, where no value is above 10 MB."""
 SCRIPT_WAIT_S_MAX = DEFAULTS.raft.stall_ms_max / 2000
-"""What they may have to wait for a script that runs into its limit."""
+"""What they may have to wait for scripts that run into their limit: three runs of five seconds. If a script looked
+short, a follower may run it only after the leader, and the next script may be in the log by then."""
 
 
 def main() -> int:

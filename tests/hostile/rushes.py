@@ -9,8 +9,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
+from itertools import chain
 from typing import Final
+from uuid import uuid4
 
+from raftkv.redis.engine.thresholds import Thresholds
 from tests.integration.cluster import Client, ReplyError
 from tests.redis_machine.rdb import made
 
@@ -40,6 +44,14 @@ SCRIPTS: Final = {
     "gsub": "return ('a'):rep(1e6):gsub('a-', '%0%0%0%0%0%0%0%0%0')",
     "commands": "while true do redis.call('SUNIONSTORE', '{k}copy', '{k}set') end",
 }
+THRESHOLDS: Final = tuple(name.replace("_", "-") for name in Thresholds.__struct_fields__)
+GROWING: Final[dict[str, tuple[Callable[[int], tuple[object, ...]], list[tuple[object, ...]]]]] = {
+    "ZADD": (lambda number: (-number, number), [*[("ZSCAN", 0)] * 20, ("ZREMRANGEBYRANK", 0, -2)]),
+    "HSET": (lambda number: (number, "value"), [("HSCAN", 0)] * 20),
+    "SADD": (lambda number: (number * 7919 % MEMBERS,), [("SSCAN", 0)] * 20),
+    "PFADD": (lambda number: (number,), [("PFCOUNT",)] * 20),
+}
+"""A command that adds -> (its arguments for one member, the commands that follow, without their key)."""
 
 
 def compressed(size: int) -> bytes:
@@ -88,6 +100,31 @@ def fill_memory(client: Client) -> None:
     client("CONFIG", "SET", "maxmemory-policy", "noeviction", "maxmemory-samples", 5)
 
 
+def raise_thresholds(client: Client) -> None:
+    """Ask for compact encodings at any size. The settings stay, also for the restart at the end of a campaign."""
+    for name in THRESHOLDS:
+        client("CONFIG", "SET", name, 2**31 - 1)
+
+
+def grow_collection(adding: str, client: Client) -> None:
+    raise_thresholds(client)
+    key = f"{{k}}grown:{uuid4()}"
+    arguments_of, following = GROWING[adding]
+    for first in range(0, MEMBERS, 1000):
+        client(adding, key, *chain.from_iterable(map(arguments_of, range(first, first + 1000))))
+    sent([(name, key, *arguments) for name, *arguments in following])(client)
+    client("DEL", key)
+
+
+def grow_stream(client: Client) -> None:
+    raise_thresholds(client)
+    key = f"{{k}}grown:{uuid4()}"
+    ids = range(1, 30_001)
+    sent([("XADD", key, number, "field", "value") for number in ids])(client)
+    sent([("XDEL", key, number) for number in ids[::150]])(client)
+    client("DEL", key)
+
+
 def rushes() -> Iterator[tuple[str, Callable[[Client], None]]]:
     """Yield (what the clients send, the function that sends it)."""
     for name, commands in PIPELINES.items():
@@ -98,6 +135,9 @@ def rushes() -> Iterator[tuple[str, Callable[[Client], None]]]:
     yield "5 RESTORE of 1.2 MB that unpack to 106 MB", restore
     yield "2 FUNCTION RESTORE of 12 MB that unpack to 1 GB", restore_functions
     yield "60,000 keys, and then no memory for them", fill_memory
+    for adding in GROWING:
+        yield f"raised thresholds: {adding} of 100,000 members, and commands on them", partial(grow_collection, adding)
+    yield "raised thresholds: 30,000 XADD, and 200 XDEL", grow_stream
 
 
 def prepare(client: Client) -> None:

@@ -390,8 +390,9 @@ def test_xclaim_of_ids_with_the_same_hash_is_no_more_work(
 
 
 @pytest.mark.slow
-def test_restore_cuts_long_nodes(client: MachineClient) -> None:
+def test_restore_cuts_long_nodes(client: MachineClient, monkeypatch: pytest.MonkeyPatch) -> None:
     """Once, each XCLAIM of a few entries took seconds on all members if RESTORE had brought nodes with a million."""
+    monkeypatch.setattr("raftkv.redis.engine.thresholds.STREAM_NODE_BYTES_MAX", 1 << 30)  # as in a payload of Redis
     client.call(*configure_command({"stream_node_max_entries": 0, "stream_node_max_bytes": 0}))
     for number in range(1, 2502):
         ask(client, f"XADD s {number}-1 f v g {number}" if number % 7 else f"XADD s {number}-1 h v")

@@ -54,9 +54,9 @@ from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, packed, 
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.tables import HashTable, new_table
-from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.engine.thresholds import Thresholds, capped
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
-from raftkv.redis.engine.versions import DEFER_SINCE, NEW_OPTIONS_SINCE, NEWEST
+from raftkv.redis.engine.versions import CAPPED_THRESHOLDS_SINCE, DEFER_SINCE, NEW_OPTIONS_SINCE, NEWEST
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.expiring_hash import ExpiringHash, LivingHash
 from raftkv.redis.types.hash import Hash
@@ -117,11 +117,13 @@ class Keyspace:
     """
 
     __slots__ = (
+        "_capped_thresholds",
         "_frozen",
         "_reading_random",
         "asked_ms",
         "budget",
         "clock_ms",
+        "configured_thresholds",
         "databases",
         "date_ahead_ms",
         "elsewhere",
@@ -176,7 +178,9 @@ class Keyspace:
         self._frozen: dict[int, Collection] = {}
         """Collections that have a frozen copy, by their ids. They may keep changes aside."""
 
-        self.thresholds = Thresholds()
+        self.thresholds = self.configured_thresholds = self._capped_thresholds = Thresholds()
+        """Commands use `thresholds`. They follow from the configured ones, which are part of the state."""
+
         self.scripts = ScriptStore()
         self.host: Any = None
         self.use: KeyUse | None = None
@@ -232,6 +236,14 @@ class Keyspace:
             raise Refused(needs_whole(db.number))
         return self.database_here(number)
 
+    def configure_thresholds(self, thresholds: Thresholds) -> None:
+        self.configured_thresholds, self._capped_thresholds = thresholds, capped(thresholds)
+        self._choose_thresholds()
+
+    def _choose_thresholds(self) -> None:
+        is_uncapped = self.is_before(CAPPED_THRESHOLDS_SINCE)
+        self.thresholds = self.configured_thresholds if is_uncapped else self._capped_thresholds
+
     def advance(self, entry: Context) -> None:
         """Begin an entry: set the log time, and remove some of the keys and fields whose deadline has passed."""
         if self.entry is None or entry.index != self.entry.index:  # one entry may come in several parts
@@ -242,6 +254,8 @@ class Keyspace:
             self.script_seed = entry.seed
             self.script_steps = 0
         self.entry = entry
+        if self._capped_thresholds is not self.configured_thresholds:
+            self._choose_thresholds()
         now_ms = self.log_time_ms = self.clock_ms = max(entry.time_ms, self.log_time_ms)
         self.date_ahead_ms = entry.date_ms - entry.time_ms
         if lazy_free.waiting:

@@ -75,5 +75,8 @@ SCRIPTS_CHECK_MEMORY_SINCE: Final = 13
 KEPT_WATCHES_SINCE: Final = 13
 """EXEC can check a watch without releasing it (`keeping_watches`)."""
 
+CAPPED_THRESHOLDS_SINCE: Final = 13
+"""Thresholds of encodings take effect only up to a cap (`thresholds.capped`)."""
+
 NEWEST: Final = 13
 """Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""
