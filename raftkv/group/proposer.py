@@ -99,7 +99,7 @@ class Proposer(Part):
     def has_room(self) -> bool:
         """Whether another entry may be proposed now. Committed entries are answered first, because their clients come
         back with the next requests."""
-        if self._state.applied != self._node.log.commit:
+        if self._state.applied != self._node.log.commit or self._eviction.delays_writes:
             return False
         in_flight, in_flight_max = len(self.proposals.waiting), self.group.settings.proposals_inflight_max
         if in_flight_max or not in_flight:
@@ -122,6 +122,8 @@ class Proposer(Part):
     def propose(self) -> None:
         """Put the waiting writes into the log. They are one entry, unless that would be too large or too much work."""
         writes = self._pending.writes
+        if self._eviction.next_deletion and self._eviction.delays_writes and not self.proposals.waiting:
+            self._propose_deletions()
         while writes.clients >= writes.expected and self.has_room:
             if writes.holds_long:
                 writes.add_all(part for request in writes.take_all() for part in self._estimated_anew(request))
@@ -156,6 +158,7 @@ class Proposer(Part):
                 self._pending.writes.on_answered(requests)
                 return
             requests = admitted
+        self._eviction.on_writing(requests)
         if self._eviction.next_deletion is not None:
             requests = self._after_deletions(requests)
         commands, databases = join(requests)

@@ -191,7 +191,7 @@ class Replica:
         sync_sender, sync_receiver = LeaderSyncSender(group), LeaderSyncReceiver(group, node, state)
         self._sync_receiver = sync_receiver
         self._queue = WaitingQueue(group, sync_sender, serve=lambda: self._proposer.serve_waiting())
-        self.eviction = Eviction(group)
+        self.eviction = Eviction(group, lambda: self.snapshots.taker)
         proposer = Proposer(group, self.eviction, self._queue)
         self._proposer: Proposer = proposer
         self._reader = ReadExecutor(group)
@@ -208,7 +208,7 @@ class Replica:
             group, proposer, sync_sender, self._queue, self.users, waiting, self.submit, partial(_route, self)
         )
         self.health: HealthExchange = HealthExchange(group)
-        self.snapshots = Snapshots(group, snapshots, self.health, cluster_id)
+        self.snapshots: Snapshots = Snapshots(group, snapshots, self.health, cluster_id)
         self.moment_snapshots = MomentSnapshots(group, proposer, self.snapshots)
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
         self.backups = Backups(group, self.snapshots)

@@ -58,6 +58,9 @@ class Evictor(ABC):
     def data_bytes(self) -> int:
         """Estimate how much memory all data take."""
 
+    def forget_sizes(self) -> None:  # noqa: B027
+        """Much was written, so `data_bytes` must not rely on an earlier sample."""
+
     @abstractmethod
     def held_bytes(self) -> int:
         """Return about how much memory is no longer used by the state, but will only be free in a while. Deleting more

@@ -186,6 +186,9 @@ class KeyEvictor(Evictor):
         """A noted read is a number."""
         return len(self._reads)
 
+    def forget_sizes(self) -> None:
+        self._sized_keys = 0
+
     def data_bytes(self) -> int:
         databases, now_ms = self._keyspace.databases, self._keyspace.clock_ms
         keys = _length(databases)

@@ -55,7 +55,7 @@ def cache(make_cluster: Callable[..., Cluster], policy: str = "allkeys-lru", **a
     cluster.frontend.memory = DataGauge(cluster.frontend.replica)
     own = cluster.frontend.replica.eviction
     on_measured = own.on_measured
-    own.on_measured = lambda excess_bytes, room_bytes: on_measured(excess_bytes, DATA_BYTES_MAX)  # type: ignore[method-assign]
+    own.on_measured = lambda excess_bytes, *_: on_measured(excess_bytes, DATA_BYTES_MAX)  # type: ignore[method-assign]
     client = cluster.connect()
     assert client.ask(f"CONFIG SET maxmemory {LIMIT_BYTES} maxmemory-policy {policy}") == OK
     for replica in cluster.replicas.values():  # only the one with a server follows CONFIG SET by itself
@@ -221,3 +221,15 @@ def test_no_more_keys_are_deleted_once_there_is_no_limit(make_cluster: Callable[
     cluster.advance(200)
     assert client.ask("DBSIZE") > keys - 50
     assert not cluster.frontend.replica.eviction.next_deletion
+
+
+def test_large_writes_wait_for_the_deletion_of_small_keys(make_cluster, monkeypatch) -> None:
+    monkeypatch.setattr("raftkv.redis.eviction.KEYS_MAX", 2)
+    monkeypatch.setattr(eviction, "OWED_BYTES_MAX", 1000)
+    monkeypatch.setattr(eviction, "SIZED_AGAIN_BYTES_MIN", 0)
+    cluster = cache(make_cluster, voters=3)
+    fill(cluster, 200)
+    client = cluster.connect()
+    for number in range(15):
+        assert client.call(b"SET", b"large:%d" % number, b"x" * 5000) == OK
+        assert data_bytes(cluster.replicas[1]) < DATA_BYTES_MAX + 10_000

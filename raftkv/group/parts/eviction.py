@@ -4,13 +4,16 @@
 
     every member    measures its memory, and tells the leader how much is too much (`MemoryExcess`)
     the leader      has the machine choose keys for the member with the largest excess (`machine/eviction.py`)
-    the next entry  begins with these deletions. Only if no client writes anything do they get an entry of their own
+    the next entry  begins with these deletions. They get an entry of their own if no client writes, or if they lag
 
 A measurement counts only if the member had executed all deletions that were ordered before. Otherwise a member that
 lags would report the same excess again and again, and each report would delete more.
 
 Some memory does not count (`uncounted_bytes`), because deleting keys would not make it free: the newest entries of the
 log, and old values that a snapshot still needs. Redis does not count such memory, either.
+
+**Backpressure.** An entry can add more in large values than its deletions free in small ones, and deleting frees
+nothing that a snapshot still needs. In both cases the leader slows writes down (`delays_writes`).
 
 **Could this delete everything?** It would, if something other than data filled the memory, such as clients that do not
 read their replies: deleting would not help, and would go on and on. So the data are never made smaller than three
@@ -25,14 +28,15 @@ followers, and the next leader knows what this one has known.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.request import OwnResponder, Request
-from raftkv.machine.eviction import Deletion, EvictionSettings
+from raftkv.group.snapshots.taker import SnapshotTaker
+from raftkv.machine.eviction import Deletion, EvictionSettings, Evictor
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.state import Role
 from raftkv.wire.peer import KeysRead, MemoryExcess
@@ -49,6 +53,20 @@ GROWTH_BYTES_MIN: Final = 64 * 1024 * 1024
 """The excess may grow by one part in GROWTH_SHARE of the memory for data, and always by GROWTH_BYTES_MIN. Above that,
 writes that need memory are refused."""
 
+SIZED_AGAIN_BYTES_MIN: Final = 2 * 1024 * 1024
+"""The size of the data is sampled anew when writes could have filled what is kept free, but not for less than this."""
+
+OWED_BYTES_MAX: Final = 1024 * 1024
+"""Writes wait while they are further ahead of the deletions than this."""
+
+EXTRA_PER_BYTE: Final = 12
+EXTRA_BYTES_MAX: Final = 16 * 1024 * 1024
+"""In fragmented memory, new values can use little of what deletions free. So each written byte waits for so many more
+deleted ones, up to this much for an entry."""
+
+WRITTEN_BYTES_PER_SLICE: Final = 16 * 1024
+"""How much may be written for each slice of a snapshot that holds much memory: a sixteenth of a full slice."""
+
 TELL_INTERVAL_MS: Final = 1000
 
 
@@ -57,8 +75,9 @@ class Eviction(Part, OwnResponder):
 
     remote = True  # so that a deletion that was not executed is not tried again
 
-    def __init__(self, group: ReplicaContext) -> None:
+    def __init__(self, group: ReplicaContext, taker: Callable[[], SnapshotTaker]) -> None:
         super().__init__(group)
+        self._taker = taker
         self._node = group.node
         self._state = group.state
         self._links = group.links
@@ -67,6 +86,9 @@ class Eviction(Part, OwnResponder):
         self._settings: EvictionSettings | None = None
         self._room_bytes = 0
         self._told_ms = 0
+        self._sized_at_bytes = 0
+        """`ReplicatedState.applied_bytes` when the machine was last told to estimate its data anew."""
+
         self.on_settings()
 
     def messages(self) -> Handlers:
@@ -103,6 +125,13 @@ class Eviction(Part, OwnResponder):
         self._keeps_up = True
         """Whether the excess of this member does not grow too much."""
 
+        self._owed_bytes = 0
+        """How much has to be deleted to make up for the last writes."""
+
+        self._is_fragmented = self._snapshot_holds_much = False
+        self._awaited_slices = 0
+        """While the snapshot holds much memory, writes wait until it has made so many slices."""
+
         self._ordered_index = 0
         """The entry with the last deletions."""
 
@@ -127,15 +156,20 @@ class Eviction(Part, OwnResponder):
 
     # ---- how much is too much
 
-    def on_measured(self, excess_bytes: int, room_bytes: int) -> None:
-        """This member uses `excess_bytes` more than it may (negative: less). All data may take `room_bytes`."""
+    def on_measured(self, excess_bytes: int, room_bytes: int, withheld_bytes: int = 0) -> None:
+        """This member uses `excess_bytes` more than it may (negative: less). All data may take `room_bytes`. Both
+        take account of `withheld_bytes`, which fragmentation costs, and which may rise suddenly."""
         if self._evictor is None or not self.is_on:
             return
         self._room_bytes = room_bytes = max(0, room_bytes)
+        self._is_fragmented = withheld_bytes > 0
+        held_above_limit = min(self._evictor.held_bytes(), excess_bytes)
+        self._snapshot_holds_much = held_above_limit > room_bytes // KEPT_FREE
         excess_bytes += room_bytes // KEPT_FREE - self.uncounted_bytes
         leader_id = self._node.leader_id
         if self._node.role is Role.LEADER:
             self._on_excess(self._node.id, self._state.applied, excess_bytes)
+            excess_bytes -= withheld_bytes
             least_bytes = excess_bytes if self._least_bytes is None else min(self._least_bytes, excess_bytes)
             self._least_bytes = max(0, least_bytes)
             left_bytes = excess_bytes - (0 if self.next_deletion is None else self.next_deletion.freed_bytes)
@@ -171,6 +205,36 @@ class Eviction(Part, OwnResponder):
                 for peer in sorted(self._links.connected):
                     self._links.send(peer, KeysRead(reads))
 
+    # ---- backpressure
+
+    def on_writing(self, requests: list[Request]) -> None:
+        """These writes enter the log."""
+        if not self._room_bytes:
+            return
+        size_bytes = sum([request.size_bytes for request in requests])
+        extra_bytes = min(size_bytes * EXTRA_PER_BYTE, EXTRA_BYTES_MAX) if self._is_fragmented else 0
+        self._owed_bytes = self._owed_bytes + size_bytes + extra_bytes if self._is_deleting else 0
+        slices = self._snapshot_slices
+        self._awaited_slices = 0 if slices is None else slices + size_bytes // WRITTEN_BYTES_PER_SLICE
+
+    @property
+    def delays_writes(self) -> bool:
+        """Whether writes must wait for deletions or for a snapshot."""
+        if self._owed_bytes > OWED_BYTES_MAX and self._is_deleting:
+            return True
+        slices = self._snapshot_slices if self._snapshot_holds_much else None
+        return slices is not None and slices < self._awaited_slices
+
+    @property
+    def _is_deleting(self) -> bool:
+        return self.next_deletion is not None or self._state.applied < self._ordered_index
+
+    @property
+    def _snapshot_slices(self) -> int | None:
+        """How many slices the running snapshot has made. None: no snapshot reads the state."""
+        take = self._taker().in_flight
+        return None if take is None or take.made_all else take.slices_made
+
     # ---- deletions
 
     def take(self, now_ms: int) -> Request:
@@ -180,6 +244,7 @@ class Eviction(Part, OwnResponder):
         self._ordered_index = self._node.log.last_index + 1
         for member in self._excess_bytes:
             self._excess_bytes[member] -= deletion.freed_bytes
+        self._owed_bytes = max(0, self._owed_bytes - deletion.freed_bytes)
         self.next_deletion = None
         size_bytes = sum(map(len, deletion.argv))
         return Request(Kind.WRITE, [deletion.argv], IN_DATABASE_0, size_bytes, self, now_ms, clients=0)
@@ -191,11 +256,18 @@ class Eviction(Part, OwnResponder):
             self._finds_some = False  # also if the machine raises an exception: memory must not grow without a limit
             with self._state.meter.contained("eviction"):
                 if wanted_bytes > 0 and self._room_bytes:
-                    wanted_bytes = min(wanted_bytes, self._evictor.data_bytes() - int(self._room_bytes * KEPT_SHARE))
+                    wanted_bytes = min(wanted_bytes, self._evictable_bytes(self._evictor))
                     self.next_deletion = self._evictor.choose(wanted_bytes) if wanted_bytes > 0 else None
                 self._finds_some = wanted_bytes <= 0 or self.next_deletion is not None
             if self.next_deletion is not None:
                 self.wake()
+
+    def _evictable_bytes(self, evictor: Evictor) -> int:
+        """Return by how much the data exceed their KEPT_SHARE."""
+        if self._state.applied_bytes - self._sized_at_bytes > max(SIZED_AGAIN_BYTES_MIN, self._room_bytes // KEPT_FREE):
+            self._sized_at_bytes = self._state.applied_bytes
+            evictor.forget_sizes()
+        return evictor.data_bytes() - int(self._room_bytes * KEPT_SHARE)
 
     # ---- the Responder
 

@@ -40,6 +40,7 @@ class _Take(FileJobs[SnapshotWriter]):
         super().__init__(jobs, "create", create, on_failed)
         self.slices = slices
         self.made_all = False
+        self.slices_made = 0
         self.unwritten: deque[int] = deque()
 
 
@@ -103,6 +104,7 @@ class SnapshotTaker:
             take.made_all = True
             take.add("finish", lambda writer: writer.finish(), self._on_finished)
             return
+        take.slices_made += 1
         kind, data = part
         take.unwritten.append(len(data))
         take.add("write", lambda writer: writer.write(kind, data), lambda _result: take.unwritten.popleft())
