@@ -65,6 +65,9 @@ _MODULES = {
 """Where each name of `__all__` is defined. A module is imported when a program first uses one of its names: a module
 with a machine does not need the server, and ``raftkv --help`` needs none of them."""
 
+_SUBMODULES = ("errors", "machines")
+"""Programs for version 0.1.0 use these after ``import raftkv`` alone."""
+
 
 def __getattr__(name: str) -> Any:
     for module, names in _MODULES.items():
@@ -76,6 +79,10 @@ def __getattr__(name: str) -> Any:
             with explaining_imports():
                 value = globals()[name] = getattr(importlib.import_module(module), name)
             return value
+    if name in _SUBMODULES:
+        import importlib
+
+        return importlib.import_module(f"{__name__}.{name}")
     from raftkv.old_names import find
 
     return find(__name__, name)

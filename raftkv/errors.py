@@ -164,6 +164,18 @@ class MachineTooOld(Fatal):
         self.machine, self.version, self.needed = machine, version, needed
 
 
+class WrongMachine(Fatal):
+    """The data was written by another class of state machine, or with other options. Nothing is lost."""
+
+    def __init__(self, writer: str, to_do: str) -> None:
+        super().__init__(f"the data was written with {writer}. It is sound. What to do: {to_do}")
+
+
+class ReplayNeeded(WrongMachine):
+    """This member has executed entries with its own options, and then received the cluster's. Its next start finds
+    them in the log."""
+
+
 class Removed(Fatal):
     """This member was removed from its cluster, and its number cannot be used again. Its data stay on the disk."""
 

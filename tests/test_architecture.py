@@ -55,12 +55,12 @@ GROUP_MODULES = {
     "web": "",
     "server": "replica events settings",
     "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state sharding.groups",
-    "cli": "snapshots.slices system.commands system.groups",
+    "cli": "machine_start snapshots.slices system.machine_record system.commands system.groups",
     "migration": "snapshots.slices",
-    "replay": "callbacks log_time moments state snapshots.slices system.commands system.groups system.machine"
+    "replay": "machine_start log_time moments state snapshots.slices system.commands system.groups system.machine"
     " system.state system.group_changes system.transactions system.transaction_changes",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
-    " system.sessions timeouts system.groups system.group_changes system.transactions",
+    " system.machine_record system.sessions timeouts system.groups system.group_changes system.transactions",
 }
 """Folder -> the modules of group/ that it may import. Other folders import none."""
 

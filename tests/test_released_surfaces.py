@@ -21,8 +21,7 @@ from tests.support.surface import attributes, program, server, signature
 
 DATA = Path(__file__).parent / "data"
 NOT_PROMISED = {
-    "python raftkv.Context: without scopes": "only tests of a state machine with several databases could give it",
-    "python raftkv.ReadContext: without scopes": "as for Context",
+    "python raftkv.ReadContext: without scopes": "only tests of a state machine with several databases could give it",
     "python raftkv.Refusal: without text": "its place has not changed, and nobody gives the only argument by name",
     "python raftkv.machines.interface.Batch.scopes: is gone": "state machines get no Batch",
     **{f"command {name} 3: is gone": "its arity is -3, for WITHSCORE" for name in ("zrank", "zrevrank")},

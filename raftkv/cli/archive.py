@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
@@ -19,12 +19,15 @@ from raftkv.cli.tables import print_line, warn
 from raftkv.commands.glob import PATTERN_BYTES_MAX, glob_matcher
 from raftkv.datadir.backup import TAKE_ANOTHER
 from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.group.machine_start import record_of_snapshot
 from raftkv.group.snapshots.slices import MACHINE
+from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.interface import StateMachine
+from raftkv.machine.options import decoded
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.snapshot import SnapshotHead, records_in
 from raftkv.replay.archives import ClusterArchives
-from raftkv.replay.replay import NEVER, MachineFor, Moment, Replay
+from raftkv.replay.replay import NEVER, ArchivedEntry, MachineFor, Moment, Replay, entries_to
 from raftkv.replay.search import Sent
 from raftkv.server.machine_loading import SHIPPED, make_machine
 from raftkv.storage.archive import Archive, archives_in, unreadable
@@ -43,7 +46,9 @@ def machine_maker(machine_class: str, settings_file: Path | None) -> MachineFor:
     def machine_for(files: Files, path: str) -> StateMachine:
         settings = config.load(settings_file, os.environ, flags)
         name, needed = settings_for(files, path)
-        machine = make_machine(config.overridden(settings, needed if settings.machine.class_ in SHIPPED else {}))
+        settings = config.overridden(settings, needed if settings.machine.class_ in SHIPPED else {})
+        record = record_at(files, path)
+        machine = make_machine(settings, record.fixed_options | decoded(record.options) if record else None)
         if machine.name != name:
             raise YourFault(
                 f"{path} has the data of the state machine {name!r}, not of {machine.name!r}. Name its class with"
@@ -52,6 +57,11 @@ def machine_maker(machine_class: str, settings_file: Path | None) -> MachineFor:
         return machine
 
     return machine_for
+
+
+def record_at(files: Files, path: str) -> MachineRecord | None:
+    with closing(SnapshotFile(files, path, TAKE_ANOTHER)) as file:
+        return record_of_snapshot(file.slices())
 
 
 def settings_for(files: Files, path: str) -> tuple[str, dict[str, str]]:
@@ -191,7 +201,8 @@ def begun_before(files: Files, archive: Archive, moment: Moment, machine_for: Ma
         raise YourFault(f"this moment is older than the archive, which reaches {extent_of(archive)}")
     for backup in reversed(backups):
         try:
-            return loaded(files, backup.path, machine_for)
+            later = entries_to(files, archive, backup.last, Moment(), lambda: None)
+            return loaded(files, backup.path, machine_for, later)
         except StorageCorrupt as error:
             damage = str(error).partition(". What to do")[0]
         if backup is not backups[0]:
@@ -199,10 +210,10 @@ def begun_before(files: Files, archive: Archive, moment: Moment, machine_for: Ma
     raise StorageCorrupt(f"{damage}. There is no older backup{next_backup(archive, backups[-1].last)}")
 
 
-def loaded(files: Files, path: str, machine_for: MachineFor) -> Replay:
+def loaded(files: Files, path: str, machine_for: MachineFor, later: Iterable[ArchivedEntry] = ()) -> Replay:
     try:
         size_bytes = fetched_size(files, path)
     except OSError as error:
         raise unreadable(path, error) from error
     with progress_bar("loading", size_bytes) as on_bytes:
-        return Replay(files, path, machine_for, on_bytes)
+        return Replay(files, path, machine_for, on_bytes, later)

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import typer
 
-from raftkv.cli.archive import settings_for
+from raftkv.cli.archive import record_at, settings_for
 from raftkv.cli.backup import examined, progress_bar
 from raftkv.cli.moments import described
 from raftkv.cli.past import alone, check_group
@@ -25,6 +25,8 @@ from raftkv.replay.replay import Replay
 from raftkv.settings import NAME_PATTERN, Settings, split_address
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
+
+UNKNOWN_CLASS = "MODULE:CLASS"
 
 
 class NewMember(NamedTuple):
@@ -78,9 +80,15 @@ def _machine_flags(files: Files, path: str) -> list[str]:
     """The flags without which a member would refuse the data of this backup."""
     usual = {"machine.class": Settings().machine.class_, "redis.databases": str(Settings().redis.databases)}
     try:
-        unusual = {name: text for name, text in settings_for(files, path)[1].items() if text != usual[name]}
+        _, needed = settings_for(files, path)
+        record = record_at(files, path)
     except StorageCorrupt:  # a single backup is only copied, so it may be of a newer version
         return []
+    if record is not None and record.subclass:
+        return ["--machine", record.subclass]
+    if not needed:
+        return ["--machine", UNKNOWN_CLASS]
+    unusual = {name: text for name, text in needed.items() if text != usual[name]}
     return [word for name, text in unusual.items() for word in (f"--{name.replace('.', '-')}", text)]
 
 
@@ -91,6 +99,8 @@ def _finish(member: NewMember, cluster: ClusterOrigin, meta: SnapshotMeta, flags
         f" {meta.index}"
     )
     typer.echo(f"start it: {_start_line(member.id, member.data, member.members, flags)}")
+    if UNKNOWN_CLASS in flags:
+        typer.echo(f"replace {UNKNOWN_CLASS} with the class of the state machine {meta.machine!r}")
 
 
 def _start_line(member_id: int, data: Path, table: dict[int, str], flags: list[str]) -> str:

@@ -6,16 +6,18 @@ from __future__ import annotations
 
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.parts.effects import Effects
+from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.proposer import Proposer
 from raftkv.group.system.machine import SET_SESSION_KEY
 from raftkv.group.system.sessions import SESSION_KEY_BYTES
 
 
 class Housekeeping(Part):
-    def __init__(self, group: ReplicaContext, proposer: Proposer, effects: Effects) -> None:
+    def __init__(self, group: ReplicaContext, proposer: Proposer, effects: Effects, config: MachineConfig) -> None:
         super().__init__(group)
         self._proposer = proposer
         self._effects = effects
+        self._config = config
         self._index = 0
         """The newest entry that this leader has proposed here."""
 
@@ -25,6 +27,7 @@ class Housekeeping(Part):
         """Forget the last entry: what an earlier leadership has proposed may be lost. The session key goes into the log
         before any command of a client."""
         self._index = self.group.barrier_index = 0
+        self.group.admission.follow_system_state()
         self.wake()
 
     def on_tick(self, tick: Tick) -> None:
@@ -34,13 +37,15 @@ class Housekeeping(Part):
         group, state = self.group, self.group.state
         if group.may_propose and state.applied >= self._index:
             is_new = not state.time.applied_ms  # every entry with commands has a time
-            lowest, done = group.admission.versions.lowest(is_new=is_new), self._effects.done()
-            commands = state.system_machine.housekeeping(group.settings.sessions, lowest, state.time.now_ms, done)
+            done = self._effects.done()
+            commands = state.system_machine.housekeeping(group.settings.sessions, state.time.now_ms, done)
+            if configuration := self._config.command(is_new=is_new):
+                commands = [configuration, *(commands or ())]
             if not state.system_machine.sessions.key:
                 commands = [[SET_SESSION_KEY, group.random.randbytes(SESSION_KEY_BYTES)], *(commands or ())]
             if commands is not None:
                 self._index = self._proposer.propose_system(commands)
-                if is_new and lowest > state.system_machine.version:
+                if is_new and configuration:
                     group.barrier_index = self._index  # clients wait for it, or their commands would be refused
         return False
 

@@ -44,7 +44,7 @@ from raftkv.commands.command import ADMIN, WRITE, Command, Kind
 from raftkv.errors import ProtocolError, StorageCorrupt
 from raftkv.group.admission import Admission
 from raftkv.group.applier import Applier
-from raftkv.group.callbacks import Callbacks, initialise
+from raftkv.group.callbacks import Callbacks
 from raftkv.group.deferral import estimating
 from raftkv.group.events import Event, MembersChanged, PeerConnected, RoleChanged
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
@@ -53,6 +53,7 @@ from raftkv.group.forwarding.router import Router
 from raftkv.group.health import HealthExchange
 from raftkv.group.housekeeping import Housekeeping
 from raftkv.group.log_time import LogTime, Report
+from raftkv.group.machine_start import start_machine, stored_records
 from raftkv.group.moments import MomentClock
 from raftkv.group.outbound import Outbound
 from raftkv.group.part import ReplicaContext, Tick
@@ -65,6 +66,7 @@ from raftkv.group.parts.contained_exceptions import ContainedExceptions
 from raftkv.group.parts.disk_room import DiskRoom
 from raftkv.group.parts.effects import Effects
 from raftkv.group.parts.eviction import Eviction
+from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.members import Members
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
 from raftkv.group.parts.users import UserChanges
@@ -78,7 +80,6 @@ from raftkv.group.snapshots.file_jobs import Job
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.group.state import ReplicatedState, recover_node
 from raftkv.group.status import GroupStatus, PeerStatus
-from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.versions import Versions
 from raftkv.group.timeouts import BUSY_NS_MIN, Timeouts
 from raftkv.group.views import KeyView, MachineView
@@ -144,9 +145,8 @@ class Replica:
         Raises MemberFailed if the machine's `init` raises an exception, and StorageCorrupt if snapshot or log cannot be
         used.
         """
-        initialise(machine)
         self.machine = machine
-        self.system_machine = system_machine = SystemMachine(machine)
+        self.system_machine = system_machine = start_machine(machine, stored_records(store, snapshots, skipped))
         self.meter = meter = Meter() if meter is None else meter
         meter.know(self.commands)
         meter.on_raised = report
@@ -213,7 +213,9 @@ class Replica:
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
         self.backups = Backups(group, self.snapshots)
         self.effects = Effects(group, on_done=lambda: self._housekeeping.wake())
-        self._housekeeping: Housekeeping = Housekeeping(group, proposer, self.effects)
+        machine_config = MachineConfig(group)
+        system_machine.options.before_reload = self.snapshots.interrupt
+        self._housekeeping: Housekeeping = Housekeeping(group, proposer, self.effects, machine_config)
         self.consistency = ConsistencyChecker(group, proposer, self.snapshots)
         self.members = Members(group, self.snapshots.sender.offset_of, self.health.blank)
         group.parts += (
@@ -227,6 +229,7 @@ class Replica:
             CatchingUp(group, self.snapshots),
             self.eviction,
             self.effects,
+            machine_config,
             self._housekeeping,
             ContainedExceptions(group),
             self.consistency,
@@ -302,7 +305,7 @@ class Replica:
             clock_offsets_ms=self.health.clocks.offsets_ms,
             snapshot=None if newest is None else newest.meta.index,
             machine_version=self.machine.version,
-            machine_version_in_force=self.system_machine.version,
+            machine_version_in_force=self.system_machine.logged_version,
             sessions=len(self.system_machine.sessions.table),
             outbox=len(self.system_machine.outbox),
             verdict=self.consistency.check.last,

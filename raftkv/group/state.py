@@ -118,6 +118,10 @@ class ReplicatedState:
             waiters=batch.waiters,
             memory_is_full=batch.memory_is_full,
         )
+        if self.system_machine.lineage.subclass:
+            self.system_machine.follow_writer(batch, entry.data)
+        if self.system_machine.version_offset:
+            context.base_version, context.version = self.system_machine.version, self.system_machine.own_version
         self.time.on_applied(entry.term, context.time_ms, context.date_ms, batch.date_lag_ms)
         self.time.applied_moment_us = batch.moment_us
         execute = self.system_machine.handle_write if batch.system else self.machine.handle_write
@@ -160,10 +164,11 @@ class ReplicatedState:
             time_ms=self.time.applied_ms,
             seed=entry.index,
             members=self.membership.voters,
-            version=self.system_machine.version,
+            version=self.system_machine.own_version,
             wants_replies=False,
             date_ms=self.time.applied_date_ms,
         )
+        context.base_version = self.system_machine.version
         if tells_machine:
             self.machine.handle_system_write("config", list(self.membership.voters), context)
         return context
@@ -190,7 +195,7 @@ class ReplicatedState:
             time_ms=self.time.applied_ms,
             membership=self.membership.encode(),
             machine=self.machine.name,
-            machine_version=self.machine.version,
+            machine_version=int(self.machine.version),
             cluster_id=cluster_id,
             date_ms=self.time.applied_date_ms,
             date_lag_ms=self.time.applied_date_lag_ms,

@@ -70,6 +70,7 @@ class MachineView:
         self._machine = machine = state.machine
         self._system_machine = state.system_machine
         self.name = machine.name
+        self.options = state.system_machine.options
         self.commands = machine.commands
         self.long_commands = machine.long_commands
         self.has_transactions = machine.has_transactions

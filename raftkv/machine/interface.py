@@ -89,11 +89,12 @@ MemoryError and RecursionError in a write always stop the member: one member may
 
 from __future__ import annotations
 
+import copy
 from abc import ABC, abstractmethod
 from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import singledispatch
 from random import Random
-from typing import Any, ClassVar, Final, cast
+from typing import Any, ClassVar, Final, Self, cast
 
 import msgspec
 
@@ -102,6 +103,7 @@ from raftkv.commands.command import Command
 from raftkv.commands.replies import Error, Reply, printable
 from raftkv.errors import ONE_MEMBER_ALONE, Unsupported
 from raftkv.machine.changes import Changes
+from raftkv.machine.construction import note_arguments
 from raftkv.machine.eviction import Evictor
 from raftkv.machine.meter import Meter
 from raftkv.machine.waiting import Waiter as Waiter
@@ -183,6 +185,8 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     date_lag_ms: int = 0
     moment_us: int = 0
     memory_is_full: bool = False
+    base_version: int = 0
+    """Only while a subclass of the Redis machine is being upgraded: see `SystemState.follow_writer`."""
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
@@ -231,6 +235,7 @@ class Context:
         "_first",
         "_random",
         "_whole",
+        "base_version",
         "changed",
         "databases",
         "date_ms",
@@ -268,15 +273,16 @@ class Context:
         wants_replies: bool = True,
         date_ms: int = 0,
         waiters: Sequence[Waiter] = (),
+        scopes: Mapping[int, int] = IN_DATABASE_0,
         memory_is_full: bool = False,
     ) -> None:
-        """A `date_ms` of 0 means that the date is `time_ms`."""
+        """A `date_ms` of 0 means that the date is `time_ms`. `scopes` is the old name of `databases`."""
         self.index = index
         self.term = term
         self.time_ms = time_ms
         self.date_ms = date_ms or time_ms
         self.members = members
-        self.databases = databases
+        self.databases = scopes or databases
         self.session = session
         self.version = version
         self.waiters = waiters
@@ -295,6 +301,9 @@ class Context:
 
         self.changed: list[tuple[bytes | None, int]] = []
         """(key, origin), in the order of the calls of `note_change`."""
+
+        self.base_version = 0
+        """The version for the commands that the machine inherits (`lineage.py`). 0: the same as `version`."""
 
         self.seed = seed
         """The 63 random bits of this entry, for a generator of your own."""
@@ -381,6 +390,7 @@ class Context:
             memory_is_full=self.memory_is_full,
         )
         part._whole = self
+        part.base_version = self.base_version
         part.effects = self.effects
         part.served = self.served
         part.removed = self.removed
@@ -389,6 +399,12 @@ class Context:
         part.exceptions = self.exceptions
         part._first = first
         return part
+
+    def for_base(self) -> Context:
+        """Return this context with `base_version` as its version. The random generator and the lists are shared."""
+        inherited = copy.copy(self)
+        inherited.version, inherited._whole = self.base_version, self
+        return inherited
 
     def still_waiting(self) -> list[Waiter]:
         """Return those of `waiters` that this entry has not served yet."""
@@ -441,6 +457,10 @@ class StateMachine(ABC):
     commands: Mapping[bytes, Command]
     """Command name -> its spec. Make it with `command_table`."""
 
+    replicated_options: ClassVar[Sequence[str] | None] = None
+    """The parameters of `__init__` that writes depend on. Their values are in the log, and all others stay out of it.
+    None: see `option_defaults.py`. When a value changes, raftkv calls `__init__` again, and keeps the state."""
+
     has_transactions: ClassVar[bool] = False
     """Whether the machine executes the internal commands EXEC and WATCH (`redis/transactions.py`). Clients can then
     use MULTI."""
@@ -459,6 +479,11 @@ class StateMachine(ABC):
 
     changes_part: Changes | None = None
     """Tells clients which keys change. None: the machine does not."""
+
+    def __new__(cls, /, *arguments: Any, **options: Any) -> Self:
+        machine = super().__new__(cls)
+        note_arguments(machine, arguments, options)
+        return machine
 
     def same_everywhere(self) -> str:
         """Return the name, and what else must be the same on all members. Members that return different texts refuse

@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from functools import cache
 from itertools import chain, islice
-from typing import Final
+from typing import ClassVar, Final
 
 import msgspec
 
@@ -28,6 +28,7 @@ from raftkv.machine import internal_commands
 from raftkv.machine.changes import Changes
 from raftkv.machine.interface import DEFERRED, Context, ReadContext, StateMachine, Waiter
 from raftkv.machine.internal_commands import CONFIGURE
+from raftkv.machine.lineage import BaseVersion
 from raftkv.machine.meter import Meter
 from raftkv.machine.waiting import Waiting
 from raftkv.redis import change_stream, last_change, lookups, transactions
@@ -81,7 +82,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
     """`databases`: how many numbered databases there are. It must be the same on all members."""
 
     name = "redis"
-    version = NEWEST
+    version: ClassVar[int] = BaseVersion(NEWEST)
     commands = COMMANDS
     long_commands = frozenset(spec.name.encode() for spec in SPECS if spec.cost is not None)
     has_transactions = True
@@ -93,6 +94,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
     space = old_names.attribute("keyspace")
 
     def __init__(self, databases: int = DATABASES) -> None:
+        if "keyspace" in vars(self):
+            return  # the options of a subclass have changed (`machine/options.py`)
         self.waiting_part = WaitingForKeys(self)
         self.changes_part = KeyChanges(self)
         self._meter = Meter()
@@ -106,6 +109,10 @@ class RedisMachine(StateMachine, Waiting, Changes):
     def same_everywhere(self) -> str:
         return f"{self.name} with {len(self.keyspace.databases)} databases"
 
+    def _fixed_options(self) -> dict[str, int]:
+        """See `Lineage.fixed_options`."""
+        return {"databases": len(self.keyspace.databases)}
+
     def _use(self, keyspace: Keyspace) -> None:
         self.keyspace = keyspace
         keyspace.meter = self._meter
@@ -116,6 +123,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self._meter = self.keyspace.meter = meter
 
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
+        if context.base_version and context.base_version != context.version:
+            context = context.for_base()
         handlers = _WRITE_HANDLERS if context.wants_replies else _SILENT_HANDLERS
         notifier = self.keyspace.notifier
         if notifier is not None:

@@ -145,7 +145,7 @@ def _merged(
     table = first.table
     assert table is not None
     shares = _shares({group: each.table for group, each in found.items()}, owners)
-    system = SystemState(RedisMachine(1))
+    system = SystemState(RedisMachine(1), only_copies=True)
     system.restore(data for _, data in takewhile(lambda each: each[0] == SYSTEM_MACHINE, first.slices()))
     system.groups = None
     system.sessions.restore(system.sessions.limits, system.sessions.key, system.sessions.opened, {})

@@ -5,21 +5,21 @@ Nothing leaves this process: no reply, no message, no effect. Durable effects on
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
+from itertools import chain
 from typing import Final, NamedTuple, Self
 
 import msgspec
 
 from raftkv.datadir.backup import TAKE_ANOTHER, OnBytes
 from raftkv.errors import StorageCorrupt
-from raftkv.group.callbacks import initialise
 from raftkv.group.log_time import LogTime
+from raftkv.group.machine_start import record_of_snapshot, records_of, start_machine
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.snapshots.slices import Slices, all_slices
 from raftkv.group.state import ReplicatedState, commands_of, moment_of_batch
 from raftkv.group.system.groups import GroupTable
-from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership
@@ -125,14 +125,20 @@ def entries_to(
 class Replay:
     """A replicated state outside of any member. It begins with the backup at `path`."""
 
-    def __init__(self, files: Files, path: str, machine_for: MachineFor, on_bytes: OnBytes) -> None:
-        """Raises StorageCorrupt if the backup is damaged or cannot be read."""
+    def __init__(
+        self, files: Files, path: str, machine_for: MachineFor, on_bytes: OnBytes, later: Iterable[ArchivedEntry] = ()
+    ) -> None:
+        """`later`: the entries after the backup, which are searched for options that it lacks.
+
+        Raises StorageCorrupt if the backup is damaged or cannot be read."""
         try:
             with closing(SnapshotFile(files, path, TAKE_ANOTHER)) as file:
                 self.machine = machine = machine_for(files, path)
-                initialise(machine)
+                record = record_of_snapshot(file.slices())
+                later_records = records_of(each.batch for each in later)
+                system = start_machine(machine, chain([record] if record else [], later_records))
                 time = LogTime(machine, lambda _what, _error: None, 0)
-                self.state = ReplicatedState(machine, SystemMachine(machine), Membership.founding({}), time, Meter())
+                self.state = ReplicatedState(machine, system, Membership.founding({}), time, Meter())
                 self.state.restore_slices(file.meta, _counted(file.slices(), on_bytes))
         except OSError as error:
             raise unreadable(path, error) from error

@@ -24,7 +24,7 @@ def settled(meta: SnapshotMeta, slices: Callable[[], Slices], committed: Contain
     head = records_in(next(data for kind, data in slices() if kind == MACHINE))[0]
     assert isinstance(head, SnapshotHead)
     machine = RedisMachine(head.databases)
-    system = SystemMachine(machine)
+    system = SystemMachine(machine, only_copies=True)
     restore(meta.index, slices(), system, machine)
     group_changes.on_restored(system)
     context = partial(Context, term=meta.term, time_ms=meta.time_ms, date_ms=meta.taken_ms, version=system.version)

@@ -58,6 +58,7 @@ from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, TICK_INTERVAL_MS, Drive
 from raftkv.runtime.effect_runner import EffectRunner
 from raftkv.runtime.job_thread import JobThread
 from raftkv.runtime.joining import addresses_in, ask_to_be_added, blamed_on_settings, check_same_cluster
+from raftkv.runtime.options_log import OptionsLog
 from raftkv.runtime.peers.connector import Peers
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
@@ -273,6 +274,7 @@ class Incarnation:
         """Since when this member knows no leader. None: it knows one."""
 
         self._bootstrap_log = BootstrapLog(self.replica.node, plan.settings, plan.identity.began_empty, plan.log)
+        self._options_log = OptionsLog(self.replica.machine_view.options, plan.log)
         self._counter_log = CounterLog(self.replica, plan.log)
         self._voters = self.replica.node.membership.voters
         self._difference: StateDifference | None = None
@@ -322,7 +324,7 @@ class Incarnation:
         self.replica.apply()  # the first entries have the history, which this member must know before it meets others
         machine = self._machine
         identity = msgspec.structs.replace(
-            plan.identity, machine_version=machine.version, machine=machine.same_everywhere()
+            plan.identity, machine_version=int(machine.version), machine=machine.same_everywhere()
         )
         self._peers = peers = Peers(
             plan.settings,
@@ -529,6 +531,7 @@ class Incarnation:
         if self._peers is not None:
             self._peers.on_tick()
         self._bootstrap_log.on_tick()
+        self._options_log.on_tick()
         self._counter_log.on_tick(self.frontend.now_ms())
         node = self.replica.node
         if node.leader_id is None and node.now_ms >= self._hold_due_ms:

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import importlib
-import inspect
 import os
 import re
 import sys
 import typing
+from collections.abc import Mapping
 from typing import Any
 
 import msgspec
 
 from raftkv.errors import ConfigError
 from raftkv.frontend.command_table import is_free
+from raftkv.machine.construction import signature_of
 from raftkv.machine.interface import StateMachine, as_state_machine
 from raftkv.machine.strict import watch
 from raftkv.settings import Settings
@@ -25,13 +26,16 @@ SHIPPED = {
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}").fullmatch
 
 
-def make_machine(settings: Settings) -> StateMachine:
-    """Make the state machine that `machine.class` names, with its options. Raises ConfigError."""
+def make_machine(settings: Settings, recorded: Mapping[str, object] | None = None) -> StateMachine:
+    """Make the state machine that `machine.class` names, with its options. `recorded`: the options that a
+    backup has. Raises ConfigError."""
     name = settings.machine.class_
     options: dict[str, object] = dict(settings.machine.options)
     if name == "redis":
         options = {"databases": settings.redis.databases}
-    return ready(_instance(name, load_class(name), options), settings)
+    kind = load_class(name)
+    options |= {option: value for option, value in (recorded or {}).items() if option in signature_of(kind).parameters}
+    return ready(_instance(name, kind, options), settings)
 
 
 def ready(machine: StateMachine, settings: Settings) -> StateMachine:
@@ -70,7 +74,7 @@ def _instance(name: str, kind: type[StateMachine], options: dict[str, object]) -
     if options and kind.__init__ is object.__init__:  # `Machine.__new__` takes any options, and ignores them
         raise ConfigError("settings", "machine.options", options, f"{name} has no options")
     try:
-        inspect.signature(kind).bind(**options)
+        signature_of(kind).bind(**options)
     except TypeError as error:
         raise ConfigError("settings", "machine.options", options, f"{name}: {error}") from error
     typed = _typed(name, kind, options) if options else {}
@@ -86,7 +90,7 @@ def _typed(name: str, kind: type[StateMachine], options: dict[str, object]) -> d
         annotations = typing.get_type_hints(kind.__init__)
     except Exception as error:
         raise _wrong(name, f"the annotations of its __init__ cannot be read: {error}") from error
-    parameters = inspect.signature(kind).parameters
+    parameters = signature_of(kind).parameters
     rest = next((each.name for each in parameters.values() if each.kind is each.VAR_KEYWORD), "")
     wanted = {option: annotations.get(option if option in parameters else rest, Any) for option in options}
     return {option: _converted(name, option, value, wanted[option]) for option, value in options.items()}

@@ -36,8 +36,10 @@ from raftkv.errors import (
     MemberFailed,
     RaftkvError,
     Removed,
+    ReplayNeeded,
     StateDiffers,
     StorageCorrupt,
+    WrongMachine,
 )
 from raftkv.frontend.connection import ClientConnection
 from raftkv.machine.interface import StateMachine
@@ -207,8 +209,8 @@ class Supervisor:
         except Exception as error:
             worst = _worst(error)
             reason = repr(worst)
-            if isinstance(worst, MachineTooOld):
-                member.applying.begin(0, 0)  # the entry is sound: newer software applies it
+            if isinstance(worst, MachineTooOld | WrongMachine):
+                member.applying.begin(0, 0)  # the entry is sound: the right machine applies it
             raise
         finally:
             self._applied, self._died_at = member.replica.applied, member.applying.index
@@ -241,6 +243,9 @@ class Supervisor:
         was_started = self.started.is_set()
         if isinstance(failure, Held):
             await self._wait_while_held()
+            return
+        if isinstance(failure, ReplayNeeded) and self._policy.wait_ms(clock.now_ms()) is not None:
+            log.warning("member_restarts", reason="it applies its log again, with the machine options of the cluster")
             return
         if isinstance(failure, Removed):
             await trio.to_thread.run_sync(mark_removed, self._plan, failure)

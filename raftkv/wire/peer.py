@@ -37,7 +37,7 @@ from raftkv.raft.messages import Number, RaftMessage
 from raftkv.wire.limits import FRAME_BYTES_MAX
 from raftkv.wording import counted
 
-PROTOCOL_VERSION: Final = 8
+PROTOCOL_VERSION: Final = 9
 PROTOCOL_VERSION_OLDEST: Final = 7
 """The protocol versions that this member speaks. Two members use the newest version that both speak, so members can be
 upgraded one after the other. The oldest version is that of the previous release. A message that it does not have may
@@ -45,6 +45,9 @@ only be sent to members with a newer version (`Outbound.protocols`)."""
 
 BACKUPS_PROTOCOL: Final = 8
 """The version that has `BackupOffer` and `BackupPlan`."""
+
+MACHINE_RECORD_PROTOCOL: Final = 9
+"""The version that has `MachineOffer`. Its members understand machine records in the log."""
 
 _HEADER: Final = struct.Struct("<III")
 HEADER_BYTES: Final = _HEADER.size
@@ -368,6 +371,14 @@ class UsersKnown(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=39)
     shared_index: Number = 0
 
 
+class MachineOffer(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=49):
+    """How the sender's state machine is configured (`group/parts/machine_config.py`). It has no local options."""
+
+    base_version: MachineVersion
+    is_subclass: bool
+    options: dict[str, bytes]
+
+
 PROBLEM_LENGTH_MAX: Final = 500
 _Problem = Annotated[str, msgspec.Meta(max_length=PROBLEM_LENGTH_MAX)]
 
@@ -492,6 +503,7 @@ PeerMessage = (
     | SharedWanted
     | SharedState
     | KnownMoment
+    | MachineOffer
 )
 
 FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publications, PublicationsDelivered})
@@ -499,7 +511,7 @@ FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publicati
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final[msgspec.msgpack.Decoder[PeerMessage]] = msgspec.msgpack.Decoder(PeerMessage)
-_TAGS: Final = frozenset({*range(1, 11), *range(16, 30), *range(31, 34), *range(37, 49)})
+_TAGS: Final = frozenset({*range(1, 11), *range(16, 30), *range(31, 34), *range(37, 50)})
 
 
 def payload_bytes_of(header: bytes) -> int:

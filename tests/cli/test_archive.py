@@ -17,6 +17,7 @@ from raftkv.group.log_time import LogTime
 from raftkv.group.snapshots.slices import all_slices
 from raftkv.group.state import ReplicatedState
 from raftkv.group.system.machine import SystemMachine
+from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.interface import Batch
 from raftkv.machine.internal_commands import add_libraries_command
 from raftkv.machine.meter import Meter
@@ -47,7 +48,8 @@ class Past:
         self.state = ReplicatedState(machine, SystemMachine(machine), Membership.founding({}), time, Meter())
         self.date_ms = 1000 * (BEGIN_S + at_s)
         self.state.system_machine.groups, self.ahead_ms = table, ahead_ms
-        self.state.system_machine.version = 1 if table is None else machine.version
+        if table is not None:
+            self.state.system_machine.apply_record(MachineRecord(machine.version, machine.version))
         self.send("SET first 1")
         self.back_up()
 

@@ -42,8 +42,8 @@ class Log:
         [reply] = self.entry(line)
         return reply
 
-    def housekeeping(self, limits: SessionLimits = SessionLimits(), version: int = 1) -> list[list[bytes]] | None:  # noqa: B008
-        commands = self.system_machine.housekeeping(limits, version, self.time_ms)
+    def housekeeping(self, limits: SessionLimits = SessionLimits()) -> list[list[bytes]] | None:  # noqa: B008
+        commands = self.system_machine.housekeeping(limits, self.time_ms)
         if commands is not None:
             self.entry(*(b" ".join(argv).decode() for argv in commands))
         return commands
@@ -372,7 +372,7 @@ class OldMachine(RedisMachine):
 
 def test_a_member_with_an_older_machine_than_the_cluster_stops() -> None:
     log = Log(Witness())
-    log.housekeeping(version=3)
+    log.entry("RAFT.VERSION 3")
     assert log.system_machine.version == 3
     with pytest.raises(
         MachineTooOld, match="version 3 here, and the cluster already uses version 4: start this member"

@@ -20,6 +20,8 @@ from tests.group.alone import Alone
 class SlowMachine(RedisMachine):
     """Each entry with commands takes `entry_ms` on the clock of the meter."""
 
+    replicated_options = ()
+
     def __init__(self, entry_ms: int) -> None:
         super().__init__()
         self.entry_ms = entry_ms

@@ -264,6 +264,13 @@ class Snapshots(Part):
             part.on_restored()
         self._tell_progress(meta.index, info.size_bytes, installed=True)
 
+    def interrupt(self) -> None:
+        """End the snapshot or digest in progress, because the machine is about to reload its state."""
+        if self.taker.in_flight:
+            self.taker.fail(InterruptedError("the options of the state machine have changed"))
+        if self.end_other_walk is not None:
+            self.end_other_walk()
+
     def chunks(self) -> list[tuple[int, SnapshotChunk]]:
         """The pieces to send now to members that need entries which the log no longer has. If there is no snapshot yet,
         or a damaged one, have one taken first."""

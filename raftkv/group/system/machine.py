@@ -15,6 +15,7 @@ writes them by itself (`group/housekeeping.py`), except RAFT.SETTINGS and RAFT.U
 ACL.
 
     RAFT.VERSION n         the state machines of all members are at least of version n
+    RAFT.VERSION n record  the same, with the class and options of the machine (`machine_record.py`)
     RAFT.LIMITS n ...      the leader's settings for sessions; they are in the log, so that all members use the same
     RAFT.SESSIONKEY key    makes the ids of new sessions, so that nobody can guess them. Also tells this data from that
                            of a cluster that has begun anew (`SystemState.history`)
@@ -41,6 +42,7 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
 from raftkv.group.system import group_changes, groups
 from raftkv.group.system.commands import SYSTEM_COMMANDS, inner_of, once_refusal, session_refusal
+from raftkv.group.system.machine_record import SET_VERSION, record_in
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.group.system.users import users_refusal
@@ -50,7 +52,6 @@ from raftkv.machine.internal_commands import SETTINGS, USERS
 Handler = Callable[[Context, int, list[bytes]], Reply]
 """(context of the entry, position of the command in it, argv) -> reply"""
 
-SET_VERSION: Final = b"RAFT.VERSION"
 SET_LIMITS: Final = b"RAFT.LIMITS"
 SET_SESSION_KEY: Final = b"RAFT.SESSIONKEY"
 EFFECTS_DONE: Final = b"RAFT.EFFECTS"
@@ -65,8 +66,8 @@ entry."""
 class SystemMachine(SystemState):
     """Executes raftkv's own commands, and hands all others to the state machine."""
 
-    def __init__(self, machine: StateMachine) -> None:
-        super().__init__(machine)
+    def __init__(self, machine: StateMachine, *, only_copies: bool = False) -> None:
+        super().__init__(machine, only_copies=only_copies)
         self.commands: Mapping[bytes, Command] = SYSTEM_COMMANDS
         """The commands that clients may send: name in lower and in upper case -> spec. All are of kind WRITE."""
 
@@ -169,20 +170,17 @@ class SystemMachine(SystemState):
                 self.sessions.keep(session, waiter.seq, reply)
 
     def housekeeping(
-        self, limits: SessionLimits, version: int, now_ms: int, effects_done: Sequence[str] = ()
+        self, limits: SessionLimits, now_ms: int, effects_done: Sequence[str] = ()
     ) -> list[list[bytes]] | None:
         """The commands that the leader has to put into the log at the running time `now_ms`. An empty list: an entry
         without commands. None: nothing.
 
         limits: the leader's settings for sessions.
-        version: the lowest version of all members' state machines.
         effects_done: durable effects that were executed.
         """
         commands = []
         if effects_done:
             commands.append([EFFECTS_DONE, *map(str.encode, effects_done)])
-        if version > self.version:
-            commands.append([SET_VERSION, b"%d" % version])
         if limits != self.sessions.limits:
             commands.append([SET_LIMITS, *(b"%d" % value for value in msgspec.structs.astuple(limits))])
         if commands or self.sessions.has_expired(now_ms - SWEEP_DELAY_MS):
@@ -225,9 +223,10 @@ class SystemMachine(SystemState):
             return context.contain(argv, error)
 
     def _set_version(self, context: Context, position: int, argv: list[bytes]) -> Reply:
-        version = int(argv[1])
-        self.require_version(version)
-        self.version = max(self.version, version)
+        if record := record_in(argv):
+            self.apply_record(record)
+        else:
+            self.raise_version(int(argv[1]))
         return OK
 
     def _set_limits(self, context: Context, position: int, argv: list[bytes]) -> Reply:

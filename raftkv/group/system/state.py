@@ -10,14 +10,17 @@ from typing import Any, Final
 
 import msgspec
 
-from raftkv.errors import MachineTooOld
+from raftkv.errors import MachineTooOld, ReplayNeeded
 from raftkv.group.system.groups import GroupTable
+from raftkv.group.system.machine_record import MachineRecord, base_version_of_writer, check_unrecorded
 from raftkv.group.system.outbox import Outbox
 from raftkv.group.system.sessions import Session, SessionLimits, Sessions
 from raftkv.group.system.transactions import TransactionTable
 from raftkv.group.system.users import UserTable
 from raftkv.machine.digests import part_hash
-from raftkv.machine.interface import Effect, StateMachine
+from raftkv.machine.interface import Batch, Effect, StateMachine
+from raftkv.machine.lineage import Lineage
+from raftkv.machine.options import Options, Values, as_flag
 
 
 class _Head(msgspec.Struct, array_like=True):
@@ -44,10 +47,14 @@ class _HeadWithGroups(_Head):
     transactions: TransactionTable = msgspec.field(default_factory=TransactionTable)
 
 
+class _HeadWithRecord(_HeadWithGroups):
+    record: MachineRecord | None = None
+
+
 OUTBOX_SLICE: Final = 500
 USERS_SLICE: Final = 500
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode_head: Final = msgspec.msgpack.Decoder(_HeadWithGroups).decode
+_decode_head: Final = msgspec.msgpack.Decoder(_HeadWithRecord).decode
 _decode_users: Final = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
 _decode_sessions: Final = msgspec.msgpack.Decoder(list[tuple[int, Session]]).decode
 _decode_outbox: Final = msgspec.msgpack.Decoder(list[tuple[str, Effect]]).decode
@@ -72,9 +79,22 @@ def transactions_in(first_slice: bytes) -> TransactionTable:
     return _decode_head(first_slice).transactions
 
 
+def machine_record_in(first_slice: bytes) -> MachineRecord | None:
+    """Return the `SystemState.record` of a snapshot."""
+    return _decode_head(first_slice).record
+
+
 class SystemState:
-    def __init__(self, machine: StateMachine) -> None:
+    def __init__(self, machine: StateMachine, *, only_copies: bool = False) -> None:
+        """`only_copies`: no entries will be executed, so `machine` need not be the one that wrote the data."""
         self.machine = machine
+        self._only_copies = only_copies
+        self.lineage = Lineage(machine)
+        self.options = Options(machine, self.lineage.fixed_options)
+        self.record: MachineRecord | None = None
+        self.version_offset = 0
+        """How far the logged version of a subclass is above `version`, which is its base version."""
+
         self.version = 1
         """The state machines of all members are at least of this version. Commands of newer versions are refused."""
 
@@ -100,10 +120,66 @@ class SystemState:
         data. Empty: this member has no data yet."""
         return _history_of(self.sessions.key)
 
-    def require_version(self, version: int) -> None:
-        """Raises MachineTooOld if this member's state machine is older than `version`."""
-        if version > self.machine.version:
-            raise MachineTooOld(self.machine.name, self.machine.version, version)
+    @property
+    def logged_version(self) -> int:
+        return self.version + self.version_offset
+
+    @property
+    def own_version(self) -> int:
+        """The version in force for the machine's own commands (`machine/lineage.py`)."""
+        return self.lineage.renumbered(self.logged_version, self.version)
+
+    @property
+    def needs_record(self) -> bool:
+        return self.lineage.has_base or bool(self.options.in_use)
+
+    @property
+    def recorded_options(self) -> Values:
+        return {} if self.record is None else self.record.options
+
+    @property
+    def base_version_for_batch(self) -> int:
+        """What the leader puts into `Batch.base_version`."""
+        return self.version if self.record is None and self.version_offset else 0
+
+    def follow_writer(self, batch: Batch, encoded: bytes) -> None:
+        """Until the first record, a subclass executes each entry by the rules of the leader that wrote it."""
+        if self.record is None:
+            version = self.logged_version
+            self.version = min(version, batch.base_version or base_version_of_writer(encoded))
+            self.version_offset = version - self.version
+
+    def raise_version(self, version: int) -> None:
+        """Apply a version that was logged without a record. Raises MachineTooOld and WrongMachine."""
+        if version > self.logged_version:
+            self._use_unrecorded(version)
+            if self.record is not None:
+                self.record = msgspec.structs.replace(self.record, version=version, base_version=self.version)
+
+    def apply_record(self, record: MachineRecord) -> None:
+        """Raises MachineTooOld, WrongMachine and MemberFailed."""
+        if self.options.changes_in(record.options).keys() - self.recorded_options.keys():
+            raise ReplayNeeded(f"the machine options {as_flag(record.options)}", "start again with these options")
+        self._use_record(record, keeps_state=True)
+
+    def _use_record(self, record: MachineRecord, *, keeps_state: bool) -> None:
+        if not self._only_copies:
+            record.check(self.lineage)
+        self._use_versions(record.version, record.base_version)
+        self.options.use(record.options, keeps_state=keeps_state)
+        self.record = record
+
+    def _use_unrecorded(self, version: int) -> None:
+        self._use_versions(version, self.lineage.base_of_unrecorded(version))
+        check_unrecorded(version, self.lineage)
+
+    def _use_versions(self, version: int, base_version: int) -> None:
+        if base_version > self.lineage.base_version:
+            raise MachineTooOld(self.machine.name, self.lineage.base_version, base_version)
+        own_version = self.lineage.renumbered(version, base_version)
+        if own_version > self.machine.version and not self._only_copies:
+            raise MachineTooOld(self.machine.name, self.machine.version, own_version)
+        self.version, self.version_offset = base_version, version - base_version
 
     def snapshot(self) -> Iterator[bytes]:
         """See `StateMachine.snapshot`: slices of the state as it is at the first `next`."""
@@ -135,7 +211,7 @@ class SystemState:
     def _head(self) -> _Head:
         sessions, users = self.sessions, self.users
         head = _Head(
-            self.version,
+            self.logged_version if self.record is None else self.record.version_for_old_releases,
             sessions.limits,
             sessions.opened,
             len(sessions.table),
@@ -144,15 +220,20 @@ class SystemState:
             users.index,
             sessions.key,
         )
-        if self.groups is None:
-            return head
-        return _HeadWithGroups(**msgspec.structs.asdict(head), groups=self.groups, transactions=self.transactions)
+        if self.groups is not None:
+            head = _HeadWithGroups(**msgspec.structs.asdict(head), groups=self.groups, transactions=self.transactions)
+        if self.record is not None:
+            head = _HeadWithRecord(**msgspec.structs.asdict(head), record=self.record)
+        return head
 
     def restore(self, slices: Iterator[bytes]) -> None:
-        """Raises MachineTooOld if this member's state machine is older than the snapshot."""
+        """Raises MachineTooOld if this member's state machine is older than the snapshot, and WrongMachine."""
         head = _decode_head(next(slices))
-        self.require_version(head.version)
-        self.version = head.version
+        if head.record is None:
+            self.record = None
+            self._use_unrecorded(head.version)
+        else:
+            self._use_record(head.record, keeps_state=False)
         self.settings, self.groups, self.transactions = head.settings, head.groups, head.transactions
         self.settings_time_ms = 0
         texts: dict[bytes, bytes] = {}

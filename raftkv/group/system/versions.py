@@ -18,6 +18,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import StateMachine
+from raftkv.wire.peer import MachineOffer
 
 Check = Callable[[Kind, list[bytes]], Error | None]
 """(kind of the request, a command for the machine) -> why it may not be executed now. None: it may."""
@@ -31,6 +32,10 @@ class Versions:
         self.known = {own_id: machine.version}
         """Member -> the version that it named in its newest handshake."""
 
+        self.offers: dict[int, MachineOffer] = {}
+        """Member -> what it has said since that handshake (`parts/machine_config.py`)."""
+
+        self._lineage = system_machine.lineage
         self._members = members
         self._machine = machine
         self._system_machine = system_machine
@@ -45,22 +50,54 @@ class Versions:
     @property
     def has_too_new(self) -> bool:
         """Whether any command has to be refused."""
-        return self._newest > self._system_machine.version
+        system = self._system_machine
+        return self._lacks_commands(system.own_version, system.version)
+
+    def _lacks_commands(self, own_version: int, base_version: int) -> bool:
+        if self._newest > own_version or min(self._newest, self._lineage.base_version) > base_version:
+            return True
+        return self._plain_member() is not None
+
+    def _plain_member(self) -> int | None:
+        """A member that runs the base class, and would skip the commands of this subclass without noticing."""
+        record = self._system_machine.record
+        if not self._lineage.subclass or (record is not None and record.subclass):
+            return None
+        return next(
+            (each for each in self._members() if each in self.offers and not self.offers[each].is_subclass), None
+        )
+
+    def _versions_of(self, member: int) -> tuple[int, int]:
+        """Return the own version and the base version of a member's machine (`machine/lineage.py`)."""
+        version, offer = self.known.get(member, 1), self.offers.get(member)
+        base_version = self._lineage.base_of_unrecorded(version) if offer is None else min(version, offer.base_version)
+        return self._lineage.renumbered(version, base_version), base_version
 
     def refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
-        return self._refusal_above(self._system_machine.version, argv)
+        return self._refusal_above(self._system_machine.own_version, self._system_machine.version, argv)
 
     def refusal_for(self, leader_id: int) -> Check | None:
         """Return what finds the commands that another member must not send to this leader. None: it knows all.
 
         A leader with older software takes a newer command for a wrong one, and lets it into the log. Newer members
         would execute it, and older ones would not."""
-        version = self.known.get(leader_id, 1)
-        return None if version >= self._newest else lambda _kind, argv: self._refusal_above(version, argv)
+        if not self._lineage.subclass and self.known.get(leader_id, 1) >= self._newest:
+            return None
+        versions = self._versions_of(leader_id)
+        return (lambda _kind, argv: self._refusal_above(*versions, argv)) if self._lacks_commands(*versions) else None
 
-    def _refusal_above(self, version: int, argv: list[bytes]) -> Error | None:
+    def _refusal_above(self, own_version: int, base_version: int, argv: list[bytes]) -> Error | None:
         spec = self._machine.commands.get(argv[0].lower()) if argv else None
-        if spec is None or (needed := spec.version_for(argv)) <= version:
+        if spec is None:
+            return None
+        is_inherited = self._lineage.is_inherited(spec)
+        if not is_inherited and (member := self._plain_member()) is not None:
+            return Error(
+                f"ERR unknown command for now: '{spec.name}' needs the machine {self._lineage.subclass} on every"
+                f" member, and member {member} runs without it; it was not carried out"
+            )
+        needed = spec.version_for(argv)
+        if needed <= (base_version if is_inherited else own_version):
             return None
         # Libraries such as phpredis look for the words "unknown command", and then take an older way.
         what = f"unknown command for now: '{spec.name}'" if needed == spec.version else f"this form of '{spec.name}'"

@@ -17,7 +17,7 @@ from raftkv.machine.declared.values import checked, require_immutable, require_k
 _TAKEN: Final = frozenset({"commands", "context", "time_ms"})
 """Attributes that raftkv sets itself. A field with such a name would not be saved."""
 
-_NO_STATE: Final = _TAKEN | {"name", "version"}
+_NO_STATE: Final = _TAKEN | {"name", "version", "replicated_options"}
 """Annotated attributes of `Machine` that are not part of the state."""
 
 

@@ -75,8 +75,8 @@ class _Handler(msgspec.Struct, frozen=True):
 class Machine(StateMachine):
     """Base class of declared machines.
 
-    A subclass may have an `__init__` with options (setting `machine.options`). The options must be the same on every
-    member. Attributes that are not part of the state must begin with an underscore, and handlers must not change them.
+    A subclass may have an `__init__` with options (setting `machine.options`). See `replicated_options`.
+    Attributes that are not part of the state must begin with an underscore, and handlers must not change them.
     """
 
     name: ClassVar[str] = ""
@@ -129,8 +129,8 @@ class Machine(StateMachine):
             cls.commands = {**cls.commands, **table}
             cls._handlers |= dict.fromkeys(table, handler)
 
-    def __new__(cls, *arguments: Any, **options: Any) -> Self:  # noqa: ARG004
-        machine = super().__new__(cls)
+    def __new__(cls, *arguments: Any, **options: Any) -> Self:
+        machine = super().__new__(cls, *arguments, **options)
         put = object.__setattr__
         undo_log = UndoLog()
         put(machine, "_undo_log", undo_log)
@@ -425,7 +425,7 @@ def _machine_with_all_methods(machine: Machine) -> StateMachine:
     if not own & names:
         return machine
     others = {name: getattr(machine, name) for name in (names | {"name", "commands"}) - own}
-    seen: StateMachine = type(kind.__name__, (StateMachine,), others)()
+    seen: StateMachine = type(kind.__name__, (StateMachine,), others | {"_declared_machine": machine})()
     return seen
 
 

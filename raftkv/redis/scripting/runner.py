@@ -144,6 +144,10 @@ class Runner:
         else:
             budget, steps_max = self._older_budget, keyspace.scripts.steps_max or FIRST_STEPS_MAX
             rules = RULES_OF_VERSION_10 if version < MEASURED_STEPS_SINCE else RULES_OF_VERSION_11
+            if rules is RULES_OF_VERSION_11 and keyspace.entry is not None and keyspace.entry.base_version:
+                # Like that release, leave the script's budget in place for the rest of the entry.
+                keyspace.budget, budget.units = budget, 0
+                raise IndexError("raftkv 0.3.0 ran no scripts in a subclass with a higher version")
         program = script.older() if version < NEWER_SCRIPTS_SINCE and script.older else script.program
         keyspace.budget = budget
         if budget.units:

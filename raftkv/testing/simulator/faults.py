@@ -13,7 +13,7 @@ from random import Random
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.errors import StorageCorrupt
-from raftkv.group.system.machine import SET_VERSION
+from raftkv.group.system.machine_record import SET_VERSION
 from raftkv.raft.membership import Membership, decode_membership
 from raftkv.raft.messages import EntryKind
 from raftkv.raft.state import FORGOTTEN

@@ -1,0 +1,180 @@
+"""The options of one machine: the arguments of its `__init__`.
+
+*Replicated* options are in the log, and the machine runs with the values that the log has. All others are *local*.
+A machine lists the former in `replicated_options`; otherwise `option_defaults.py` decides.
+"""
+
+from __future__ import annotations
+
+import copy
+import inspect
+import typing
+from collections import deque
+from collections.abc import Callable, Container, Mapping
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from raftkv.errors import ConfigError, MemberFailed, Unsupported
+from raftkv.machine.construction import arguments_of
+from raftkv.machine.interface import StateMachine
+from raftkv.machine.option_defaults import has_local_name, is_replicable, is_used_locally
+
+Values = dict[str, bytes]
+"""Option -> its value as MessagePack."""
+
+
+def decoded(values: Values) -> dict[str, Any]:
+    return {name: msgspec.msgpack.decode(value) for name, value in values.items()}
+
+
+def as_flag(values: Values) -> str:
+    return ",".join(f"{name}={value}" for name, value in decoded(values).items())
+
+
+class Options:
+    def __init__(self, machine: StateMachine, fixed: Container[str] = ()) -> None:
+        """Call this before `machine.init`. `fixed`: see `Lineage.fixed_options`. Raises ConfigError."""
+        self.in_use: Values = {}
+        """All replicated options."""
+
+        self.configured: Values = {}
+        """Those that this member was given explicitly."""
+
+        self.undecided: list[str] = []
+        """Options that are local by default, although entries may read them."""
+
+        self.before_reload: Callable[[], None] = lambda: None
+        """Ends the snapshots and digests that are in progress."""
+
+        self._machine = machine = getattr(machine, "_declared_machine", machine)
+        try:
+            self._call = arguments_of(machine)
+        except TypeError:  # its own `__new__` has not passed them on
+            self._call = inspect.Signature().bind()
+        self._annotations: dict[str, Any] = {}
+        with suppress(NameError, TypeError, AttributeError):  # annotations that only type checkers can read
+            self._annotations = typing.get_type_hints(type(machine).__init__)
+        given = set(self._call.arguments)
+        self._call.apply_defaults()
+        self._classify(fixed)
+        self.configured = {name: value for name, value in self.in_use.items() if name in given}
+        self._initial = _attributes_of(machine) if self.in_use else {}
+
+    def _classify(self, fixed: Container[str]) -> None:
+        kind = type(self._machine)
+        declared = getattr(kind, "replicated_options", None)
+        for name in sorted(self._call.arguments if declared is None else declared):
+            if name in fixed:
+                continue
+            if declared is not None:
+                self.in_use[name] = self._encoded(name)
+            elif not is_used_locally(kind, name):
+                self._classify_by_default(name)
+
+    def _classify_by_default(self, name: str) -> None:
+        if is_replicable(self._type_of(name)) and not has_local_name(name):
+            with suppress(ConfigError):
+                self.in_use[name] = self._encoded(name)
+        if name not in self.in_use and self._call.arguments[name] is not None:
+            self.undecided.append(name)
+
+    def _type_of(self, name: str) -> Any:
+        default = self._call.signature.parameters[name].default
+        has_default = default is not None and default is not inspect.Parameter.empty
+        return self._annotations.get(name, type(default if has_default else self._call.arguments[name]))
+
+    def _encoded(self, name: str) -> bytes:
+        source = type(self._machine).__name__
+        if name not in self._call.arguments:
+            raise ConfigError(source, "replicated_options", name, "__init__ has no such parameter")
+        value = self._call.arguments[name]
+        with suppress(TypeError, OverflowError, msgspec.MsgspecError):
+            encoded = msgspec.msgpack.encode(value, order="deterministic")
+            if self._decoded(name, encoded) == value:
+                return encoded
+        raise ConfigError(
+            source, "replicated_options", name, "MessagePack cannot store its value as the annotated type"
+        )
+
+    def _decoded(self, name: str, encoded: bytes) -> Any:
+        kind = self._type_of(name)
+        is_plain = kind in (bool, int, float, str, type(None))
+        return msgspec.msgpack.decode(encoded, type=Any if is_plain else kind)
+
+    def changes_in(self, values: Values) -> Values:
+        """Return the values that differ from those in use. Options that this machine does not replicate are ignored."""
+        return {name: value for name, value in values.items() if self.in_use.get(name, value) != value}
+
+    def use(self, values: Values, *, keeps_state: bool) -> None:
+        """Run the machine with these values. `keeps_state` is False if `init` or `restore` follows. Raises
+        MemberFailed."""
+        changes = self.changes_in(values)
+        if not changes:
+            return
+        try:
+            self._call.arguments.update({name: self._decoded(name, value) for name, value in changes.items()})
+            attributes = self._changed_attributes()
+            if keeps_state and self._may_hold_state:
+                self._replace_around_state(attributes)
+            else:
+                vars(self._machine).update(attributes)
+        except Exception as error:
+            raise MemberFailed(
+                f"the machine {self._machine.name!r} raised {error!r} with the options {as_flag(changes)}, which its"
+                " log has. Its data directory is sound. What to do: start it with a class that accepts them"
+            ) from error
+        self.in_use = self.in_use | changes
+
+    @property
+    def _may_hold_state(self) -> bool:
+        """Whether `__init__` may reset the state. It cannot if raftkv's own base class keeps the state."""
+        return not type(self._machine).snapshot.__qualname__.startswith(("Machine.", "RedisMachine."))
+
+    def _changed_attributes(self) -> dict[str, Any]:
+        """Call `__init__` again, and return the attributes that it sets differently than the last time. The machine
+        keeps its present ones."""
+        attributes = vars(self._machine)
+        present, previous = dict(attributes), self._initial
+        type(self._machine).__init__(self._machine, *self._call.args, **self._call.kwargs)
+        assigned = {name for name, value in attributes.items() if name not in present or value is not present[name]}
+        self._initial = previous | {name: _copied(attributes[name]) for name in assigned}
+        changed = {
+            name: attributes[name]
+            for name in sorted(assigned)
+            if name not in previous or not _is_same(previous[name], attributes[name])
+        }
+        attributes.update(present)
+        return changed
+
+    def _replace_around_state(self, changed: Mapping[str, Any]) -> None:
+        machine = self._machine
+        self.before_reload()
+        try:
+            slices = list(machine.snapshot())
+        except Unsupported:
+            self._replace_all_but_state(changed)
+        else:
+            vars(machine).update(changed)
+            machine.restore(iter(slices))
+
+    def _replace_all_but_state(self, changed: Mapping[str, Any]) -> None:
+        attributes, state_hash = vars(self._machine), self._machine.state_hash()
+        for name, value in changed.items():
+            present, attributes[name] = attributes[name], value
+            if self._machine.state_hash() != state_hash:
+                attributes[name] = present
+
+
+def _attributes_of(machine: object) -> dict[str, Any]:
+    return {name: _copied(value) for name, value in vars(machine).items()}
+
+
+def _copied(value: Any) -> Any:
+    return copy.copy(value) if isinstance(value, dict | list | set | bytearray | deque) else value
+
+
+def _is_same(old: Any, new: Any) -> bool:
+    """Equal values may still behave differently, such as 1 and 1.0, or two empty deques with different `maxlen`."""
+    return (old == new) is True and repr(old) == repr(new)

@@ -1,0 +1,34 @@
+"""Tells the operator which options the state machine runs with (`machine/options.py`)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftkv.machine.options import Options, Values, as_flag
+
+
+class OptionsLog:
+    def __init__(self, options: Options, log: Any) -> None:
+        self._options = options
+        self._log = log
+        self._logged: Values = {}
+        if options.undecided:
+            log.warning(
+                "machine_options_local",
+                options=options.undecided,
+                reason="these options are not in the log. If writes read them, changing them changes existing data",
+                to_do="list all options that writes read in the class attribute replicated_options, which may be empty",
+            )
+
+    def on_tick(self) -> None:
+        options = self._options
+        if options.in_use == self._logged:
+            return
+        self._logged = options.in_use
+        self._log.info("machine_options", in_use=as_flag(options.in_use))
+        if pending := options.changes_in(options.configured):
+            self._log.warning(
+                "machine_options_pending",
+                configured=as_flag(pending),
+                reason="the values in the log apply until all members are running with the same new ones",
+            )

@@ -1,0 +1,124 @@
+"""Options and subclasses with real members: data of old releases, restores, and members that disagree."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import trio
+
+import raftkv
+from raftkv.errors import Fatal
+from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.machine import RedisMachine
+from tests.integration.cluster import Cluster
+from tests.support.configured_machines import Seats
+from tests.support.subclass_data import SETTINGS
+from tests.support.waiting import wait_until
+
+MACHINES = "tests.support.configured_machines"
+DATA = Path(__file__).parents[1] / "data"
+
+
+def replies(machine, data, *lines):
+    """Start an embedded member, and return its replies."""
+
+    async def serve():
+        with trio.fail_after(30):
+            async with raftkv.open_server(machine, data=data, settings=SETTINGS) as server:
+                await server.await_leader()
+                return [await server.write(*line.split()) for line in lines]
+
+    return trio.run(serve)
+
+
+def run(*words):
+    return subprocess.run(
+        [sys.executable, "-m", "raftkv", *map(str, words)], capture_output=True, text=True, check=False
+    )
+
+
+@pytest.mark.parametrize(("release", "version"), [("a23bdbbd", 10), ("74259c79", 11), ("46b5b564", 12)])
+@pytest.mark.parametrize(
+    ("writer", "reader"),
+    [("Hits", "Hits"), ("RelativeHits", "RelativeHits"), ("RelativeHits", "LaterHits"), ("FixedHits", "FixedHits")],
+)
+def test_an_old_log_of_a_subclass_replays_by_its_rules(tmp_path, monkeypatch, release, version, writer, reader):
+    shutil.unpack_archive(DATA / release / "subclasses.zip", tmp_path)
+    entries, advance = [], Keyspace.advance
+    monkeypatch.setattr(Keyspace, "advance", lambda self, entry: (entries.append(entry), advance(self, entry)))
+    machine, data = f"{MACHINES}:{reader}", tmp_path / writer
+    assert replies(machine, data, "HIT hits", "DEL script") == [3, int(version >= 12)]
+    assert replies(machine, data, "HIT hits", "DEL simple") == [4, int(version != 11 or writer == "Hits")]
+    assert {entry.version for entry in entries if entry.term == entries[0].term} == {1, version}
+    assert entries[-1].version == RedisMachine.version
+    with pytest.raises(Fatal, match=f"--machine {machine}"):
+        replies("redis", data)
+
+
+def test_the_plain_machine_does_not_take_the_version_of_an_old_subclass_for_its_own(tmp_path):
+    shutil.unpack_archive(DATA / "46b5b564" / "subclasses.zip", tmp_path)
+    with pytest.raises(Fatal, match="--machine MODULE:CLASS"):
+        replies("redis", tmp_path / "RelativeHits", "DEL hits")
+
+
+def test_an_embedded_machine_replays_with_its_earlier_arguments(tmp_path):
+    assert replies(Seats(3), tmp_path, "BUY", "BUY", "BUY") == [1, 1, 1]
+    machine = Seats(limit=1, token=object())
+    assert replies(machine, tmp_path, "BUY") == [0]
+    assert machine.seats() == [3, 1, 3]
+
+
+def test_founders_with_different_options_use_those_of_the_leader(tmp_path):
+    cluster = Cluster(tmp_path, 3, "--machine", f"{MACHINES}:Seats")
+    for member in cluster:
+        member.env["RAFTKV_MACHINE_OPTIONS"] = f"limit={member.id}"
+    with cluster:
+        wait_until("two have restarted", lambda: sum("options_pending" in each.log_text() for each in cluster) == 2)
+        with cluster.wait_leader().client() as client:
+            sold = sum(client("BUY") for _ in range(4))
+        cluster.wait_equal()
+        for member in cluster:
+            with member.client() as client:
+                assert client("SEATS") == [sold] * 3
+
+
+def backed_up(directory, machine, options, command):
+    """Send a command 8 times. The directory then has `archive` and the backup `file`."""
+    flags = ("--machine", machine, "--machine-options", options, "--backup-directory", str(directory / "archive"))
+    with Cluster(directory, 1, *flags) as cluster:
+        leader = cluster.wait_leader()
+        wait_until("the archive has a backup", lambda: "backup_made" in leader.log_text())
+        with leader.client() as client:
+            for _ in range(8):
+                client(*command.split())
+        made = run("backup", f"127.0.0.1:{leader.port}", directory / "file")
+        assert made.returncode == 0, made.stderr
+        assert leader.terminate() == 0
+
+
+def test_a_restore_needs_no_options(tmp_path):
+    backed_up(tmp_path, f"{MACHINES}:Seats", "limit=10", "BUY")
+    restored = run("restore", tmp_path / "archive", "--machine", f"{MACHINES}:Seats", "--data", tmp_path / "new")
+    assert restored.returncode == 0, restored.stderr
+    assert replies(Seats, tmp_path / "new", "BUY", "BUY", "BUY") == [1, 1, 0]
+    assert "--machine MODULE:CLASS" in run("restore", tmp_path / "file", "--data", tmp_path / "other").stdout
+
+
+def test_a_restore_needs_the_subclass(tmp_path):
+    machine = f"{MACHINES}:Hits"
+    backed_up(tmp_path, machine, "step=2", "HIT k")
+    refused = run("restore", tmp_path / "archive", "--data", tmp_path / "new")
+    assert refused.returncode != 0
+    assert machine in refused.stderr
+    assert "Traceback" not in refused.stderr
+    assert run("restore", tmp_path / "archive", "--machine", machine, "--data", tmp_path / "new").returncode == 0
+    assert replies(machine, tmp_path / "new", "HIT k") == [18]
+    assert f"--machine {machine}" in run("restore", tmp_path / "file", "--data", tmp_path / "other").stdout
+
+
+def test_names_of_the_first_release_need_no_further_import():
+    program = "import raftkv; raftkv.errors.Fatal; raftkv.machines.replies.OK"
+    assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
+    assert raftkv.Context(index=1, term=1, time_ms=1, seed=1, scopes={0: 3}).databases == {0: 3}
