@@ -260,7 +260,8 @@ class Proposer(Part):
         if self.group.named_group:
             batch.moment_us = self.group.moments.stamp(date_ms)
         batch.memory_is_full = self._admission.memory_is_full and self._admission.machine_checks_memory
-        has_optional_fields = batch.moment_us or batch.memory_is_full
+        batch.base_version = self._state.system_machine.base_version_for_batch
+        has_optional_fields = batch.moment_us or batch.memory_is_full or batch.base_version
         index = self._node.propose(_encode_batch(batch if has_optional_fields else fields))
         began_ns = self._state.meter.begin_long()
         self.proposals.waiting.append(
