@@ -12,6 +12,7 @@ from typing import Any
 
 from typer.main import get_command
 
+import raftkv
 from raftkv.cli.commands import app
 from raftkv.commands.documentation import usage
 from raftkv.frontend.command_table import LOCAL_COMMANDS
@@ -51,7 +52,8 @@ def setting_facts(setting: Setting) -> Iterator[str]:
         "": "Changing it requires a restart.",
     }
     yield f"- Default: `{default}`{unit}." if default else "- Default: empty."
-    yield f"  Accepts {setting.expects}."
+    if not setting.expects.endswith("text"):
+        yield f"  Accepts {setting.expects}."
     yield f"- Flag: {flags}. Variable: `{setting.variable}`."
     yield f"- {changes[setting.set_for]}"
 
@@ -89,10 +91,24 @@ def commands() -> Iterator[str]:
 
 
 def python() -> Iterator[str]:
-    current = [name for name in WHOLE_MODULES if not name.startswith("raftkv.machines.")]
-    for module in ("raftkv", *current):
-        yield f"## {module}"
-        yield fenced(f".. automodule:: {module}\n   :members:", "{eval-rst}")
+    yield "## raftkv"
+    for name in raftkv.__all__:  # automodule would miss them, because they are imported lazily
+        if inspect.isclass(getattr(raftkv, name)):
+            yield autodoc(f"autoclass:: raftkv.{name}", ":members:")
+        else:
+            yield autodoc(f"autofunction:: raftkv.{name}")
+    yield "## raftkv.config"
+    yield autodoc("autofunction:: raftkv.config.load")
+    already_shown = ", ".join(name for name in raftkv.__all__ if name[0].isupper())
+    for module in WHOLE_MODULES:
+        is_old_name = module.startswith("raftkv.machines.")
+        if not is_old_name:
+            yield f"## {module}"
+            yield autodoc(f"automodule:: {module}", ":members:", f":exclude-members: {already_shown}")
+
+
+def autodoc(directive: str, *options: str) -> str:
+    return fenced("\n   ".join([f".. {directive}", *options]), "{eval-rst}")
 
 
 def as_rst(docstring: str) -> Iterator[str]:
@@ -112,7 +128,8 @@ def paragraph_as_rst(paragraph: str) -> str:
         items = field.sub(r"- ``\1``: ", continued)
         return re.sub(r"\n(?!- |$)", " ", items)
     is_rst = re.match(r"[-*] |\d\. |===", paragraph)
-    if "\n " in paragraph and not is_rst:
+    is_aligned = "\n " in paragraph or "   " in paragraph
+    if is_aligned and not is_rst:
         return "::\n\n" + textwrap.indent(paragraph, "    ")
     return paragraph
 
