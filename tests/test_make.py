@@ -58,3 +58,12 @@ def test_package_installs_only_its_tool_and_leaves_one_wheel(tmp_path: Path) -> 
     _, [install] = make("package", tmp_path)
     assert install.endswith("--disable-pip-version-check build>=1.4")
     assert [path.name for path in tmp_path.glob("*.whl")] == ["raftkv-2.whl"]
+
+
+@pytest.mark.slow
+def test_the_environment_of_a_running_cluster_is_extended_and_not_deleted(tmp_path: Path) -> None:
+    make("run", tmp_path)
+    (tmp_path / "venv/in-use").touch()
+    _, [libraries, _] = make("env", tmp_path)
+    assert "pytest" in libraries
+    assert (tmp_path / "venv/in-use").exists()
