@@ -71,7 +71,7 @@ class Member:
         evictor = replica.machine.evictor
         idle_blocks = (lambda: 0) if evictor is None else evictor.idle_blocks
         data_bytes = resident_bytes if evictor is None else evictor.data_bytes
-        self.memory = MemoryGauge(idle_blocks, lambda: replica.node.log.memory_bytes, data_bytes)
+        self.memory = MemoryGauge(idle_blocks, lambda: replica.node.log.memory_bytes, data_bytes, self._uncounted_bytes)
         self._warns_of_maxmemory = not obeys_maxmemory(replica.machine)
         self.scrub = Scrub(replica.snapshots.replace_all)
 
@@ -101,6 +101,10 @@ class Member:
         is_connected = leader_id == self.settings.node.id or self.links.get(leader_id) is not None
         return leader_id if is_connected else None
 
+    def _uncounted_bytes(self) -> int:
+        eviction = self.replica.eviction
+        return eviction.uncounted_bytes if eviction.is_on else 0
+
     def look_at_memory(self) -> None:
         """While `redis.memory_bytes_max` is reached, have keys deleted, or refuse writes."""
         admission, eviction = self.replica.admission, self.replica.eviction
@@ -115,7 +119,8 @@ class Member:
         with self.meter.contained("memory limit"):
             if self.memory.look(limit_bytes, self.now_ms()):
                 if limit_bytes:
-                    eviction.on_measured(self.memory.excess_bytes, limit_bytes - PROGRAM.size_bytes)
+                    room_bytes = limit_bytes - PROGRAM.size_bytes - self.memory.withheld_bytes
+                    eviction.on_measured(self.memory.excess_bytes, room_bytes, self.memory.withheld_bytes)
                 else:
                     eviction.forget()
         admission.memory_is_full = self.memory.is_full and not eviction.makes_room

@@ -1,25 +1,12 @@
 """How much memory this process uses, and whether that is more than `redis.memory_bytes_max`.
 
-Two numbers can be had cheaply: the memory in RAM (from the system), and the number of live blocks (from Python's
-allocator, which counts large blocks, too). RAM alone is not enough. Freed memory stays with the process, so a server
-that was full once would refuse writes for ever, whatever is deleted. So the blocks count, each with the average size
-that a block had when there were most of them::
+**Used memory** is the program and its live objects (`compiled_allocations.pyx`, or else `BlockEstimate`). Resident
+memory (RSS) would not do: freed memory stays with the process, so a server that was full once would stay full.
 
-    used = program + log + data, and at most all of RAM
-    data = data at that time * blocks / blocks at that time + growth of RAM since then
-
-While values are only added, this is RAM. (The program's own blocks do not count, and neither does the growth of RAM
-that the log explains.) The newest entries of the log are kept in a few large blocks, and their size is known. Counted
-like other blocks, they would still seem to be there when they are gone.
-
-A few large values among many small ones hardly change the number of blocks. So a member that stays full gives the free
-memory of the C allocator back to the system. Then RAM falls by what was deleted.
-
-If Python uses another allocator (PYTHONMALLOC=malloc), nobody counts blocks. Then the machine's estimate of the size of
-all data takes their place: it also falls when data are deleted.
-
-Counting blocks takes a fraction of a millisecond for each gigabyte. So it is done at a new peak, for INFO, and while
-RAM is near the limit or above it.
+**Fragmentation** is the rest of RSS. Memory that small values have left cannot hold large ones, and the reverse, so RSS
+can grow while used memory does not. When RSS is clearly above the limit, malloc returns its free pages to the system.
+If that is not enough, a part of the limit is withheld from the data, in proportion to the excess of RSS. So slight
+fragmentation costs a cache few keys, and deleting data makes room even if RSS does not fall.
 """
 
 from __future__ import annotations
@@ -33,6 +20,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Final
 
+from raftkv import compiled
 from raftkv.runtime.clock import computed_ms
 from raftkv.storage.files import Files
 
@@ -47,11 +35,22 @@ HIGHER: Final = 1.01
 """RAM that has grown by this factor is a new peak."""
 
 NEARLY_FULL: Final = 0.95
-"""Blocks are counted when this part of the limit is in RAM."""
+"""Used memory is measured when this part of the limit is in RAM."""
+
+RESIDENT_RATIO: Final = 1.04
+"""RSS may be so many times the limit before anything is withheld."""
+
+WITHHELD_PER_BYTE: Final = 12
+"""How many bytes are withheld for each byte of RSS above its bound."""
+
+WITHHELD_SHARE_MAX: Final = 0.9
+"""At most this part of the data's memory is withheld, until RSS exceeds its bound by FAR_ABOVE_SHARE of the limit."""
+
+FAR_ABOVE_SHARE: Final = 0.25
 
 TRIM_INTERVAL_MS: Final = 500
-"""Free memory is given back after so long a time of being full, and at most so often. It may take a hundredth of the
-time."""
+"""While RSS stays too high, free pages are returned at most so often, and in a hundredth of the time. While it grows,
+this may take a tenth of the time."""
 
 _malloc_trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)  # only glibc has it, and needs it
 
@@ -96,6 +95,24 @@ def _limits_of(directory: str, group: str, name: str) -> Iterator[int]:
             yield int(_told_by_system("/".join([directory, *parts[:length], name])))
 
 
+def _count_allocations() -> Callable[[], int] | None:
+    """Install the allocator hooks, and return what reads their count. None: they are not built, or Python does not use
+    its default allocators (PYTHONMALLOC, tracemalloc)."""
+    module = compiled.module("allocations")
+    allocator_name = getattr(ctypes.pythonapi, "_PyMem_GetCurrentAllocatorName", None)
+    if module is None or allocator_name is None:
+        return None
+    allocator_name.restype = ctypes.c_char_p
+    if allocator_name() != b"pymalloc":
+        return None
+    module.install()
+    live_bytes: Callable[[], int] = module.live_bytes
+    return live_bytes
+
+
+_live_bytes: Final = _count_allocations()
+
+
 class BaseMemory:
     """What the process uses without any data.
 
@@ -111,23 +128,31 @@ class BaseMemory:
         """Measure again. No data may have been read yet."""
         self.size_bytes = resident_bytes()
         self.blocks = sys.getallocatedblocks()
+        self.live_bytes = _live_bytes() if _live_bytes else 0
 
 
 PROGRAM: Final = BaseMemory()
 
 
-class MemoryGauge:
+class BlockEstimate:
+    """Estimates used memory without the allocator hooks. Each live block counts with the average size that a block had
+    when there were most of them::
+
+        used = program + log + data, and at most all of RAM
+        data = data at that time * blocks / blocks at that time + growth of RAM since then
+
+    The log has few large blocks of known size, so it counts apart. Deleting a few large values shows only when their
+    pages are returned to the system. Counting blocks takes a fraction of a millisecond for each gigabyte.
+    """
+
     def __init__(
-        self,
-        idle_blocks: Callable[[], int] = lambda: 0,
-        log_bytes: Callable[[], int] = lambda: 0,
-        data_bytes: Callable[[], int] = resident_bytes,
+        self, idle_blocks: Callable[[], int], log_bytes: Callable[[], int], data_bytes: Callable[[], int]
     ) -> None:
         """`idle_blocks` tells how many blocks belong to no data, such as those that are left over from deleted keys.
         They are small, and would otherwise count like values. `log_bytes` tells the size of all log entries in
         memory. `data_bytes` estimates the size of all data, and is asked only if Python counts no blocks."""
         self._idle_blocks, self._log_bytes, self._data_bytes = idle_blocks, log_bytes, data_bytes
-        self._height_bytes = self._resident_bytes = resident_bytes()
+        self._height_bytes = resident_bytes()
         """The most RAM that was in use."""
 
         self._height_log_bytes = log_bytes()
@@ -140,23 +165,12 @@ class MemoryGauge:
         self._extra_bytes = 0
         """How much RAM has grown since then, without the growth of the log."""
 
-        self._looked_ms = self._next_trim_ms = 0
-        self._limit_bytes = 0
-        self.excess_bytes = 0
-        """How much more than the limit was used when `look` last measured. Negative: less than the limit."""
-
-        self.exceeded_ms = 0
-        """For how long memory was full since the start, all times together."""
-
-        self._full_since_ms: int | None = None
-
     def _count(self) -> int:
         """Return the number of blocks, or another number that rises and falls with the data."""
         blocks = sys.getallocatedblocks()
         return blocks - self._idle_blocks() if blocks else self._data_bytes()
 
     def used_bytes(self) -> int:
-        """About how many bytes are in use: RAM without memory that is free for new values."""
         resident, log_bytes = resident_bytes(), self._log_bytes()
         blocks = self._count()
         if resident > self._height_bytes:
@@ -170,22 +184,98 @@ class MemoryGauge:
             self._blocks_max, self._blocks_bytes, self._extra_bytes = blocks, max(0, used - known_bytes), 0
         return used
 
+    def is_new_peak(self, resident: int) -> bool:
+        return resident > self._height_bytes * HIGHER
+
+
+class MemoryGauge:
+    def __init__(
+        self,
+        idle_blocks: Callable[[], int] = lambda: 0,
+        log_bytes: Callable[[], int] = lambda: 0,
+        data_bytes: Callable[[], int] = resident_bytes,
+        uncounted_bytes: Callable[[], int] = lambda: 0,
+    ) -> None:
+        """`uncounted_bytes` tells how much memory may be used on top of the limit. See `BlockEstimate` for the rest."""
+        self._estimate = BlockEstimate(idle_blocks, log_bytes, data_bytes)
+        self._uncounted_bytes = uncounted_bytes
+        self._resident_bytes = resident_bytes()
+        self._tolerated_bytes = 0
+        """RSS up to this withholds nothing: it is older than the limit, or data far above the limit have needed it."""
+
+        self.withheld_bytes = 0
+        """The part of the limit that data may not use, because of fragmentation."""
+
+        self._trimmed_ms = self._trim_took_ms = 0
+        self._looked_ms = 0
+        self._limit_bytes = 0
+        self.excess_bytes = 0
+        """How much more than the limit was used or withheld when `look` last measured. Negative: less."""
+
+        self.exceeded_ms = 0
+        """For how long memory was full since the start, all times together."""
+
+        self._full_since_ms: int | None = None
+
+    def used_bytes(self) -> int:
+        """About how many bytes are in use: RAM without memory that is free for new values."""
+        if _live_bytes is None:
+            return self._estimate.used_bytes()
+        return min(resident_bytes(), PROGRAM.size_bytes + max(0, _live_bytes() - PROGRAM.live_bytes))
+
     def look(self, limit_bytes: int, now_ms: int) -> bool:
         """Measure if it is time to. Return whether this was the case. `limit_bytes` of 0: there is no limit."""
         is_due = limit_bytes != self._limit_bytes or now_ms - self._looked_ms >= LOOK_INTERVAL_MS
         if not is_due and not (limit_bytes and resident_bytes() > self._resident_bytes + GROWTH_BYTES):
             return False
+        if limit_bytes != self._limit_bytes:
+            self._tolerated_bytes = resident_bytes()
         self._limit_bytes, self._looked_ms = limit_bytes, now_ms
-        if _malloc_trim and now_ms >= self._next_trim_ms and self.full_for_ms(now_ms) >= TRIM_INTERVAL_MS:
-            began_ms = computed_ms()
-            _malloc_trim(ctypes.c_size_t(0))
-            self._next_trim_ms = now_ms + max(TRIM_INTERVAL_MS, 100 * (computed_ms() - began_ms))
-        resident = used = self._resident_bytes = resident_bytes()
-        if 0 < limit_bytes * NEARLY_FULL < resident or resident > self._height_bytes * HIGHER:
+        resident = used = resident_bytes()
+        if 0 < limit_bytes * NEARLY_FULL < resident or (_live_bytes is None and self._estimate.is_new_peak(resident)):
             used = self.used_bytes()
-        self.excess_bytes = used - limit_bytes if limit_bytes else 0
+        self._withhold(self._resident_bound(resident, used), now_ms)
+        self._resident_bytes = resident_bytes()
+        self.excess_bytes = used + self.withheld_bytes - limit_bytes if limit_bytes else 0
         self._note_full(now_ms)
         return True
+
+    def _resident_bound(self, resident: int, used: int) -> int:
+        """Return how high RSS may be before anything is withheld."""
+        uncounted_bytes = self._uncounted_bytes()
+        needed_bytes = int(max(self._limit_bytes, used - uncounted_bytes) * RESIDENT_RATIO)
+        if needed_bytes > self._limit_bytes * (1 + FAR_ABOVE_SHARE):
+            self._tolerated_bytes = max(self._tolerated_bytes, needed_bytes)
+        self._tolerated_bytes = min(self._tolerated_bytes, resident)
+        return max(needed_bytes, self._tolerated_bytes) + uncounted_bytes
+
+    def _withhold(self, bound_bytes: int, now_ms: int) -> None:
+        """Set `withheld_bytes`. It rises only right after free pages were returned, which may make that needless."""
+        wanted_bytes = self._bytes_to_withhold(bound_bytes)
+        estimate_may_be_stale = _live_bytes is None and self.full_for_ms(now_ms) >= TRIM_INTERVAL_MS
+        if wanted_bytes > self.withheld_bytes:
+            interval_ms = 10 * self._trim_took_ms
+        else:
+            self.withheld_bytes = wanted_bytes
+            interval_ms = max(TRIM_INTERVAL_MS, 100 * self._trim_took_ms)
+        if (wanted_bytes or estimate_may_be_stale) and now_ms >= self._trimmed_ms + interval_ms:
+            self._trim(now_ms)
+            self.withheld_bytes = self._bytes_to_withhold(bound_bytes)
+
+    def _bytes_to_withhold(self, bound_bytes: int) -> int:
+        room_bytes = self._limit_bytes - PROGRAM.size_bytes
+        if room_bytes <= 0:
+            return 0
+        above_bytes = resident_bytes() - bound_bytes
+        if above_bytes > self._limit_bytes * FAR_ABOVE_SHARE:
+            return room_bytes
+        return min(max(0, above_bytes) * WITHHELD_PER_BYTE, int(room_bytes * WITHHELD_SHARE_MAX))
+
+    def _trim(self, now_ms: int) -> None:
+        began_ms = computed_ms()
+        if _malloc_trim:
+            _malloc_trim(ctypes.c_size_t(0))
+        self._trimmed_ms, self._trim_took_ms = now_ms, computed_ms() - began_ms
 
     @property
     def is_full(self) -> bool:

@@ -82,6 +82,7 @@ def test_the_doctor_explains_a_full_memory(cluster: Cluster) -> None:
     [
         ({}, []),
         ({"maxmemory": 0}, []),
+        ({"mem_withheld_for_fragmentation": 50 * MB}, ["Fragmentation keeps 50.00M"]),
         ({"used_memory": 950 * MB, "used_memory_rss": 960 * MB}, ["95 % of the limit"]),
         ({"maxmemory": 0, "used_memory": 3500 * MB, "used_memory_rss": 3500 * MB}, ["only 3.91G"]),
         ({"maxmemory": 8000 * MB}, ["only 3.91G"]),

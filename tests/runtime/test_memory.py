@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.commands.replies import OK, Error
+from raftkv.runtime import memory
 from raftkv.runtime.memory import MemoryGauge, available_bytes
 from tests.support.cluster import Client, Cluster
 
@@ -38,6 +39,11 @@ def test_the_leader_decides_whether_memory_is_full(make_cluster: Callable[..., C
     assert three.connect().pipeline("SET a 1", "DEL a") == [OOM, 0]
 
 
+@pytest.fixture(params=["0", "1"], ids=["allocator hooks", "block estimate"])
+def both_measurements(request, monkeypatch) -> None:
+    monkeypatch.setenv("RAFTKV_PURE", request.param)
+
+
 IN_A_NEW_PROCESS = """
 import os
 from raftkv.runtime.memory import MemoryGauge
@@ -53,6 +59,7 @@ print(full, half / full, (gauge.used_bytes() - before) / full)
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("both_measurements")
 def test_freed_memory_does_not_count_even_if_the_process_keeps_it() -> None:
     """In a process of its own: this one has free memory of other tests, which is used before more is asked for."""
     printed = subprocess.run([sys.executable, "-c", IN_A_NEW_PROCESS], capture_output=True, text=True, check=True)
@@ -80,6 +87,7 @@ print(was_full, gauge.is_full)
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("both_measurements")
 def test_deleting_a_few_large_values_among_many_small_ones_makes_room() -> None:
     """The number of blocks hardly falls, and the allocator keeps the memory."""
     printed = subprocess.run([sys.executable, "-c", LARGE_AMONG_SMALL], capture_output=True, text=True, check=True)
@@ -136,6 +144,7 @@ print((full - gauge.used_bytes()) / 20_000_000)
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("both_measurements")
 def test_the_log_does_not_count_when_its_entries_are_gone() -> None:
     """They are few large blocks. Once, a member seemed to use as much memory as before, and deleted keys of a cache."""
     printed = subprocess.run([sys.executable, "-c", WITH_A_LOG], capture_output=True, text=True, check=True)
@@ -151,3 +160,72 @@ def test_a_new_limit_is_looked_at_at_once_the_same_one_seldom() -> None:
     assert gauge.full_for_ms(100) == 100
     assert gauge.look(0, now_ms=101)
     assert (gauge.full_for_ms(101), gauge.exceeded_ms) == (0, 101)
+
+
+CHANGING_SIZES = """
+import sys
+from raftkv.runtime.memory import MemoryGauge
+gauge, kept = MemoryGauge(), []
+for size, count in (400, 400_000), (30, 500_000), (3000, 20_000), (100_000, 500):
+    before = gauge.used_bytes()
+    held = [b"x" * size for _ in range(count)]
+    del held[::3]
+    print((gauge.used_bytes() - before) / (sys.getsizeof(held) + sum(map(sys.getsizeof, held))))
+    kept += held[::100]
+    del held
+"""
+
+
+@pytest.mark.slow
+def test_used_memory_does_not_depend_on_the_sizes_of_earlier_values() -> None:
+    """The first values fill more pools than are read."""
+    printed = subprocess.run([sys.executable, "-c", CHANGING_SIZES], capture_output=True, text=True, check=True)
+    assert list(map(float, printed.stdout.split())) == pytest.approx([1] * 4, abs=0.07)
+
+
+class Process:
+    """A gauge with made-up sizes in MB, under a limit of 1000 MB."""
+
+    def __init__(self, monkeypatch) -> None:
+        self.resident = self.used = self.returnable = self.now_ms = 0
+        monkeypatch.setattr(memory, "resident_bytes", lambda: self.resident << 20)
+        monkeypatch.setattr(memory, "_malloc_trim", self._trim)
+        monkeypatch.setattr(memory.PROGRAM, "size_bytes", 0)
+        self.gauge = MemoryGauge()
+        self.gauge.used_bytes = lambda: self.used << 20
+
+    def _trim(self, _) -> None:
+        self.resident -= self.returnable
+        self.returnable = 0
+
+    def is_full(self, *, resident: int, used: int, returnable: int = 0) -> bool:
+        self.resident, self.used, self.returnable = resident, used, returnable
+        self.now_ms += 60_000
+        self.gauge.look(1000 << 20, self.now_ms)
+        return self.gauge.is_full
+
+
+def test_fragmentation_withholds_memory_in_proportion(monkeypatch) -> None:
+    process = Process(monkeypatch)
+    assert not process.is_full(resident=0, used=0)
+    assert not process.is_full(resident=1030, used=990)
+    assert not process.is_full(resident=1200, used=990, returnable=170)
+    assert process.is_full(resident=1050, used=990)
+    assert not process.is_full(resident=1050, used=850)
+    assert process.is_full(resident=1200, used=200)
+    assert not process.is_full(resident=1200, used=50)
+    assert process.is_full(resident=1400, used=50)
+
+
+def test_free_memory_that_is_older_than_the_limit_may_be_used(monkeypatch) -> None:
+    process = Process(monkeypatch)
+    assert not process.is_full(resident=5000, used=900)
+    assert not process.is_full(resident=2000, used=900)
+    assert process.is_full(resident=2100, used=900)
+
+
+def test_deleting_makes_room_after_one_write_went_far_above_the_limit(monkeypatch) -> None:
+    process = Process(monkeypatch)
+    assert not process.is_full(resident=0, used=0)
+    assert process.is_full(resident=2040, used=2000)
+    assert not process.is_full(resident=2040, used=900)

@@ -172,6 +172,7 @@ def _memory(frontend: Frontend) -> Fields:
         "mem_clients_normal": frontend.limits.clients_bytes,
         "mem_fragmentation_ratio": f"{in_ram_bytes / used_bytes:.2f}",
         "mem_fragmentation_bytes": in_ram_bytes - used_bytes,
+        "mem_withheld_for_fragmentation": frontend.memory.withheld_bytes,
         "mem_allocator": "python",
         "lazyfree_pending_objects": len(lazy_free.waiting),
         "lazyfreed_objects": lazy_free.freed,

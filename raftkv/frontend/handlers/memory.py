@@ -123,7 +123,12 @@ def findings(sizes: Mapping[str, int], *, evicts: bool) -> Iterator[tuple[str, s
             f"New log entries, and old values for a snapshot, take up {human(sizes['mem_not_counted_for_evict'])}.",
             "This should end soon. If not, `raftkv status` shows whether a member is behind.",
         )
-    if in_ram_bytes - used_bytes > max(MUCH_BYTES, in_ram_bytes // 3):
+    if withheld_bytes := sizes.get("mem_withheld_for_fragmentation"):
+        yield (
+            f"Fragmentation keeps {human(withheld_bytes)} of the limit (maxmemory) from being used for keys.",
+            "Restart this member to compact its memory, or raise the limit.",
+        )
+    elif in_ram_bytes - used_bytes > max(MUCH_BYTES, in_ram_bytes // 3):
         yield (
             f"{human(in_ram_bytes - used_bytes)} more are free for new keys, but not for other programs.",
             "Restart this member if other programs need the memory.",

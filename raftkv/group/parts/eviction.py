@@ -64,8 +64,8 @@ EXTRA_BYTES_MAX: Final = 16 * 1024 * 1024
 """In fragmented memory, new values can use little of what deletions free. So each written byte waits for so many more
 deleted ones, up to this much for an entry."""
 
-WRITTEN_BYTES_PER_SLICE: Final = 16 * 1024
-"""How much may be written for each slice of a snapshot that holds much memory: a sixteenth of a full slice."""
+WRITTEN_BYTES_PER_SLICE: Final = 4 * 1024
+"""How much may be written for each slice of a snapshot that holds much memory."""
 
 TELL_INTERVAL_MS: Final = 1000
 
@@ -163,8 +163,8 @@ class Eviction(Part, OwnResponder):
             return
         self._room_bytes = room_bytes = max(0, room_bytes)
         self._is_fragmented = withheld_bytes > 0
-        held_above_limit = min(self._evictor.held_bytes(), excess_bytes)
-        self._snapshot_holds_much = held_above_limit > room_bytes // KEPT_FREE
+        is_tight = excess_bytes > 0 or self._is_fragmented or self._snapshot_holds_much
+        self._snapshot_holds_much = is_tight and self._evictor.held_bytes() > room_bytes // KEPT_FREE
         excess_bytes += room_bytes // KEPT_FREE - self.uncounted_bytes
         leader_id = self._node.leader_id
         if self._node.role is Role.LEADER:
