@@ -1,0 +1,93 @@
+"""The resident memory of a real member follows maxmemory while the size of values changes."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cluster import Client, Cluster, ReplyError, wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.processes]
+
+MB = 1024 * 1024
+LIMIT_BYTES = 160 * MB
+SMALL, LARGE = 100, 100_000
+KEYS = {SMALL: 600_000, LARGE: 3000}
+"""Size of a value -> more keys than fit. The large values also make a snapshot due."""
+
+
+@pytest.fixture
+def member(tmp_path):
+    with Cluster(tmp_path, 1, "--redis-memory-bytes-max", str(LIMIT_BYTES)) as cluster:
+        yield cluster.wait_leader()
+
+
+def assert_peak_is_near_the_limit(member) -> None:
+    status = Path(f"/proc/{member.pid}/status").read_text()
+    peak_bytes = 1024 * int(re.search(r"VmHWM:\s*(\d+)", status)[1])
+    print(f"peak RSS: {peak_bytes // MB} MB")
+    assert 0.9 * LIMIT_BYTES < peak_bytes <= 1.25 * LIMIT_BYTES
+
+
+def used_bytes(client: Client) -> int:
+    return int(re.search(rb"used_memory:(\d+)", client("INFO", "memory"))[1])
+
+
+def write(client: Client, prefix: int, size: int, count: int) -> list[bytes]:
+    """Write `count` values, or fewer if the member answers -OOM. Return their keys."""
+    value, step = os.urandom(size), min(2000, MB // size)
+    keys = [b"%d:%d" % (prefix, number) for number in range(count)]
+    for first in range(0, count, step):
+        try:
+            client("MSET", *(word for key in keys[first : first + step] for word in (key, value)))
+        except ReplyError as error:
+            if not str(error).startswith("OOM"):
+                raise
+            return keys[:first]
+    return keys
+
+
+def delete(client: Client, keys: list[bytes]) -> None:
+    for first in range(0, len(keys), 2000):
+        client("DEL", *keys[first : first + 2000])
+
+
+@pytest.mark.parametrize("fragments", [False, True])
+def test_alternating_sizes_without_eviction(member, fragments) -> None:
+    """`fragments`: one key in 200 stays, so the memory of the small values cannot be returned to the system."""
+    with member.client() as client:
+        for phase, size in enumerate([SMALL, LARGE] * 2):
+            keys = write(client, phase, size, KEYS[size])
+            assert_peak_is_near_the_limit(member)
+            assert len(keys) * size > (10 if fragments else 30) * MB
+            if fragments:
+                del keys[::200]
+                delete(client, keys)
+            else:
+                client("FLUSHALL")
+            wait_until("the memory is free", lambda: used_bytes(client) < LIMIT_BYTES // 2)
+            wait_until("writes are accepted", lambda: write(client, -1, SMALL, 1))
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", pytest.param("allkeys-random", marks=pytest.mark.deep)])
+def test_alternating_sizes_with_eviction(member, policy) -> None:
+    with member.client() as client:
+        client("CONFIG", "SET", "maxmemory-policy", policy)
+        for phase, size in enumerate([SMALL, LARGE] * 2):
+            written = len(write(client, phase, size, KEYS[size]))
+            assert_peak_is_near_the_limit(member)
+            assert written == KEYS[size]
+            assert client("DBSIZE") * size > 20 * MB
+
+
+def test_used_memory_falls_by_the_size_of_deleted_values(member) -> None:
+    with member.client() as client:
+        client("CONFIG", "SET", "maxmemory", 0)
+        write(client, 0, 10, 200_000)
+        keys = write(client, 1, 3000, 30_000)
+        before = used_bytes(client)
+        delete(client, keys[::2])
+        assert before - used_bytes(client) == pytest.approx(15_000 * 3000, rel=0.25)
