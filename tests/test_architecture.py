@@ -42,9 +42,9 @@ LAYERS = {
     "client": 4,
     "runtime": 5,
     "migration": 5,
-    "replay": 5,
     "testing": 5,
     "frontend": 6,
+    "archive": 6,
     "web": 7,
     "server": 8,
     "cli": 9,
@@ -57,7 +57,7 @@ GROUP_MODULES = {
     "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state sharding.groups",
     "cli": "machine_start snapshots.slices system.machine_record system.commands system.groups",
     "migration": "snapshots.slices",
-    "replay": "machine_start log_time moments state snapshots.slices system.commands system.groups system.machine"
+    "archive": "machine_start log_time moments state snapshots.slices system.commands system.groups system.machine"
     " system.state system.group_changes system.transactions system.transaction_changes",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
     " system.machine_record system.sessions timeouts system.groups system.group_changes system.transactions",
@@ -99,6 +99,12 @@ SKIPS = {
 
 SEEDED = {"raftkv/machine/interface.py", "raftkv/redis/engine/database.py"}
 CLOCKS = {"time", "datetime", "random", "secrets", "uuid"}
+ARCHIVE_WITH_CONNECTIONS = {"raftkv/archive/take_back.py"}
+ARCHIVE_WITH_TEMPORARY_FILES = {"raftkv/archive/take_back.py", "raftkv/archive/backup.py"}
+ARCHIVE_WITH_DATES = {"raftkv/archive/moments.py"}
+"""archive/ is no part of a member, but only these files need more than a member's core may use."""
+
+OUTPUT = ("click", "logging", "rich", "typer", "warnings", "sys.stdout", "sys.stderr")
 RARE_NAMES = {"os.RWF_DSYNC", "socket.TCP_USER_TIMEOUT", "time.CLOCK_BOOTTIME"}
 IO_MODULES = {
     "asyncio", "multiprocessing", "os", "select", "selectors", "signal", "socket", "ssl", "subprocess",
@@ -188,6 +194,8 @@ def trio_above(path: str, tree: ast.Module) -> Iterator[Finding]:
     """trio is used only where sockets, tasks and people are: net/, runtime/, frontend/, web/, server/, client/,
     migration/ and cli/. Everything below is plain functions, so that a simulator can call them from one thread, in an
     order that one seed decides. An await there would make that impossible."""
+    if path in ARCHIVE_WITH_CONNECTIONS:
+        return
     if part_of(path) not in ("net", "runtime", "frontend", "web", "server", "cli", "client", "migration"):
         yield from ((line, name) for line, name in imports(tree) if name.split(".")[0] == "trio")
 
@@ -203,6 +211,8 @@ def files_in_one_place(path: str, tree: ast.Module) -> Iterator[Finding]:
     """Only storage/files.py calls the file system (command line, migration, settings and test tools excepted). So a
     test can put a failing, lying or slow disk underneath, and a reader sees in one place what is synced when."""
     if part_of(path) in ("cli", "config", "migration", "testing") or path == "raftkv/storage/files.py":
+        return
+    if path in ARCHIVE_WITH_TEMPORARY_FILES:
         return
     names = list(imports(tree))
     yield from ((line, name) for line, name in names if name.split(".")[0] in FILE_MODULES)
@@ -221,6 +231,8 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
     for reads.)"""
     if part_of(path) in ("cli", "client", "migration", "testing") or path == "raftkv/runtime/clock.py":
         return
+    if path in ARCHIVE_WITH_DATES:
+        return
     for line, name in imports(tree):
         # Whoever is given a generator may name its type. Making one is a call, which is checked below.
         if name in ("os.urandom", "trio.current_time") or (
@@ -231,6 +243,16 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
         makes_one = name == "Random" and path not in SEEDED
         if makes_one or name in ("os.urandom", "trio.current_time") or name.startswith("random."):
             yield line, f"{name}()"
+
+
+def prints_nothing(path: str, tree: ast.Module) -> Iterator[Finding]:
+    """archive/, client/ and migration/ do the work of the command line, which only parses and prints. So the work can
+    be tested and used without a terminal. Return a value, raise an error, or tell a `Reporter`."""
+    if part_of(path) not in ("archive", "client", "migration"):
+        return
+    for line, name in (*imports(tree), *calls(tree)):
+        if name in ("print", "input") or any(f"{name}.".startswith(f"{each}.") for each in OUTPUT):
+            yield line, name
 
 
 def no_salted_hashes(path: str, tree: ast.Module) -> Iterator[Finding]:
@@ -296,6 +318,7 @@ PRODUCT_RULES: list[Rule] = [
     sans_io,
     files_in_one_place,
     clock_and_chance,
+    prints_nothing,
     no_salted_hashes,
     no_possessive_groups,
     no_rare_names,
@@ -315,7 +338,7 @@ BREAKING = [
     (one_interface, "raftkv/server/x.py", "self.replica.consistency.majority"),
     (one_interface, "raftkv/runtime/x.py", "from raftkv.group import proposer"),
     (one_interface, "raftkv/cli/x.py", "import raftkv.group.replica"),
-    (one_interface, "raftkv/replay/x.py", "replica.status()"),
+    (one_interface, "raftkv/archive/x.py", "replica.status()"),
     (no_machine_in_front, "raftkv/frontend/x.py", "from raftkv.redis.machine import RedisMachine"),
     (no_machine_in_front, "raftkv/web/x.py", "frontend.effects._machine"),
     (trio_above, "raftkv/group/x.py", "def f():\n    import trio.lowlevel"),
@@ -332,6 +355,9 @@ BREAKING = [
     (clock_and_chance, "raftkv/runtime/peers/connector.py", "import trio\ntrio.current_time()"),
     (no_salted_hashes, "raftkv/machine/x.py", "hash(b'key')"),
     (no_salted_hashes, "raftkv/machine/x.py", "class Key:\n  def __hash__(self): return hash(b'key')"),
+    (prints_nothing, "raftkv/archive/x.py", "print('done')"),
+    (prints_nothing, "raftkv/archive/x.py", "from typer import echo"),
+    (prints_nothing, "raftkv/client/x.py", "sys.stderr.write('done')"),
     (no_possessive_groups, "raftkv/lua/x.py", "re.compile(rb'(?:a|b)*+c')"),
     (no_rare_names, "raftkv/net/x.py", "import socket\nsocket.TCP_USER_TIMEOUT"),
     (no_rare_names, "raftkv/runtime/x.py", "from time import CLOCK_BOOTTIME"),

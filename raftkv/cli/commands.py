@@ -611,13 +611,16 @@ def restore(
       raftkv restore backups --until 14:05 --data data/new3
       raftkv restore backups --before FLUSHALL --keys 'orders:*' --into :7001 --dry-run
     """
+    from raftkv.archive.present import wait_for_present
+    from raftkv.archive.take_back import Wanted, check_cluster
     from raftkv.cli.archive import keys_matcher, machine_maker
     from raftkv.cli.options import full_address
     from raftkv.cli.past import state_at
-    from raftkv.cli.present import wait_for_present
+    from raftkv.cli.progress import TERMINAL
     from raftkv.cli.restore import new_member, restore_file, restore_replayed
     from raftkv.cli.source import opened
-    from raftkv.cli.take_back import Wanted, check_cluster, take_back
+    from raftkv.cli.take_back import take_back
+    from raftkv.client.admin import AdminClient
 
     with opened(address, key_file) as source:
         if keys or into or replace or dry_run:
@@ -627,7 +630,7 @@ def restore(
                 )
             wanted, at = Wanted(keys_matcher(keys)), full_address(into)
             check_cluster(at, password)
-            wait = None if no_wait else partial(wait_for_present, address=at, password=password)
+            wait = None if no_wait else partial(wait_for_present, admin=AdminClient(at, password), reporter=TERMINAL)
             replay = state_at(
                 source, until, before, machine_maker(machine, config), wait, group=group, trim=wanted.trim
             )

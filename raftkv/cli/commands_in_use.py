@@ -16,7 +16,7 @@ from threading import Event
 from time import monotonic
 from typing import Final
 
-from raftkv.cli.archive import shown_args
+from raftkv.archive.descriptions import shown_args
 from raftkv.cli.options import explained
 from raftkv.client.admin import AdminClient
 from raftkv.commands.keys import ALL_KEYS_COMMANDS, SlotFinder, hash_slot, slots_of_keys, split_step

@@ -5,13 +5,12 @@ from __future__ import annotations
 from rich.text import Text
 
 from raftkv.cli.options import full_address
-from raftkv.cli.status import as_ranges, print_json
+from raftkv.cli.status import print_json
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.admin import AdminClient
-from raftkv.client.status import (
-    read_group_list,
-)
+from raftkv.client.status import read_group_list
 from raftkv.commands.slots import count_slots, slots_in
+from raftkv.wording import as_ranges
 
 
 def show_groups(at: str, password: str, *, as_json: bool = False) -> None:

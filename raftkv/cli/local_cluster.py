@@ -30,11 +30,7 @@ from rich.text import Text
 
 from raftkv.cli.dev_news import ClusterNews, is_busy, plain_line, summary_of_groups
 from raftkv.client.admin import AdminClient
-from raftkv.client.status import (
-    Answers,
-    MemberStatus,
-    leader_of,
-)
+from raftkv.client.status import Answers, MemberStatus, leader_of
 
 HOST = "127.0.0.1"
 SERVE = (sys.executable, "-m", "raftkv", "serve")

@@ -21,11 +21,7 @@ from raftkv.cli.status import print_json
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.admin import AdminClient
 from raftkv.client.protocol import Unreachable
-from raftkv.client.status import (
-    GroupList,
-    ListedGroup,
-    MemberStatus,
-)
+from raftkv.client.status import GroupList, ListedGroup, MemberStatus
 from raftkv.commands.refusals import NO_MEMBER
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, YourFault
 from raftkv.settings import FIRST_GROUP

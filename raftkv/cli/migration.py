@@ -15,9 +15,11 @@ import trio
 from rich.console import Console
 from rich.table import Table
 
-from raftkv.cli.archive import shown_args
-from raftkv.cli.backup import check_new, fetch_backup, progress_bar
+from raftkv.archive.descriptions import shown_args
+from raftkv.archive.merging import check_whole, snapshot_at
+from raftkv.cli.backup import check_new, fetch_backup
 from raftkv.cli.options import full_address
+from raftkv.cli.progress import progress_bar
 from raftkv.cli.tables import escape, print_line
 from raftkv.client.connection import background_tasks
 from raftkv.commands.keys import SLOTS
@@ -32,7 +34,6 @@ from raftkv.migration.own_keys import check_replacing
 from raftkv.migration.rdb_file import BESIDE, Key, RdbFile
 from raftkv.migration.redis_cluster import Master, fetch_copies, gap_in, masters_of
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
-from raftkv.replay.merging import check_whole, snapshot_at
 from raftkv.storage.files import Files
 from raftkv.wording import counted
 

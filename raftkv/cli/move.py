@@ -17,21 +17,15 @@ from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
 from raftkv.cli.commands_in_use import watch
 from raftkv.cli.slot_plans import Owners, Plan, owners_after, plan_move, plan_spread, read_groups, read_slots
-from raftkv.cli.status import as_ranges, describe_move, move_in
+from raftkv.cli.status import describe_move, move_in
 from raftkv.cli.tables import escape, print_line, print_table, spinner, warn
 from raftkv.client.admin import RETRY_S, AdminClient, OnStatus
-from raftkv.client.status import (
-    GroupList,
-    ListedGroup,
-    MemberStatus,
-    MoveStatus,
-    statuses_in,
-)
+from raftkv.client.status import GroupList, ListedGroup, MemberStatus, MoveStatus, statuses_in
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges, count_slots, slots_in
 from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.settings import FIRST_GROUP
-from raftkv.wording import counted
+from raftkv.wording import as_ranges, counted
 
 LINE_S: Final = 5.0
 """Without a terminal, a line tells the progress this often."""

@@ -10,18 +10,19 @@ from typing import NamedTuple
 
 import typer
 
+from raftkv.archive.backup import examined
+from raftkv.archive.merging import snapshot_at
+from raftkv.archive.moments import described
+from raftkv.archive.replay import Replay
+from raftkv.archive.restore import alone, check_group
 from raftkv.cli.archive import record_at, settings_for
-from raftkv.cli.backup import examined, progress_bar
-from raftkv.cli.moments import described
-from raftkv.cli.past import alone, check_group
+from raftkv.cli.progress import TERMINAL, progress_bar
 from raftkv.cli.source import Source
 from raftkv.cli.tables import spinner
 from raftkv.config import with_home
 from raftkv.datadir.backup import check_empty, new_cluster_id, restore_backup, restore_state
 from raftkv.datadir.origin import ClusterOrigin, cluster_id
 from raftkv.errors import StorageCorrupt
-from raftkv.replay.merging import snapshot_at
-from raftkv.replay.replay import Replay
 from raftkv.settings import NAME_PATTERN, Settings, split_address
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
@@ -51,15 +52,15 @@ def new_member(data: Path, member_id: int, members: str, peer_port: int, given_i
 def restore_file(source: Source, member: NewMember, flags: list[str], group: int = 0) -> None:
     """Make the member's data directory from one backup, and print how to start the member. `flags`: what
     the user has said about the state machine, for `raftkv serve`. `group`: as for `state_at`."""
-    backup = examined(source.files, source.path)
+    backup = examined(source.files, source.path, TERMINAL)
     cluster = ClusterOrigin(member.cluster_id or new_cluster_id(backup, member.members), member.members)
     snapshot = snapshot_at(source.files, source.path)
-    check_group(source.path, snapshot.table, group)
+    check_group(source.path, snapshot.table, group, TERMINAL)
     with progress_bar("restoring", backup.size_bytes) as on_bytes:
         if snapshot.table is None:
             restore_backup(backup, str(member.data), member.id, cluster, on_bytes, source.files)
         else:
-            restore_state(*alone(snapshot), str(member.data), member.id, cluster, source.files)
+            restore_state(*alone(snapshot, TERMINAL), str(member.data), member.id, cluster, source.files)
     _finish(member, cluster, backup.meta, flags or _machine_flags(source.files, backup.path))
 
 

@@ -12,32 +12,23 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
-from itertools import groupby
 from typing import Any
 
 import typer
 from rich.text import Text
 
-from raftkv.cli.moments import described
+from raftkv.archive.moments import described
 from raftkv.cli.options import explained, full_address
 from raftkv.cli.tables import Cell, print_line, print_table
 from raftkv.client.admin import AdminClient, status_by
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
-from raftkv.client.status import (
-    Answers,
-    GroupList,
-    ListedGroup,
-    MemberStatus,
-    MoveStatus,
-    leader_of,
-    statuses_in,
-)
+from raftkv.client.status import Answers, GroupList, ListedGroup, MemberStatus, MoveStatus, leader_of, statuses_in
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import count_slots
 from raftkv.errors import RaftkvError
 from raftkv.settings import FIRST_GROUP
-from raftkv.wording import counted
+from raftkv.wording import as_ranges, counted
 
 ROLE_STYLES = {"leader": "bold green", "follower": "cyan", "candidate": "yellow", "pre-candidate": "yellow"}
 OLD_ARCHIVE_S = 300
@@ -65,12 +56,6 @@ def show_status(addresses: Sequence[str], password: str, timeout_s: float, *, as
 
 def _as_json(answer: MemberStatus | RaftkvError) -> Mapping[str, Any]:
     return answer.fields if isinstance(answer, MemberStatus) else {"error": explained(answer)}
-
-
-def as_ranges(numbers: Iterable[int]) -> str:
-    """Such as "0, 2-15"."""
-    runs = [[number for _, number in run] for _, run in groupby(enumerate(numbers), lambda each: each[1] - each[0])]
-    return ", ".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs)
 
 
 def describe_move(moving: MoveStatus, groups: GroupList) -> str:

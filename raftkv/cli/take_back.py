@@ -1,164 +1,45 @@
-"""``raftkv restore --keys PATTERN --into HOST:PORT``: write keys of an earlier moment into a running cluster.
-
-The keys take the way of all data from elsewhere: an RDB file, and `raftkv import`. So large values travel in parts, and
-a failover on the way does no harm. The cluster's own keys stay as they are (`migration/own_keys.py`).
-"""
+"""``raftkv restore --keys PATTERN --into HOST:PORT``: import or list what `archive/take_back.py` selects."""
 
 from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final
 
-import trio
-
-from raftkv.cli.archive import reached, shown_args
+from raftkv.archive.descriptions import shown_args
+from raftkv.archive.replay import Replay
+from raftkv.archive.take_back import KeyOutcome, Wanted, as_rdb_file, preview, select_keys
 from raftkv.cli.migration import import_files
-from raftkv.cli.tables import print_line, print_table, warn
-from raftkv.client.connection import background_tasks
-from raftkv.errors import YourFault
-from raftkv.migration.carrier import STATE_KEY, Carrier, ask_in
-from raftkv.migration.exporting import export
-from raftkv.migration.own_keys import STREAM, check_replacing, left_by_import, own_keys
-from raftkv.redis.change_stream import stream_keys
+from raftkv.cli.progress import TERMINAL
+from raftkv.cli.tables import print_line, print_table
 from raftkv.redis.engine.database import Database, Keyspace
-from raftkv.redis.engine.locks import KeySet
-from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.values import type_name
-from raftkv.redis.machine import RedisMachine
-from raftkv.replay.replay import Replay
-from raftkv.storage.archive import snapshot_bytes
 
-ASKED_KEYS: Final = 1000
 LISTED_KEYS_MAX: Final = 20
 """A dry run names so many keys for each outcome."""
 
 
-def check_cluster(address: str, password: str) -> None:
-    """Raise for a wrong address or password now, and not after a long replay."""
-
-    async def ping() -> None:
-        async with background_tasks() as nursery:
-            await Carrier([address], password, nursery).ask(("PING",))
-
-    trio.run(ping)
-
-
-class Wanted:
-    """The keys that `fits` accepts. streams: (database, name) of the streams of changes at the restored moment."""
-
-    def __init__(self, fits: Callable[[bytes], bool]) -> None:
-        self.fits = fits
-        self.streams: set[tuple[int, bytes]] = set()
-
-    def trim(self, replay: Replay) -> None:
-        """Remove the other keys from the state of one group. STATE_KEY is still needed, and so are the keys of open
-        transactions."""
-        if isinstance(replay.machine, RedisMachine):
-            keyspace = replay.machine.keyspace
-            self.streams |= stream_keys(keyspace)
-            for db in keyspace.with_hidden:
-                for key in [key for key in db.values if key != STATE_KEY and not self.fits(key)]:
-                    if not (keyspace.locks and keyspace.locks.overlap(KeySet(db.number, [key]))):
-                        db.take_out(key)
-
-
 def take_back(replay: Replay, wanted: Wanted, address: str, password: str, *, replace: bool, dry_run: bool) -> bool:
     """Write the `wanted` keys. Return whether nothing had to be left out. Raises YourFault and NotDone."""
-    if not isinstance(replay.machine, RedisMachine):
-        raise YourFault(
-            f"the state machine {replay.machine.name!r} has no keys of Redis. Restore a new cluster with --data, and"
-            " read there what you need"
-        )
-    keyspace = replay.machine.keyspace
-    temporary, warning = left_by_import({db.number: db.values.get(STATE_KEY) for db in keyspace.databases})
-    if warning:
-        warn(warning)
-    _keep_only(keyspace, wanted.fits, temporary)
-    has_spared = trio.run(_spare_own_keys, keyspace, wanted, address, password, replace)
-    count = sum(len(db.values) for db in keyspace.databases)
-    if not count:
-        raise YourFault(
-            f"no {'other ' * has_spared}key matches at {reached(replay)}. Nothing was changed. `raftkv history` finds"
-            " the moment"
-        )
-    print_line(f"keys that match at {reached(replay)}: {count:,}")
+    keyspace = select_keys(replay, wanted, address, password, TERMINAL, replace=replace)
     if dry_run:
-        trio.run(_show_plan, keyspace, address, password, replace)
+        _show_preview(keyspace, address, password, replace)
         return True
-    with TemporaryDirectory(prefix="raftkv-restore-") as directory:
-        backup, rdb = Path(directory, "keys.backup"), Path(directory, "keys.rdb")
-        with backup.open("wb") as output:
-            output.writelines(snapshot_bytes(replay.meta, replay.slices()))
-        with rdb.open("wb") as output:
-            export(str(backup), output, lambda _count: None)
+    with as_rdb_file(replay) as rdb:
         return import_files([rdb], address, password, replace).is_complete
 
 
-def _keep_only(keyspace: Keyspace, fits: Callable[[bytes], bool], temporary: set[tuple[int, bytes]]) -> None:
-    """Remove all other keys, the `temporary` ones, and the scripts and functions."""
-    keyspace.scripts = ScriptStore()
-    for db in keyspace.databases:
-        for key in [key for key in db.values if not fits(key) or db.is_due(key) or (db.number, key) in temporary]:
-            db.remove(key)
-
-
-async def _spare_own_keys(keyspace: Keyspace, wanted: Wanted, address: str, password: str, replace: bool) -> bool:
-    """Remove the keys that the running cluster must keep, and name them. Return whether there were any.
-
-    The stream of changes of the restored moment may still have consumers, even if the setting no longer names it. So it
-    comes back only if it is gone.
-    """
-    databases = keyspace.databases
-    async with background_tasks() as nursery:
-        carrier = Carrier([address], password, nursery)
-        await carrier.open()
-        owns = ((db, name, own) for db in databases for name, own in own_keys(carrier, db.number).items())
-        titles = {(db.number, name): own.title for db, name, own in owns if name in db.values}
-        for number, name in sorted(wanted.streams - titles.keys()):
-            if name in databases[number].values and (carrier.stream is None or await _exists(carrier, number, name)):
-                titles[number, name] = f"{STREAM.title} at that moment"
-        for (number, name), title in titles.items():
-            databases[number].remove(name)
-            print_line(f"{shown_args([name])}{f' in database {number}' if number else ''} stays as it is: {title}")
-        if replace:
-            streams = carrier.layout.streams
-            await check_replacing(carrier, (name for db in databases if db.number in streams for name in db.values))
-    return bool(titles)
-
-
-async def _exists(carrier: Carrier, database: int, name: bytes) -> bool:
-    [count] = await ask_in(carrier, database, [("EXISTS", name)])
-    return bool(count)
-
-
-async def _show_plan(keyspace: Keyspace, address: str, password: str, replace: bool) -> None:
-    outcomes: Counter[str] = Counter()
+def _show_preview(keyspace: Keyspace, address: str, password: str, replace: bool) -> None:
+    outcomes: Counter[KeyOutcome] = Counter()
     rows = []
-    async with background_tasks() as nursery:
-        carrier = Carrier([address], password, nursery)
-        for db in keyspace.databases:
-            keys = sorted(db.values)
-            for start in range(0, len(keys), ASKED_KEYS):
-                asked = keys[start : start + ASKED_KEYS]
-                replies = await carrier.ask(("SELECT", db.number), *(("EXISTS", key) for key in asked), ("SELECT", 0))
-                for key, exists in zip(asked, replies[1:], strict=False):
-                    outcome = _outcome(db, key, exists=bool(exists), replace=replace)
-                    outcomes[outcome] += 1
-                    if outcomes[outcome] <= LISTED_KEYS_MAX:
-                        rows.append([str(db.number), shown_args([key]), type_name(db.values[key]), outcome])
+
+    def add(db: Database, key: bytes, outcome: KeyOutcome) -> None:
+        outcomes[outcome] += 1
+        if outcomes[outcome] <= LISTED_KEYS_MAX:
+            rows.append([str(db.number), shown_args([key]), type_name(db.values[key]), outcome.value])
+
+    preview(keyspace, address, password, add, replace=replace, now_ms=int(time.time() * 1000))
     print_table(["database", "key", "type", "outcome"], rows)
     for outcome, count in outcomes.most_common():
-        print_line(f"{count:,} {outcome}")
+        print_line(f"{count:,} {outcome.value}")
     print_line("Nothing was changed. Leave out --dry-run to write the keys", "bold")
-
-
-def _outcome(db: Database, key: bytes, *, exists: bool, replace: bool) -> str:
-    if key in db.expires and db.expires[key] + db.keyspace.date_ahead_ms <= time.time() * 1000:
-        return "would be left out: expired since"
-    if exists:
-        return "would replace the present key" if replace else "would be left out: exists (see --replace)"
-    return "would be written"

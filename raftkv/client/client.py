@@ -18,9 +18,7 @@ from raftkv.client.attempts import PendingCommand
 from raftkv.client.connection import Connection, background_tasks, open_connection
 from raftkv.client.protocol import Command, Lost, Moved, NotSent, complete_address, hello
 from raftkv.client.session import NUMBERS_MAX, OnceSession
-from raftkv.client.status import (
-    read_status,
-)
+from raftkv.client.status import read_status
 from raftkv.client.tls import make_context
 from raftkv.errors import CommandError, NoLeaderFound, NotDone, ProtocolError, RaftkvError
 from raftkv.net.dialling import time_limit

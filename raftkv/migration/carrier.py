@@ -35,10 +35,7 @@ import trio
 from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, complete_address, hello, reply_error, user_of_variables
 from raftkv.client.retries import MemberRotation, ToolClock
-from raftkv.client.status import (
-    MemberStatus,
-    read_status,
-)
+from raftkv.client.status import MemberStatus, read_status
 from raftkv.client.tls import context_from_variables
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
 from raftkv.migration.layout import Layout, is_out_of_reach, layout_of

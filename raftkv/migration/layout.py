@@ -9,9 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from raftkv.client.status import (
-    GroupList,
-)
+from raftkv.client.status import GroupList
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import ACROSS_GROUPS, IS_SPREAD
 from raftkv.errors import CommandError

@@ -14,9 +14,7 @@ from typing import Any, Final
 import trio
 
 from raftkv.client.retries import MemberRotation
-from raftkv.client.status import (
-    MemberStatus,
-)
+from raftkv.client.status import MemberStatus
 from raftkv.datadir import auto_id, data_directory, origin
 from raftkv.datadir.auto_id import ClusterView, Stored
 from raftkv.datadir.origin import ClusterOrigin

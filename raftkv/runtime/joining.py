@@ -22,12 +22,7 @@ import trio
 
 from raftkv.client.client import Client, connect
 from raftkv.client.retries import MemberRotation
-from raftkv.client.status import (
-    ListedGroup,
-    MemberStatus,
-    read_group_list,
-    read_status,
-)
+from raftkv.client.status import ListedGroup, MemberStatus, read_group_list, read_status
 from raftkv.datadir import origin
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, ConfigError, NotDone, RaftkvError, Unavailable, YourFault

@@ -12,9 +12,7 @@ from typing import Any, Literal, overload
 
 import trio
 
-from raftkv.client.status import (
-    as_text,
-)
+from raftkv.client.status import as_text
 from raftkv.commands.command import Kind
 from raftkv.errors import (
     LastServer,

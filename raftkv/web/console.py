@@ -31,9 +31,7 @@ import trio
 
 from raftkv.client.connection import Connection, open_connection
 from raftkv.client.protocol import Command, hello
-from raftkv.client.status import (
-    read_status,
-)
+from raftkv.client.status import read_status
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.frontend.access import DENIED, protects_from
 from raftkv.frontend.frontend import Frontend

@@ -8,12 +8,13 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from raftkv.cli import backup as backup_module
+from raftkv.archive import backup as backup_module
 from raftkv.cli.commands import app
 from raftkv.client import blocking
 from raftkv.errors import NotDone, StorageCorrupt, YourFault
 from tests.cli.fake_member import GONE, HELLO, in_turn, member, status
 from tests.datadir.directories import add_snapshot
+from tests.support.tool_clock import use_virtual_clock
 from tests.support.waiting import TIMEOUT_S
 
 LEADS = status(1, leader=1, commit=7, applied=7)
@@ -27,7 +28,7 @@ def content(tmp_path: Path) -> bytes:
 @pytest.fixture(autouse=True)
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup_module, "READ_BYTES", 1000)
-    monkeypatch.setattr(backup_module, "CATCH_UP_LOOK_S", 0)
+    use_virtual_clock(monkeypatch)
     monkeypatch.setattr(blocking, "LOOK_S", TIMEOUT_S)  # a liveness check could overtake the command that it watches
 
 

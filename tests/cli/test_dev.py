@@ -25,9 +25,7 @@ from raftkv.cli.dev_news import ClusterNews, plain_line, summary_of, summary_of_
 from raftkv.cli.local_cluster import LocalCluster, LocalMember
 from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Lost, NotSent
-from raftkv.client.status import (
-    read_status,
-)
+from raftkv.client.status import read_status
 from raftkv.config import load
 from raftkv.datadir.origin import ClusterOrigin, origin_from_settings, store
 from raftkv.errors import CommandError, YourFault

@@ -13,9 +13,7 @@ import trio
 from raftkv import config
 from raftkv.cli.kubernetes import api, begin, secrets, start, stop
 from raftkv.cli.kubernetes import pod as pods
-from raftkv.client.status import (
-    read_status,
-)
+from raftkv.client.status import read_status
 from raftkv.datadir import data_directory
 from raftkv.errors import NotDone, YourFault
 from raftkv.runtime.certificates import make_contexts

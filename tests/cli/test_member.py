@@ -13,10 +13,7 @@ from raftkv.cli.commands import app
 from raftkv.cli.member import progress
 from raftkv.client import admin, blocking
 from raftkv.client.admin import AdminClient
-from raftkv.client.status import (
-    MemberStatus,
-    read_status,
-)
+from raftkv.client.status import MemberStatus, read_status
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown
 from tests.cli.fake_member import GONE, HELLO, in_turn, member, peer, status
 from tests.support.tool_clock import use_virtual_clock

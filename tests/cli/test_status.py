@@ -9,8 +9,8 @@ import socket
 import pytest
 from typer.testing import CliRunner
 
+from raftkv.archive.moments import shown_date
 from raftkv.cli.commands import app
-from raftkv.cli.moments import shown_date
 from tests.cli.fake_member import HELLO, member, peer, status
 from tests.support.ports import free_ports
 

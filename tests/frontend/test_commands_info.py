@@ -9,9 +9,7 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.cli.status import show_tables
-from raftkv.client.status import (
-    read_status,
-)
+from raftkv.client.status import read_status
 from raftkv.commands.replies import OK, Error, Simple, Verbatim
 from raftkv.commands.unsupported import LEFT_OUT
 from raftkv.frontend.handlers.info import human

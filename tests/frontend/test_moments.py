@@ -9,9 +9,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from raftkv.archive.take_back import Wanted
 from raftkv.cli.archive import machine_maker
 from raftkv.cli.history import show_history
-from raftkv.cli.take_back import Wanted
 from raftkv.commands.replies import OK
 from raftkv.errors import YourFault
 from raftkv.group.moments import AHEAD_MS_MAX

@@ -9,17 +9,18 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.cli import backup
+from raftkv.archive import backup
+from raftkv.archive.merging import snapshot_at
+from raftkv.archive.take_back import Wanted
 from raftkv.cli.archive import machine_maker
 from raftkv.cli.history import show_history
 from raftkv.cli.past import state_at
+from raftkv.cli.progress import TERMINAL
 from raftkv.cli.source import Source
-from raftkv.cli.take_back import Wanted
 from raftkv.commands.replies import NULL_ARRAY, OK
 from raftkv.errors import NotDone, YourFault
 from raftkv.group.system.groups import GroupMembers
 from raftkv.group.system.transactions import Commit, Decide, TransactionTable
-from raftkv.replay.merging import snapshot_at
 from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files
 from tests.cli.test_archive import source
@@ -143,7 +144,7 @@ def test_a_decider_that_was_removed_is_not_asked(three, gate, client, tmp_path):
 
 def test_a_backup_takes_no_spread_database_from_a_group_without_a_leader(recording):
     with pytest.raises(NotDone, match="half of a transaction"):
-        backup._check_other_moment(2, snapshot_at(Files(), recording.archives[5].backups[0].path))
+        backup._check_other_moment(2, snapshot_at(Files(), recording.archives[5].backups[0].path), TERMINAL)
 
 
 @pytest.mark.parametrize("short", [pytest.param(2, marks=DEEP), pytest.param(5, marks=DEEP), 7])

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
-from raftkv.cli import present
+from raftkv.archive import present
 from raftkv.cli.archive import machine_maker
 from raftkv.cli.commands import app
 from raftkv.cli.past import state_at

@@ -10,7 +10,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from raftkv.cli import backup
+from raftkv.archive import backup
+from raftkv.cli.backup import fetch_backup
 from raftkv.client.connection import background_tasks
 from raftkv.errors import NotDone, YourFault
 from raftkv.migration.applying import ImportWriter, position_to_apply
@@ -118,10 +119,10 @@ def test_a_backup_tries_a_later_moment_if_a_member_has_missed_one(cluster, tmp_p
     fill(cluster.client)
     monkeypatch.setattr(backup, "AHEAD_S", (-60, -30))
     with pytest.raises(NotDone, match=r"one moment \(This member has missed the moment\)\. No backup was made"):
-        backup.fetch_backup(cluster.at, "", tmp_path / "backup")
+        fetch_backup(cluster.at, "", tmp_path / "backup")
     assert not list(tmp_path.iterdir())
     monkeypatch.setattr(backup, "AHEAD_S", (-60, 0.1, 1, 8))
-    backup.fetch_backup(cluster.at, "", tmp_path / "backup")
+    fetch_backup(cluster.at, "", tmp_path / "backup")
     assert "4 keys" in raftkv("export", tmp_path / "dump.rdb", "--backup", tmp_path / "backup")
 
 

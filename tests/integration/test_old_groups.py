@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.archive.replay import Replay
 from raftkv.redis.machine import RedisMachine
-from raftkv.replay.replay import Replay
 from raftkv.storage.files import Files
 from tests.integration.cluster import Client, Member, wait_until
 from tests.integration.old_groups import (

@@ -25,10 +25,10 @@ from random import Random
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
+from raftkv.archive import merging
 from raftkv.cli.backup import fetch_backup
 from raftkv.commands.keys import SLOTS
 from raftkv.errors import CommandError, NotDone
-from raftkv.replay import merging
 from raftkv.storage.files import Files
 from tests.integration.cluster import Client, Member, ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster

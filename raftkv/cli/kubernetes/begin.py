@@ -22,9 +22,7 @@ from raftkv.cli.archive import machine_maker
 from raftkv.cli.kubernetes.pod import Pod
 from raftkv.cli.past import state_at
 from raftkv.cli.source import opened
-from raftkv.client.status import (
-    MemberStatus,
-)
+from raftkv.client.status import MemberStatus
 from raftkv.datadir import auto_id, data_directory
 from raftkv.datadir.backup import restore_state
 from raftkv.datadir.hold import held

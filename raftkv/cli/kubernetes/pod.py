@@ -14,10 +14,7 @@ import trio
 
 from raftkv import config
 from raftkv.cli.kubernetes.api import Api, open_directly
-from raftkv.client.status import (
-    MemberStatus,
-    read_status,
-)
+from raftkv.client.status import MemberStatus, read_status
 from raftkv.datadir import auto_id
 from raftkv.datadir.auto_id import Stored
 from raftkv.errors import RaftkvError, YourFault

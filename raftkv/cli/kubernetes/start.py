@@ -18,10 +18,7 @@ import trio
 from raftkv import config
 from raftkv.cli.kubernetes.begin import begin_empty, ways_on
 from raftkv.cli.kubernetes.pod import Pod
-from raftkv.client.status import (
-    ListedPeer,
-    read_status,
-)
+from raftkv.client.status import ListedPeer, read_status
 from raftkv.datadir.data_directory import set_aside_once
 from raftkv.datadir.hold import held, is_held
 from raftkv.errors import NotDone, RaftkvError, ServerStopped

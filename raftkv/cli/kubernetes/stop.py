@@ -14,9 +14,7 @@ import trio
 
 from raftkv.cli.kubernetes.api import Gone
 from raftkv.cli.kubernetes.pod import Pod
-from raftkv.client.status import (
-    MemberStatus,
-)
+from raftkv.client.status import MemberStatus
 from raftkv.errors import NotDone, RaftkvError
 
 RETRY_S: Final = 0.5

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple, Self
 
 import msgspec
 
+from raftkv.archive.merging import GroupSnapshot
 from raftkv.datadir.backup import TAKE_ANOTHER, OnBytes
 from raftkv.errors import StorageCorrupt
 from raftkv.group.log_time import LogTime
@@ -24,7 +25,6 @@ from raftkv.machine.interface import Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
-from raftkv.replay.merging import GroupSnapshot
 from raftkv.storage.archive import Archive, ArchivedFile, LogPart, read_logs, unreadable
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta

@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from raftkv.archive.settling import settled
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.slots import DatabaseOwner, slots_in
 from raftkv.datadir.backup import TAKE_ANOTHER
@@ -42,7 +43,6 @@ from raftkv.redis.snapshot import (
     records_in,
 )
 from raftkv.redis.types.stream import Stream
-from raftkv.replay.settling import settled
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta

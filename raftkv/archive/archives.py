@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftkv.archive.descriptions import extent_of
+from raftkv.archive.replay import NEVER, Moment
 from raftkv.errors import YourFault
-from raftkv.replay.replay import Moment
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import Archive, archives_of_other_groups
 
@@ -50,3 +51,12 @@ class ClusterArchives:
         if len(having) > 1:
             raise YourFault(f"several archives of group {group} have an entry {index}. Name the moment by its date")
         return having[0] if having else self.others[group][-1]
+
+
+def check_has_entry(archive: Archive, index: int, *, is_limit: bool = False) -> None:
+    """Raises YourFault if `index` is behind the end of the archive. `is_limit`: only if it looks like a Unix time."""
+    digits = str(index)
+    times = {10: f"@{digits}", 13: f"@{digits[:10]}.{digits[10:]}"}
+    if archive.newest.last < index < NEVER and (len(digits) in times or not is_limit):
+        hint = f". For a Unix time, write {times[len(digits)]}" if len(digits) in times else ""
+        raise YourFault(f"the archive has no entry {index}. It reaches {extent_of(archive)}{hint}")

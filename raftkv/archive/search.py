@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.archive.replay import ArchivedEntry, Gap, Moment, entries_in, entries_to
 from raftkv.commands.command import Kind
 from raftkv.commands.glob import glob_matcher
 from raftkv.commands.replies import printable
@@ -18,7 +19,6 @@ from raftkv.group.system.groups import Give, Take, is_change
 from raftkv.group.system.transactions import Branch
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
-from raftkv.replay.replay import ArchivedEntry, Gap, Moment, entries_in, entries_to
 from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
 

@@ -5,16 +5,14 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.cli.moments import entry_name
-from raftkv.cli.tables import spinner, warn
+from raftkv.archive.moments import entry_name
+from raftkv.archive.reporter import Reporter
 from raftkv.client.admin import AdminClient
-from raftkv.client.status import (
-    MemberStatus,
-)
+from raftkv.client.retries import ToolClock
+from raftkv.client.status import MemberStatus
 from raftkv.errors import CommandError, NotDone
 from raftkv.storage.archive import Archive
 
@@ -23,15 +21,15 @@ LOOK_S: Final = 0.5
 STATUS_S: Final = 10.0
 
 
-def wait_for_present(archives: Sequence[Archive], address: str, password: str) -> None:
+def wait_for_present(archives: Sequence[Archive], admin: AdminClient, reporter: Reporter) -> None:
     """Does nothing for an archive of another cluster. Raises NotDone."""
-    admin = AdminClient(address, password)
     try:
         own = admin.status(STATUS_S)
     except CommandError as error:
-        warn(f"The archive may lack the newest writes. This user cannot ask the cluster for them: {error}")
+        reporter.warn(f"The archive may lack the newest writes. This user cannot ask the cluster for them: {error}")
         return
-    listed, wanted = {group.cluster_id: group for group in own.groups.values()}, list[tuple[Archive, MemberStatus]]()
+    listed = {group.cluster_id: group for group in own.groups.values()}
+    wanted: list[tuple[Archive, MemberStatus]] = []
     for archive in archives:
         if archive.cluster_id == own.cluster_id:
             wanted.append((archive, own))
@@ -42,9 +40,9 @@ def wait_for_present(archives: Sequence[Archive], address: str, password: str) -
                 raise NotDone(f"{error}, so nothing was changed. To take what the archive has, add --no-wait") from None
     # All groups are asked first. Otherwise each would have newer entries by its turn, and the waits would add up.
     views = [(archive, each, admin.leaders_view(each)) for archive, each in wanted if _is_of(archive, each)]
-    patient_until = time.monotonic() + WAIT_S
+    patient_until = admin.clock.now_s() + WAIT_S
     for archive, status, leader in views:
-        _wait(archive, max(status.commit, leader.commit), patient_until)
+        _wait(archive, max(status.commit, leader.commit), patient_until, admin.clock, reporter)
         archive.has_present = leader.is_leader
 
 
@@ -53,16 +51,16 @@ def _is_of(archive: Archive, status: MemberStatus) -> bool:
     return not (archive.histories and status.history) or status.history in archive.histories
 
 
-def _wait(archive: Archive, commit: int, patient_until: float) -> None:
+def _wait(archive: Archive, commit: int, patient_until: float, clock: ToolClock, reporter: Reporter) -> None:
     entry = entry_name(archive.group, commit)
-    with spinner(f"waiting until the archive has entry {entry}"):
+    with reporter.activity(f"waiting until the archive has entry {entry}"):
         while archive.newest.last < commit:
-            if time.monotonic() >= patient_until:
+            if clock.now_s() >= patient_until:
                 raise NotDone(
                     f"the cluster is at entry {entry}, but after {WAIT_S} s the archive still ends at entry"
                     f" {entry_name(archive.group, archive.newest.last)}. The command that you mean may be missing, so"
                     " nothing was changed. `raftkv status` tells why the archive is behind. To search what it has, add"
                     " --no-wait"
                 )
-            time.sleep(LOOK_S)
+            clock.sleep(LOOK_S)
             archive.read_names()

@@ -16,10 +16,10 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from typing import TYPE_CHECKING, Final
 
-import typer
+from raftkv.errors import YourFault
 
 if TYPE_CHECKING:
-    from raftkv.replay.replay import Moment
+    from raftkv.archive.replay import Moment
 
 FORMS: Final = "14:05, 'yesterday 14:05:30', '2030-01-31 14:05Z', '10m ago', @UNIXTIME, or the number of an entry"
 _UNIX_DIGITS_MAX: Final = 11
@@ -86,6 +86,10 @@ _Parts = Mapping[str, str]
 """The groups that a pattern of `_DATES` has found."""
 
 
+class BadMoment(YourFault):
+    """A text is no moment, or has several meanings."""
+
+
 def is_moment(text: str) -> bool:
     """Whether a text is meant as a moment, and not as a command. `moment_of` may still refuse it."""
     if re.match(r"\s*([0-9@]|(today|yesterday)\s)", text, re.IGNORECASE):
@@ -95,8 +99,8 @@ def is_moment(text: str) -> bool:
 
 
 def moment_of(text: str, now: datetime | None = None) -> Moment:
-    """A time of day alone means its last occurrence. Raises BadParameter."""
-    from raftkv.replay.replay import Moment  # It needs Linux. `raftkv status` uses this file on all systems.
+    """A time of day alone means its last occurrence. Raises BadMoment."""
+    from raftkv.archive.replay import Moment  # It needs Linux. `raftkv status` uses this file on all systems.
 
     words = _words(text)
     if found := _match(_ENTRY, words):
@@ -111,7 +115,7 @@ def moment_of(text: str, now: datetime | None = None) -> Moment:
         with contextlib.suppress(ValueError, OverflowError, OSError):
             dates += _dates(spelling, now)
     if not dates:
-        raise typer.BadParameter(f"{text!r} is no moment. Write {FORMS}")
+        raise BadMoment(f"{text!r} is no moment. Write {FORMS}")
     if len(set(dates)) > 1:
         raise _refusal(f"{text!r} has more than one meaning", dates)
     return Moment(date_ms=round(dates[0].timestamp() * 1000))
@@ -153,9 +157,9 @@ def _match(pattern: str, words: str) -> re.Match[str] | None:
     return re.fullmatch(pattern, words, re.ASCII)
 
 
-def _refusal(reason: str, dates: Iterable[datetime]) -> typer.BadParameter:
+def _refusal(reason: str, dates: Iterable[datetime]) -> BadMoment:
     texts = (each.isoformat(" ", "milliseconds" if each.microsecond else "seconds") for each in dict.fromkeys(dates))
-    return typer.BadParameter(f"{reason}. Write {' or '.join(map(repr, texts))}")
+    return BadMoment(f"{reason}. Write {' or '.join(map(repr, texts))}")
 
 
 def _dates(words: str, now: datetime) -> list[datetime]:
@@ -184,7 +188,7 @@ def _unix_date(seconds: float) -> datetime:
         return datetime.fromtimestamp(seconds, UTC)
     for unit, per_second in (("milliseconds", 10**3), ("microseconds", 10**6), ("nanoseconds", 10**9)):
         if (meant := seconds / per_second) < 10**_UNIX_DIGITS_MAX:
-            raise typer.BadParameter(
+            raise BadMoment(
                 f"after @ come seconds, and @{seconds:.0f} lies after the year 5000. If these are {unit}, write"
                 f" '@{meant:.3f}' or {shown_date(round(meant * 1000))!r}"
             )

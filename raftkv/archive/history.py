@@ -14,14 +14,14 @@ from typing import Final
 
 import msgspec
 
+from raftkv.archive.replay import ArchivedEntry, Replay
+from raftkv.archive.search import Sent, moves_keys, writes_in
+from raftkv.archive.transactions import changes_in
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.system.transactions import Commit, Decide
 from raftkv.machine.interface import Context, StateMachine, changes_of
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
-from raftkv.replay.replay import ArchivedEntry, Replay
-from raftkv.replay.search import Sent, moves_keys, writes_in
-from raftkv.replay.transactions import changes_in
 from raftkv.wording import counted
 
 MANY_KEYS: Final = 100

@@ -6,11 +6,10 @@ import time
 from datetime import datetime
 
 import pytest
-import typer
 
-from raftkv.cli import moments
-from raftkv.cli.moments import is_moment, moment_of, shown_date
-from raftkv.replay.replay import Moment
+from raftkv.archive import moments
+from raftkv.archive.moments import is_moment, moment_of, shown_date
+from raftkv.archive.replay import Moment
 
 NOW = datetime.fromisoformat("2030-03-31T12:00+02:00")  # summer time began this night
 
@@ -34,9 +33,9 @@ def at(iso):
 def offered(text, now=NOW):
     """The moments that a refusal tells the user to write."""
     assert is_moment(text)
-    with pytest.raises(typer.BadParameter) as caught:
+    with pytest.raises(moments.BadMoment) as caught:
         moment_of(text, now)
-    return {moment_of(each, now) for each in re.findall("'(.*?)'", re.split("[Ww]rite ", caught.value.message)[1])}
+    return {moment_of(each, now) for each in re.findall("'(.*?)'", re.split("[Ww]rite ", str(caught.value))[1])}
 
 
 MEANINGS = {
@@ -153,7 +152,7 @@ def test_an_abbreviation_of_this_machine_or_of_one_offset_has_one_meaning(set_zo
     ],
 )
 def test_nonsense_is_refused_with_examples(text):
-    with pytest.raises(typer.BadParameter, match="10m ago"):
+    with pytest.raises(moments.BadMoment, match="10m ago"):
         moment_of(text, NOW)
 
 

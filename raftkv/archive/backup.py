@@ -1,0 +1,280 @@
+"""Copies a snapshot of a running cluster into a file.
+
+The backup has every write that was acknowledged before the command started: the command first waits until the member
+has applied everything that the leader had committed. The copy first gets another name. It is synced, read again from
+the first to the last byte, and only then renamed. So a file with the name of the backup is always complete and sound.
+A backup that is encrypted or goes to a bucket is checked in the temporary directory.
+
+With several groups, a member of each takes its snapshot at the same moment (`group/parts/moment_snapshots.py`). The
+copies are merged (`archive/merging.py`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import Future, as_completed
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import msgspec
+
+from raftkv.archive.merging import DoNotFit, GroupSnapshot, in_transactions, merge, snapshot_at
+from raftkv.archive.reporter import Reporter
+from raftkv.client.admin import AdminClient
+from raftkv.client.blocking import BlockingConnection
+from raftkv.client.protocol import NOT_DONE_CODES, Unreachable
+from raftkv.client.status import MemberStatus
+from raftkv.commands.refusals import SNAPSHOT_FAILED
+from raftkv.datadir.backup import Backup, examine
+from raftkv.errors import CommandError, NotDone, StorageCorrupt
+from raftkv.settings import FIRST_GROUP
+from raftkv.storage.archive import snapshot_bytes
+from raftkv.storage.encryption import Key, encrypt
+from raftkv.storage.files import Files
+from raftkv.storage.stores import Directory, Store
+from raftkv.wording import as_ranges
+
+READ_BYTES = 4 << 20
+"""How much to ask for at a time. A member sends no more at once."""
+
+TIMEOUT_S = 10.0
+CATCH_UP_S = 30.0
+"""How long to wait for a member that lacks committed entries."""
+
+CATCH_UP_LOOK_S = 0.02
+AHEAD_S = (0.5, 1, 2, 4, 8, 8, 8)
+"""How far ahead the moment of all groups lies, in each attempt. All members must hear of it before it has come."""
+
+
+def copy_cluster(admin: AdminClient, file: Path, reporter: Reporter) -> Backup:
+    """Copy all data of a cluster into `file`, and check it. Raises NotDone."""
+    try:
+        return _make(admin, str(file), reporter)
+    except Unreachable as error:
+        raise NotDone(f"{error}. No backup was made") from error
+    except DoNotFit as error:
+        raise NotDone(f"{error}. No backup was made. Try again when each group has a leader") from error
+    except StorageCorrupt as error:
+        raise NotDone(f"the data was damaged on its way, so no backup was made. Try again. {error}") from error
+    except OSError as error:
+        raise NotDone(f"{error.filename or file}: {error.strerror or error}. No backup was made") from error
+
+
+def store_backup(admin: AdminClient, store: Store, file: str, keys: list[Key], reporter: Reporter) -> Backup:
+    """The same for a file that is encrypted, or in a bucket."""
+    with TemporaryDirectory(prefix="raftkv-backup-") as directory:
+        backup = copy_cluster(admin, Path(directory, "backup"), reporter)
+        try:
+            with reporter.activity(f"writing {file}"):
+                _upload(backup, store, file, keys)
+        except OSError as error:
+            raise NotDone(f"{file}: {error.strerror or error}. No backup was made") from error
+    return msgspec.structs.replace(backup, path=file)
+
+
+def _upload(backup: Backup, store: Store, file: str, keys: list[Key]) -> None:
+    try:
+        with store.put(file, backup.size_bytes) as append:
+            encrypt(Directory(Files()).get(backup.path), keys, append)
+    except InterruptedError:
+        _upload(backup, store, file, keys)
+
+
+def examined(files: Files, path: str, reporter: Reporter) -> Backup:
+    """Read all of a backup. Raises StorageCorrupt."""
+    with reporter.progress("checking", fetched_size(files, path, reporter)) as on_bytes:
+        return examine(path, on_bytes, files)
+
+
+def fetched_size(files: Files, path: str, reporter: Reporter) -> int:
+    """Return the size of a backup. A `Fetcher` may have to download or decrypt it for this."""
+    with reporter.activity(f"opening {path}"), files.closing(files.open_read(path)) as fd:
+        return files.size(fd)
+
+
+def _make(admin: AdminClient, path: str, reporter: Reporter) -> Backup:
+    own = admin.status(TIMEOUT_S)
+    if not own.is_sharded:
+        _wait_until_current(admin, own, reporter)
+        with reporter.activity(f"member at {admin.address} takes a snapshot"):
+            index = _take_snapshot(admin, "NOW")
+        return _copy(admin, index, path, reporter)
+    members, absent, leaderless = _members_of_groups(admin, own, reporter)
+    with reporter.activity("a member of each group takes a snapshot"):
+        indexes = _at_one_moment({n: each for n, each in members.items() if n not in leaderless})
+    with TemporaryDirectory(prefix="raftkv-backup-", dir=Path(path).parent) as directory:
+
+        def fetch_group(number: int, _cluster_id: str = "") -> GroupSnapshot:
+            if number not in members:
+                reason = absent.get(number, f"the member at {admin.address} has not heard of group {number} yet")
+                raise NotDone(f"{reason}. No backup was made")
+            index = indexes.get(number) or _take_snapshot(members[number], "NOW")
+            snapshot = snapshot_at(Files(), _copy(members[number], index, f"{directory}/{number}", reporter).path)
+            if number in leaderless:
+                _check_other_moment(number, snapshot, reporter)
+            return snapshot
+
+        meta, slices = merge(fetch_group(FIRST_GROUP), fetch_group)
+        with reporter.activity("merging the groups"):
+            merged = _write(snapshot_bytes(meta, slices), path, reporter)
+    reporter.note(f"copied the data of the groups {as_ranges(own.groups)}")
+    return merged
+
+
+def _check_other_moment(number: int, snapshot: GroupSnapshot, reporter: Reporter) -> None:
+    """Warn that a group without a leader is copied as it is. Raises NotDone if that could cut a transaction."""
+    if snapshot.table is not None and number in in_transactions(snapshot.table):
+        raise NotDone(
+            f"group {number} has no leader, and a backup could have half of a transaction in its spread database. No"
+            " backup was made. Try again when `raftkv status` shows a leader for each group"
+        )
+    reporter.warn(f"Group {number} has no leader, so its data may be of another moment than the rest")
+
+
+def _members_of_groups(
+    admin: AdminClient, own: MemberStatus, reporter: Reporter
+) -> tuple[dict[int, AdminClient], dict[int, str], set[int]]:
+    """Return the member to copy for each group, why other groups have none, and the groups without a leader. A group
+    without data may be down."""
+    members, absent, leaderless = {}, {}, set()
+    for number, group in own.groups.items():
+        try:
+            member, status = (admin, own) if number == own.group else admin.answering_member(group)
+            if not status.groups:
+                raise NotDone(f"the member at {member.address} has not heard of the other groups yet")
+        except NotDone as error:
+            absent[number] = str(error)
+            continue
+        members[number] = member
+        if not _wait_until_current(member, status, reporter):
+            leaderless.add(number)
+    return members, absent, leaderless
+
+
+def _at_one_moment(members: Mapping[int, AdminClient]) -> dict[int, int]:
+    """Have these members take snapshots of one moment. Return the last entry of each. Raises NotDone."""
+    failure = ""
+    for ahead_s in AHEAD_S:
+        now_us = max((each.status(TIMEOUT_S).moment_us for each in members.values()), default=0)
+        moment = str(now_us + int(ahead_s * 1_000_000))
+        taken = {_in_thread(admin, moment): number for number, admin in members.items()}
+        try:
+            return {taken[each]: each.result() for each in as_completed(taken)}  # a refusal waits for no snapshot
+        except NotDone as error:
+            code, _, text = str(error).partition(" ")
+            if code not in NOT_DONE_CODES:
+                raise
+            failure = text.partition(";")[0]
+    raise NotDone(
+        f"the groups could not take snapshots of one moment ({failure}). No backup was made. Try again when `raftkv"
+        " status` shows a leader for each group, and no `raftkv member verify` runs"
+    )
+
+
+def _in_thread(admin: AdminClient, moment: str) -> Future[int]:
+    """Nobody waits for the thread itself, so Ctrl-C ends the command at once."""
+    taken: Future[int] = Future()
+
+    def take() -> None:
+        try:
+            taken.set_result(_take_snapshot(admin, "AT", moment))
+        except Exception as error:
+            taken.set_exception(error)
+
+    threading.Thread(target=take, daemon=True).start()
+    return taken
+
+
+def _copy(admin: AdminClient, index: int, path: str, reporter: Reporter) -> Backup:
+    """Copy the member's snapshot that ends with this entry."""
+    with admin.connect(TIMEOUT_S, as_text=False) as connection:
+        listed = connection.call("RAFT.SNAPSHOT", "LIST")
+        size = next((each[b"bytes"] for each in listed if each[b"index"] == index), None)
+        if size is None:
+            raise _replaced(index)
+        return _write(_chunks(connection, index, size, reporter), path, reporter)
+
+
+def _take_snapshot(admin: AdminClient, *when: str) -> int:
+    try:
+        with admin.connect(TIMEOUT_S, as_text=False) as connection:
+            index: int = connection.call_patiently("RAFT.SNAPSHOT", *when, look=lambda: admin.status(TIMEOUT_S))
+    except CommandError as error:
+        if SNAPSHOT_FAILED not in str(error):
+            raise
+        raise NotDone(
+            f"{str(error).removeprefix('ERR ')}. This happened at {admin.address}, perhaps because its disk is full. No"
+            " backup was made. Ask another member"
+        ) from error
+    return index
+
+
+def _wait_until_current(admin: AdminClient, own: MemberStatus, reporter: Reporter) -> bool:
+    """Wait until the member has every write that was acknowledged before the backup began. Return whether a leader has
+    told how far that is."""
+    leader = admin.leaders_view(own)
+    if not leader.is_leader:
+        reporter.warn(
+            f"Warning: no leader answers. The backup has the data of the member at {admin.address}, which may lack"
+            " the newest writes."
+        )
+        return False
+    wanted, patient_until = leader.commit, admin.clock.now_s() + CATCH_UP_S
+    with reporter.activity(f"member at {admin.address} catches up"):
+        while own.applied < wanted:
+            if admin.clock.now_s() > patient_until:
+                raise NotDone(
+                    f"the member at {admin.address} is too far behind for a backup: it has applied entry {own.applied}"
+                    f" of {wanted}. No backup was made. Ask another member"
+                )
+            admin.clock.sleep(CATCH_UP_LOOK_S)
+            own = admin.status(TIMEOUT_S)
+    return True
+
+
+def _write(pieces: Iterable[bytes], path: str, reporter: Reporter) -> Backup:
+    """Write a snapshot into the file `path`, as the head of this file describes. Raises OSError, StorageCorrupt."""
+    files, part = Files(), f"{path}.part"
+    try:
+        fd = files.create_anew(part)
+        try:
+            offset = 0
+            for data in pieces:
+                files.pwritev(fd, [data], offset)
+                offset += len(data)
+            files.fdatasync(fd)
+        finally:
+            files.close(fd)
+        found = examined(files, part, reporter)
+        files.rename(part, path)
+        files.fsync_directory(str(Path(path).absolute().parent))
+        return Backup(path, found.size_bytes, found.meta, found.digest)
+    except BaseException:
+        with contextlib.suppress(OSError):
+            files.unlink(part)
+        raise
+
+
+def _chunks(connection: BlockingConnection, index: int, size: int, reporter: Reporter) -> Iterator[bytes]:
+    offset = 0
+    with reporter.progress("copying", size) as on_bytes:
+        while offset < size:
+            length = min(READ_BYTES, size - offset)
+            try:
+                data: bytes = connection.call("RAFT.SNAPSHOT", "READ", str(index), str(offset), str(length))
+            except CommandError as error:
+                raise _replaced(index) from error
+            if not data:
+                raise _replaced(index)
+            yield data
+            on_bytes(len(data))
+            offset += len(data)
+
+
+def _replaced(index: int) -> NotDone:
+    return NotDone(
+        f"the member deleted the snapshot at entry {index} before it was copied, because it has newer ones. No backup"
+        " was made. Try again. If that does not help, let the member keep more snapshots (snapshot.keep)"
+    )
