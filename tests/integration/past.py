@@ -193,7 +193,7 @@ def _run(directory: Path, seconds: float, moments: int, archive: str, outage: Ca
             done += 1
         with restored(directory / "restored", archive, "--until", f"@{date_ms / 1000:.3f}", *key) as client:
             assert (client("LLEN", "journal"), content(client)) == (done, model), f"at {date_ms}"
-    [found] = archives_in(Fetcher.store(archive), archive)
+    [found] = archives_in(Fetcher().store(archive), archive)
     backups, logs = len(found.backups), len(found.logs)
     return (
         f"{len(journal)} transactions, {kills} kills, {backups} backups, {logs} log files: {moments} moments equal the"
