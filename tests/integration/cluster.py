@@ -98,6 +98,9 @@ class Member:
         self.env: dict[str, str] = {}
         """Additional environment variables of the process."""
 
+        self.checkout: Path | None = None
+        """A directory with another version of raftkv, which the next start uses."""
+
     def start(self, *more: str) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
         with self.log.open("ab") as log:
@@ -106,10 +109,12 @@ class Member:
             # Each member reserves the space of whole segments. With the default size, the tests would take 25 GB.
             env |= {"RAFTKV_STORAGE_SEGMENT_BYTES": "4194304"} | self.env
             argv = [*self._argv, *more]
-            if argv[:2] == [sys.executable, "-m"] and can_fork(env):
+            if self.checkout is None and argv[:2] == [sys.executable, "-m"] and can_fork(env):
                 self.process = ForkedProcess(argv[2:], log, env, self.id)
             else:
-                self.process = subprocess.Popen(argv, stdout=log, stderr=log, env=env, start_new_session=True)
+                self.process = subprocess.Popen(
+                    argv, stdout=log, stderr=log, env=env, cwd=self.checkout, start_new_session=True
+                )
 
     @property
     def pid(self) -> int:

@@ -12,6 +12,8 @@ from tests.integration.cluster import Cluster, Member, ReplyError, free_ports, w
 PATIENCE_S = 120
 """Many members start slowly on a busy machine."""
 
+MOVE_S_MAX = 3600
+
 
 class JoiningGroup(Cluster):
     """Members of another group than 1, which join at `address`."""
@@ -29,18 +31,23 @@ class GroupedCluster:
     groups: number -> the members of this group, with all methods of `Cluster`.
     """
 
-    def __init__(self, directory: Path, sizes: tuple[int, ...] = (3, 3), *argv: str) -> None:
+    def __init__(self, directory: Path, sizes: tuple[int, ...] = (3, 3), *argv: str, partitions: bool = False) -> None:
         self._directory, self._argv = directory, argv
-        self.groups: dict[int, Cluster] = {1: Cluster(directory, sizes[0], *argv)}
+        self.groups: dict[int, Cluster] = {1: Cluster(directory, sizes[0], *argv, partitions=partitions)}
         for size in sizes[1:]:
             self.add_group(size)
 
     def add_group(self, size: int) -> Cluster:
         """Return the members of the next group. They are not started."""
+        group = self.next_group(size)
+        self.groups[max(self.groups) + 1] = group
+        return group
+
+    def next_group(self, size: int) -> Cluster:
+        """Like `add_group`, but `groups` does not list it."""
         number, first = max(self.groups) + 1, max(self.members) + 1
         address = ",".join(f"127.0.0.1:{member.peer_port}" for member in self.groups[1])
-        self.groups[number] = JoiningGroup(self._directory, number, range(first, first + size), address, *self._argv)
-        return self.groups[number]
+        return JoiningGroup(self._directory, number, range(first, first + size), address, *self._argv)
 
     @property
     def members(self) -> dict[int, Member]:
@@ -71,8 +78,8 @@ class GroupedCluster:
             status = member.status()
             if status is None or len(status["voters"]) != size or status["outgoing"] or not status["leader"]:
                 return False
-            listed = [_named(group) for group in status.get("groups", ())]
-            linked = {each["group"]: sum(_named(peer)["connected"] for peer in each["members"]) for each in listed}
+            listed = [named(group) for group in status.get("groups", ())]
+            linked = {each["group"]: sum(named(peer)["connected"] for peer in each["members"]) for each in listed}
             return len(wanted) == 1 or (linked == wanted and all(each["leader"] for each in listed))
 
         wait_until(
@@ -95,6 +102,27 @@ class GroupedCluster:
 
         wait_until(f"database {database} is in group {group}", has_moved, PATIENCE_S)
 
+    def move_slots(self, target: int, first: int, last: int) -> None:
+        """Give these slots of database 0 to a group. The command is repeated until it replies OK."""
 
-def _named(flat: list[Any]) -> dict[str, Any]:
+        def has_moved() -> bool:
+            try:
+                with self.members[1].client(PATIENCE_S) as client:
+                    return bool(client("RAFT.GROUP", "MOVE", 0, target, "SLOTS", first, last))
+            except ConnectionError:
+                return False
+            except ReplyError as error:
+                if not str(error).startswith(("TIMEOUT", "TRYAGAIN", "CLUSTERDOWN", "UNKNOWN", "LOADING")):
+                    raise
+                return False
+
+        wait_until(f"group {target} has the slots {first} to {last}", has_moved, MOVE_S_MAX)
+
+
+def divide(first: int, last: int, parts: int) -> list[tuple[int, int]]:
+    size = last + 1 - first
+    return [(first + size * part // parts, first + size * (part + 1) // parts - 1) for part in range(parts)]
+
+
+def named(flat: list[Any]) -> dict[str, Any]:
     return {name.decode(): value for name, value in zip(flat[::2], flat[1::2], strict=True)}

@@ -1,0 +1,90 @@
+"""Each workload finds a bug in real members. They run a copy of raftkv that changes the commands of some entries."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from raftkv.testing.failure import SimulationFailed
+from tests.faults.__main__ import parse_workload
+from tests.faults.runner import run
+from tests.faults.topology import ROOT, Topology
+from tests.faults.workloads import journal
+from tests.faults.workloads.availability import NoErrors, Stable
+from tests.faults.workloads.lists import Lists
+from tests.support.archives import restored
+
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.deep]
+
+BUG = """
+import sys
+
+def _with_bug(self, context, commands, handle_write=RedisMachine.handle_write):
+    if {when}:
+        commands = [[word.replace({right!r}, {wrong!r}) for word in argv] for argv in commands]
+    return handle_write(self, context, commands)
+
+RedisMachine.handle_write = _with_bug
+"""
+"""Transactions are encoded, so a replacement inside one must keep the length."""
+
+SOMETIMES = "context.index > 20 and context.time_ms % 3 == 0"
+
+
+def copy_with_bug(directory, right, wrong, when=SOMETIMES):
+    shutil.copytree(ROOT / "raftkv", directory / "raftkv")
+    with (directory / "raftkv/redis/machine.py").open("a") as source:
+        source.write(BUG.format(right=right, wrong=wrong, when=when))
+    return str(directory)
+
+
+@pytest.mark.parametrize(
+    ("workload", "right", "wrong", "finding"),
+    [
+        ("lists", b"numbers:", b"nowhere:", "acknowledged, but lost"),
+        ("lists", b"RPUSH", b"LPUSH", "lost its order"),
+        ("counters", b"INCR", b"DECR", "(?i)lineariz"),
+        ("transfers", b"DECRBY", b"INCRBY", "half of a transfer"),
+        ("transfers", b"receipt:", b"nowhere:", "do not agree with the receipts"),
+        ("transfers:scripts=true", b"1]) -- ", b"1]) ---", "half of a transfer.*NOSCRIPT"),
+        ("transfers:ttls=true", b"lease:b", b"lease:c", "expired inside|PERSIST of"),
+        ("queues", b"{queue}jobs", b"{queue}gone", "acknowledged, but lost"),
+        ("queues", b":9", b":8", "delivered twice"),
+        ("locks", b"8000", b"8", "granted .* early"),
+        ("event-log", b"99", b"98", "delivered as new twice"),
+        ("change-stream", b"'SET', KEYS[1]", b"'DEL', KEYS[1]", "entries for"),
+        ("dataset:keys=300", b"RPUSH", b"LPUSH", "another value"),
+        ("dataset:keys=300", b"86400", b"76400", "ended at"),
+        ("bulk:keys=1000", b"load:", b"lost:", "stale read"),
+        ("migration:keys=100", b"HINCRBY", b"HSET", "keys differ"),
+    ],
+)
+def test_a_workload_finds_the_bug(tmp_path, workload, right, wrong, finding):
+    when = "True" if workload.startswith(("locks", "migration")) else SOMETIMES
+    topology = Topology(members=1, release=copy_with_bug(tmp_path / "copy", right, wrong, when))
+    with pytest.raises((AssertionError, SimulationFailed), match=finding):
+        run(tmp_path, [parse_workload(workload)], topology, [], seconds=3, requests=200)
+
+
+def test_members_with_different_data_are_found(tmp_path):
+    """No workload reads the function that differs."""
+    release = copy_with_bug(tmp_path / "copy", b"return 1 end", b"return 2 end", when="'member3' in ' '.join(sys.argv)")
+    with pytest.raises(AssertionError, match="different data"):
+        run(tmp_path, [parse_workload("dataset:keys=300")], Topology(release=release), [])
+
+
+def test_a_restore_that_ends_a_millisecond_early_is_found(tmp_path, monkeypatch):
+    def early(directory, archive, flag, until):
+        return restored(directory, archive, flag, f"@{float(until[1:]) - 0.001:.3f}")
+
+    monkeypatch.setattr(journal, "restored", early)
+    with pytest.raises(AssertionError, match="transactions instead of"):
+        run(tmp_path, [journal.Journal()], Topology(members=1, archive="directory"), [])
+
+
+@pytest.mark.parametrize(("check", "finding"), [(NoErrors, "clients got"), (Stable, "unplanned elections")])
+def test_a_failover_is_noticed(tmp_path, check, finding):
+    timeouts = ("--raft-no-leader-wait-ms", "0", "--raft-request-timeout-ms", "100")
+    with pytest.raises(AssertionError, match=finding):
+        run(tmp_path, [check(), Lists()], Topology(flags=timeouts), ["failover", "kill-all"])

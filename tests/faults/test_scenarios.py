@@ -1,0 +1,151 @@
+"""The combinations of workloads, topology and faults that the tiers run. `make faults` runs any other."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.faults.runner import run
+from tests.faults.topology import PATIENT, Topology
+from tests.faults.workloads.availability import NoErrors, Stable
+from tests.faults.workloads.bulk import Bulk
+from tests.faults.workloads.change_stream import ChangeStream
+from tests.faults.workloads.counters import Counters
+from tests.faults.workloads.dataset import Dataset
+from tests.faults.workloads.event_log import EventLog
+from tests.faults.workloads.journal import Journal
+from tests.faults.workloads.lists import Lists
+from tests.faults.workloads.locks import Locks
+from tests.faults.workloads.migration import Migration
+from tests.faults.workloads.queues import QUEUES, Queues
+from tests.faults.workloads.transfers import Transfers
+
+pytestmark = pytest.mark.processes
+
+LAST_RELEASE, ITS_MACHINE_VERSION = "46b5b564", 12
+EARLIER_RELEASES = ["a23bdbbd", "74259c79"]
+
+
+def deep(test):
+    return pytest.mark.long(pytest.mark.deep(test))
+
+
+# ---- one shard
+
+
+@pytest.mark.parametrize(
+    ("workload", "counted"),
+    [(Queues, "jobs delivered"), (EventLog, "events handled"), (ChangeStream, "changes recorded")],
+)
+def test_nothing_is_lost_when_the_leader_dies(tmp_path, workload, counted):
+    assert run(tmp_path, [workload()], Topology(), ["kill-leader"])[counted]
+
+
+@deep
+@pytest.mark.parametrize("command", QUEUES)
+def test_each_blocking_command_delivers_each_job_once(tmp_path, command):
+    assert run(tmp_path, [Queues(command)], Topology(), ["kill", "pause", "partition"])["jobs delivered"]
+
+
+@pytest.mark.long
+def test_no_lock_is_granted_early(tmp_path):
+    faults = ["pause-and-lead", "pause-across-failover", "kill-leader", "pause-and-lead", "kill-all", "transfer-leader"]
+    assert run(tmp_path, [Locks()], Topology(), faults, seconds=15)["locks granted"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("archive", "outage"), [("directory", []), ("s3", ["s3-outage"])], ids=["directory", "s3"])
+def test_each_restore_equals_the_model(tmp_path, archive, outage):
+    faults = ["kill-archiver", *outage, "failover"]
+    assert run(tmp_path, [Journal()], Topology(archive=archive), faults, requests=100)["restores checked"] == 5
+
+
+@deep
+@pytest.mark.parametrize("is_log_short", [False, True])
+def test_restarts_under_load_cause_no_error(tmp_path, is_log_short):
+    flags = (*PATIENT, "--raft-election-timeout-ms-min", "3000", "--raft-election-timeout-ms-max", "4000")
+    if is_log_short:
+        flags += ("--snapshot-log-bytes-max", "500000", "--storage-log-cache-bytes-max", "0")
+    workloads = [Bulk(), NoErrors(), Stable(allow_snapshots=is_log_short)]
+    counts = run(tmp_path, workloads, Topology(flags=flags), ["restart"], requests=200)
+    assert (counts["snapshots installed"] > 0) == is_log_short
+
+
+@deep
+def test_no_write_is_lost_with_one_disk(tmp_path):
+    assert run(tmp_path, [Lists(), Counters()], Topology(), ["empty-disk"], seconds=10)["list elements"]
+
+
+@deep
+@pytest.mark.redis
+def test_an_import_survives_a_failover(tmp_path):
+    counts = run(tmp_path, [Migration()], Topology(), ["kill-leader"])
+    assert counts["keys imported"] == counts["keys exported"] > 0
+
+
+# ---- several shards
+
+
+@pytest.mark.long
+def test_each_of_four_shards_gets_its_part_of_the_keys(tmp_path):
+    topology = Topology(shards=4, members=1, is_split=False, flags=PATIENT)
+    counts = run(tmp_path, [Dataset(), Counters(), NoErrors()], topology, ["split", "merge"])
+    assert 0 < counts["keys in the largest shard"] <= 0.3 * counts["keys at the last split"]
+
+
+@deep
+def test_leaders_are_killed_at_each_step_of_a_move(tmp_path):
+    topology = Topology(shards=2, is_split=False, flags=PATIENT)
+    faults = ["split", "merge", "kill-during-split", "kill-during-merge"]
+    assert run(tmp_path, [Dataset(5000), Counters(), NoErrors()], topology, faults)["keys replaced"]
+
+
+@pytest.mark.long
+def test_transfers_keep_their_sum_in_reads_backups_and_restores(tmp_path):
+    topology = Topology(shards=3, archive="directory")
+    counts = run(tmp_path, [Transfers()], topology, ["kill-leader", "kill", "reshard"], seconds=15)
+    assert counts["restores checked"] == 20
+
+
+@deep
+def test_queues_and_locks_survive_resharding(tmp_path):
+    faults = ["merge", "kill", "split", "pause"]
+    assert run(tmp_path, [Queues(), Locks(), EventLog()], Topology(shards=2), faults)["jobs delivered"]
+
+
+@deep
+def test_a_change_stream_moves_with_its_database(tmp_path):
+    topology = Topology(shards=2, is_split=False)
+    assert run(tmp_path, [ChangeStream()], topology, ["move-database", "kill-leader"] * 2)["changes recorded"]
+
+
+# ---- rolling upgrades
+
+
+@pytest.mark.long
+def test_a_rolling_upgrade_of_one_shard(tmp_path):
+    workloads = [
+        Lists(),
+        Counters(),
+        Transfers(scripts=True, ttls=True),
+        Queues(),
+        Locks(),
+        ChangeStream(),
+        Dataset(300),
+    ]
+    counts = run(tmp_path, workloads, Topology(release=LAST_RELEASE), ["upgrade", "failover"])
+    assert counts[f"members upgraded from machine version {ITS_MACHINE_VERSION}"] == 3
+
+
+@pytest.mark.long
+def test_a_rolling_upgrade_during_resharding(tmp_path):
+    topology = Topology(shards=2, archive="directory", release=LAST_RELEASE)
+    workloads = [Lists(), Counters(), Transfers(restores=5), Queues()]
+    counts = run(tmp_path, workloads, topology, ["upgrade", "upgrade", "kill-leader", "reshard"])
+    assert counts[f"members upgraded from machine version {ITS_MACHINE_VERSION}"] == 6
+
+
+@deep
+@pytest.mark.parametrize("release", [*EARLIER_RELEASES, LAST_RELEASE])
+def test_each_release_is_upgraded_and_gets_a_second_shard(tmp_path, release):
+    faults = ["add-shard", "upgrade", "failover", "failover"]
+    assert run(tmp_path, [Lists()], Topology(release=release), faults, requests=100)["list elements"]

@@ -1,0 +1,200 @@
+"""What workloads and faults share during a run: the members, the client threads, and the counts."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from random import Random
+
+from raftkv.commands.keys import SLOTS
+from tests.faults.connection import Connection
+from tests.faults.topology import Topology, check_out
+from tests.integration.cluster import Client, Cluster, Member, free_ports, wait_until
+from tests.integration.groups import PATIENCE_S, GroupedCluster, divide
+from tests.support.archives import wait_archived
+from tests.support.keys import new_key
+from tests.support.s3 import S3Server
+
+SLOW_S = 900
+"""The timeout of steps that grow with the data, such as a restart with millions of keys."""
+
+Task = Iterator[float]
+"""A generator that runs in a thread. It yields where it may be stopped, with the seconds that it pauses there."""
+
+
+class Testbed(ExitStack):
+    __test__ = False
+
+    def __init__(self, directory: Path, topology: Topology, seed: int, requests: int) -> None:
+        super().__init__()
+        self.directory = directory
+        self.topology = topology
+        self.random = Random(seed)
+        self.counts = Counter[str]()
+        self.connections: list[Connection] = []
+        self.archive = ""
+        self.restore_flags: tuple[object, ...] = ()
+        self.joining: Cluster | None = None
+        """The shard of the fault add-shard."""
+
+        self.down: set[Member] = set()
+        self.stops = Counter[Member]()
+        """How often a fault has ended each member's process."""
+
+        self._requests = requests
+        self._failures: list[Exception] = []
+        self._lock = threading.Lock()
+        self._began_s = time.monotonic()
+
+    # ---- the cluster
+
+    def launch(self, workload_flags: Sequence[str], has_proxies: bool) -> None:
+        topology = self.topology
+        checkout = check_out(topology.release, self.directory / "release") if topology.release else None
+        flags = [*self._open_archive(), *workload_flags, *topology.flags]
+        sizes = (topology.members,) * topology.shards
+        self.cluster = GroupedCluster(self.directory, sizes, *flags, partitions=has_proxies)
+        for member in self.cluster:
+            member.checkout = checkout
+        self.give_http_ports(self.cluster)
+        self.enter_context(self.cluster)
+        if topology.shards > 1 and topology.is_split:
+            for number, slots in enumerate(divide(0, SLOTS - 1, topology.shards), 1):
+                self.cluster.move_slots(number, *slots)
+        for shard in self.shards:
+            shard.wait_leader()
+            self.wait_archived(shard)
+
+    def _open_archive(self) -> list[str]:
+        """Return the members' flags for it."""
+        if not self.topology.archive:
+            return []
+        encryption = []
+        if self.topology.archive == "s3":
+            self.s3 = self.enter_context(S3Server(self.directory / "s3"))
+            self.archive = "s3://backups/archive"
+            self.restore_flags = ("--key-file", self.directory / "key")
+            encryption = ["--backup-encrypt-to", new_key(self.directory / "key")]
+        else:
+            self.archive = str(self.directory / "archive")
+        return ["--backup-directory", self.archive, "--backup-log-every", "1s", *encryption]
+
+    def give_http_ports(self, members: Iterable[Member]) -> None:
+        for member in members:
+            [port] = free_ports(1)
+            member.env["RAFTKV_HTTP_PORT"] = str(port)
+
+    @property
+    def shards(self) -> list[Cluster]:
+        return list(self.cluster.groups.values())
+
+    def any_shard(self) -> Cluster:
+        return self.random.choice(self.shards)
+
+    def kill(self, *members: Member) -> None:
+        for member in members:
+            self._expect_exit(member)
+            member.kill()
+
+    def stop(self, member: Member) -> None:
+        if member.status()["role"] == "leader":
+            self.count("leaders stopped")
+        self._expect_exit(member)
+        member.process.terminate()
+        assert member.wait_exit(SLOW_S) == 0
+
+    def _expect_exit(self, member: Member) -> None:
+        self.down.add(member)
+        self.stops[member] += 1
+
+    def start(self, *members: Member) -> None:
+        """Clients return to a member as soon as it answers, even if it has not caught up."""
+        for member in members:
+            member.start()
+        for member in members:
+            self.wait(f"member {member.id} answers", lambda member=member: _answers(member), SLOW_S)
+            self.down.remove(member)
+
+    def wait_recovered(self) -> None:
+        self.cluster.wait_whole()
+        for shard in self.shards:
+            shard.wait_linked()
+
+    def wait_archived(self, shard: Cluster) -> None:
+        if self.archive:
+            wait_archived(shard.wait_leader())
+
+    # ---- clients
+
+    def admin(self) -> Client:
+        """A client for preparations and checks. Any error fails the run."""
+        return self.shards[0].wait_leader().client(SLOW_S)
+
+    def connect(self, count: int = 0, **options: object) -> list[Connection]:
+        """Return connections to the members in turn; by default, one to each. The run waits for their progress."""
+        made = [Connection(self, number, **options) for number in range(count or len(self.cluster.members))]
+        for connection in made:
+            self.callback(connection.hang_up)
+        self.connections += made
+        return made
+
+    def new_random(self) -> Random:
+        return Random(self.random.random())
+
+    @contextmanager
+    def running(self, tasks: Iterable[Task]) -> Iterator[None]:
+        is_over = threading.Event()
+
+        def drive(task: Task) -> None:
+            try:
+                for pause_s in task:
+                    if is_over.wait(pause_s):
+                        return
+            except Exception as error:
+                self._failures.append(error)
+
+        threads = [threading.Thread(target=drive, args=(task,), daemon=True) for task in tasks]
+        for thread in threads:
+            thread.start()
+        try:
+            yield
+        except BaseException:
+            self.down.update(self.cluster)  # so that no client reconnects
+            raise
+        finally:
+            is_over.set()
+        self.wait("the clients have stopped", lambda: not any(thread.is_alive() for thread in threads), SLOW_S)
+
+    def wait(self, what: str, probe: Callable[[], object], timeout_s: float = PATIENCE_S) -> None:
+        """Like `wait_until`, but raises the exception of a task as soon as one fails."""
+        wait_until(what, lambda: self._failures or probe(), timeout_s)
+        if self._failures:
+            raise self._failures[0]
+
+    def wait_for_clients(self) -> None:
+        goals = {each: each.successes + self._requests for each in self.connections if each.can_be_served}
+        self.wait("all clients are served", lambda: all(each.successes >= goal for each, goal in goals.items()))
+
+    # ---- the report
+
+    def count(self, name: str, amount: int = 1) -> None:
+        with self._lock:
+            self.counts[name] += amount
+
+    def log(self, event: str) -> None:
+        """Print an event, with the latency of the requests since the last one."""
+        line = f"{time.monotonic() - self._began_s:7.1f} s  {event}"
+        latencies_s = [latency_s for each in self.connections for latency_s in each.take_latencies_s()]
+        if latencies_s:
+            slow = sum(latency_s > 0.1 for latency_s in latencies_s)
+            line += f" ({len(latencies_s)} requests, {slow} above 100 ms, at most {1000 * max(latencies_s):.0f} ms)"
+        print(line, flush=True)
+
+
+def _answers(member: Member) -> bool:
+    assert member.process.poll() is None, f"member {member.id} has exited:\n{member.log_text()[-2000:]}"
+    return member.status() is not None

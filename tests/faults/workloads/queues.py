@@ -1,0 +1,115 @@
+"""Producers push numbered jobs at all members, and consumers block for them at all members.
+
+An acknowledged job may be missing only if a consumer has lost a reply. With BLMOVE and BRPOPLPUSH none may be missing,
+because a job is in the second list before the consumer gets it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from itertools import count
+from typing import Any, NamedTuple
+
+from tests.faults.connection import Command, Failure, failed
+from tests.faults.topology import InvalidRun
+from tests.faults.workloads.base import PAUSE_S, Workload
+
+JOBS, DONE = "{queue}jobs", "{queue}done"
+
+
+class Queue(NamedTuple):
+    push: Callable[[int], Command]
+    """Returns the command for a job's number, without the job."""
+
+    arguments: Command
+    """Of the blocking command."""
+
+    job_in: Callable[[Any], bytes]
+
+
+QUEUES = {
+    "BLPOP": Queue(lambda _: ("RPUSH", JOBS), (JOBS, 1), lambda reply: reply[1]),
+    "BRPOP": Queue(lambda _: ("LPUSH", JOBS), (JOBS, 1), lambda reply: reply[1]),
+    "BLMPOP": Queue(lambda _: ("RPUSH", JOBS), (1, 1, JOBS, "LEFT"), lambda reply: reply[1][0]),
+    "BLMOVE": Queue(lambda _: ("RPUSH", JOBS), (JOBS, DONE, "LEFT", "RIGHT", 1), lambda reply: reply),
+    "BRPOPLPUSH": Queue(lambda _: ("LPUSH", JOBS), (JOBS, DONE, 1), lambda reply: reply),
+    "BZPOPMIN": Queue(lambda number: ("ZADD", JOBS, number), (JOBS, 1), lambda reply: reply[1]),
+    "BZPOPMAX": Queue(lambda number: ("ZADD", JOBS, -number), (JOBS, 1), lambda reply: reply[1]),
+    "BZMPOP": Queue(lambda number: ("ZADD", JOBS, number), (1, 1, JOBS, "MIN"), lambda reply: reply[1][0][0]),
+}
+
+
+@dataclass
+class Queues(Workload):
+    """A job queue with a blocking command. Each job is delivered once, and in order."""
+
+    command: str = "BLMOVE"
+    jobs: int = 600
+    producers: int = 3
+    """There are twice as many consumers."""
+
+    def validate(self, topology, faults):
+        if self.command not in QUEUES:
+            raise InvalidRun(f"the command of queues must be one of {', '.join(QUEUES)}")
+
+    def prepare(self):
+        self._queue = QUEUES[self.command]
+        self._acknowledged = set()
+        self._uncertain = set()
+        self._received = [[] for _ in range(2 * self.producers)]
+
+    def clients(self):
+        return map(self._produce, self.bed.connect(self.producers, roams=True))
+
+    def consumers(self):
+        return map(self._consume, self.bed.connect(len(self._received), roams=True))
+
+    def _produce(self, connection):
+        for number in count():
+            job = b"%d:%d" % (connection.number, number)
+            reply = connection.ask(*self._queue.push(number), job)
+            if reply is Failure.UNKNOWN:
+                self._uncertain.add(job)
+            elif not failed(reply):
+                self._acknowledged.add(job)
+            yield PAUSE_S
+
+    def _consume(self, connection):
+        while True:
+            reply = connection.ask(self.command, *self._queue.arguments)
+            if reply is Failure.UNKNOWN:
+                self.bed.count("replies lost by consumers")
+            elif reply and not failed(reply):
+                self._received[connection.number].append(self._queue.job_in(reply))
+            yield 0
+
+    def has_done_enough(self):
+        return len(self._acknowledged) >= self.jobs
+
+    def is_drained(self):
+        with self.bed.admin() as client:
+            return not client("EXISTS", JOBS)
+
+    def check(self):
+        received = [job for jobs in self._received for job in jobs]
+        self._check_delivery(received, missing_max=self.bed.counts["replies lost by consumers"])
+        if DONE in self._queue.arguments:
+            with self.bed.admin() as client:
+                self._check_delivery(client("LRANGE", DONE, 0, -1), missing_max=0)
+        for jobs in self._received:
+            latest = {}
+            for job in jobs:
+                producer, number = map(int, job.split(b":"))
+                assert number > latest.get(producer, -1), f"the job {job} was delivered out of order"
+                latest[producer] = number
+        self.bed.count("jobs delivered", len(received))
+
+    def _check_delivery(self, delivered, missing_max):
+        twice = [job for job, times in Counter(delivered).items() if times > 1]
+        assert not twice, f"delivered twice: {twice[:5]}"
+        invented = set(delivered) - self._acknowledged - self._uncertain
+        assert not invented, f"delivered, but never pushed: {sorted(invented)[:5]}"
+        lost = self._acknowledged - set(delivered)
+        assert len(lost) <= missing_max, f"acknowledged, but lost: {sorted(lost)[:5]}"
