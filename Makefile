@@ -40,6 +40,10 @@ endif
 COVERAGE = "$(VENV)/bin/python" -m coverage
 COVERED_PYTEST = $(subst -m pytest,-m coverage run -m pytest,$(PYTEST))
 
+# Runs each of the quoted modules that follow it, with its arguments. One that fails does not hide the others.
+RUN_EACH = bash -c 'for each; do echo "python -m $$each"; "$$0" -m $$each || failed+=("$$each"); done; \
+	[ -z "$$failed" ] || { printf "failed: python -m %s\n" "$${failed[@]}" >&2; exit 1; }' "$(VENV)/bin/python"
+
 # Tests with real members mostly wait, so they get more workers than there are cores.
 CORES ?= $(shell cores=$$(nproc); echo $$((cores < 6 ? cores : 6)))
 WORKERS ?= $(shell echo $$((2 * $(CORES))))
@@ -54,7 +58,7 @@ INPUTS ?= 20000
 IMAGE ?= raftkv
 DOCKER ?= docker
 
-.PHONY: help env programs run quick test test-long test-pure test-deep test-kubernetes image coverage applications differential hostile sanitize try-pythons try-lowest lint verify fix docs package bench sim sim-long clean
+.PHONY: help env programs run quick test test-long test-pure test-deep test-monitoring test-full-disks test-kubernetes faults fuzz image coverage applications differential hostile hostile-long sanitize try-pythons try-lowest lint verify fix docs package bench sim sim-long clean
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 21
@@ -90,12 +94,31 @@ test-pure: programs env ## run all tables of cases, the parsers and the fast pat
 
 # The zeros keep the seeds of two days apart. A part that fails must not hide the others.
 test-deep: SEED = $(shell date -u +%Y%m%d)00000
-test-deep: ## run the deep tests, the applications and sanitize; try today's seeds in the simulator and against three servers
+test-deep: ## run the deep tests, the applications, fuzz and sanitize; try today's seeds in the simulator and against three servers
 	@seed=$(SEED) failed=; echo "to repeat this run: make test-deep SEED=$$seed"; \
 	for part in "test-long DEPTH=deep" sim-long "differential AGAINST="{redis-server,redis8,valkey} \
-		applications "applications ARGS=--"{groups,spread} sanitize; do \
+		applications "applications ARGS=--"{groups,spread} fuzz sanitize; do \
 		$(MAKE) --no-print-directory $$part SEED=$$seed || failed+=$$'\n'"failed: make $$part SEED=$$seed"; \
 	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
+
+faults: programs env ## run workloads during kills, resharding or an upgrade: make faults ARGS="queues --faults kill,pause"
+	@"$(VENV)/bin/python" -m tests.faults --seed "$(SEED)" $(or $(ARGS),--help)
+
+fuzz: programs env ## run many more random cases of Lua, ACLs, blocking commands, notifications and caches
+	@$(RUN_EACH) "tests.lua.programs 2000" "tests.lua.library_programs 200" tests.redis_machine.long_scripts \
+		"tests.acl.compare_users 2000 $(SEED)" "tests.frontend.test_no_way_around_users 20000 $(SEED)" \
+		"tests.redis_machine.test_keys_of_commands 1000000 $(SEED)" "tests.redis_machine.changed_cases 2000 $(SEED)" \
+		"tests.redis_machine.long_waiting --first-seed $(SEED)"{," --streams"}{," --cluster 2"} \
+		"tests.redis_machine.test_notifications 1000" "tests.redis_machine.test_change_stream 1000" \
+		"tests.frontend.test_caches 1000"
+
+test-monitoring: programs env ## check the dashboard in Chromium, and the Grafana queries in Prometheus
+	@type chromium prometheus >/dev/null || { echo "error: install chromium and prometheus" >&2; exit 1; }
+	@$(RUN_EACH) tests.dashboard_problems tests.dashboard_groups tests.board_queries
+
+test-full-disks: env ## as root: fill real file systems under three members
+	@type mkfs.ext4 mkfs.btrfs >/dev/null || { echo "error: install e2fsprogs and btrfs-progs" >&2; exit 1; }
+	@unshare --mount "$(VENV)/bin/python" -m tests.hostile.full_disks
 
 # MinIO is installed first, because the node's network has no way out.
 test-kubernetes: programs env ## as root: start a Kubernetes without Docker, and scale, break and recover the chart's pods
@@ -123,6 +146,9 @@ differential: programs env ## compare random commands with a real server: make d
 
 hostile: env ## send absurd commands to three members, and show how long other clients wait
 	@"$(VENV)/bin/python" -m tests.hostile --seed "$(SEED)" --inputs "$(INPUTS)"
+
+hostile-long: hostile ## the same; then misuse the HTTP port, and search for slow commands on large data
+	@$(RUN_EACH) tests.hostile.unauthenticated_http "benchmarks.slow_commands --seed $(SEED)"
 
 sanitize: programs env ## look for memory errors in the compiled code
 	@directory=$$(mktemp -d) && trap 'rm -rf "$$directory"' EXIT && \
@@ -178,7 +204,9 @@ bench: env ## measure raftkv beside redis-server, etcd and PySyncObj, if they ar
 sim: env ## simulate one cluster with faults: make sim SEED=42
 	@"$(VENV)/bin/python" -m raftkv.testing --seed "$(SEED)" $(ARGS)
 
-sim-long: env ## simulate many clusters: make sim-long SEED=1 SEEDS=2000
+# Lower seeds have only one shard.
+sim-long: SEED = 1000000
+sim-long: env ## simulate many clusters, also sharded ones: make sim-long SEED=1000000 SEEDS=2000
 	@"$(VENV)/bin/python" -m raftkv.testing --seed "$(SEED)" --seeds "$(SEEDS)" $(ARGS)
 
 clean: ## remove the environment and all caches; keeps the data

@@ -15,7 +15,7 @@ of them. A list is never a Lua value itself. `first` and `all_of` read both form
 **Steps.** All loops, calls and long operations of a script take steps from one iterator, `Runtime.steps`. When no step
 is left, the script ends with `OutOfSteps`, which `pcall` does not catch. The count depends on nothing but the script
 and its data, so every member stops at the same place. One step pays for a short loop iteration, and for at most about a
-microsecond of other work (`Rules`). `tests/lua/charges.py` measures what each operation takes. Whatever can take long
+microsecond of other work (`Rules`). `benchmarks/script_steps.py` times each operation. Whatever can take long
 or much memory must take its steps *before* it does the work.
 
 **Memory.** Strings, tables and functions are counted when they are made (`Runtime.allocate`). Nothing is given back,

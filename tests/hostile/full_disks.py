@@ -1,7 +1,4 @@
-"""Three members on real file systems, which become full. The mounts need the rights of root::
-
-unshare --mount python -m tests.hostile.full_disks
-"""
+"""Three members on real file systems, which become full: `make test-full-disks`. The mounts need root."""
 
 from __future__ import annotations
 

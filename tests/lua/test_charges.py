@@ -1,4 +1,4 @@
-"""How many steps operations take. `charges.py` measures how long these steps are.
+"""How many steps operations take. `benchmarks/script_steps.py` measures how long these steps are.
 
 All members must end a script at the same place, also with different versions and different Pythons. So the figures are
 exact, and older rules keep theirs.

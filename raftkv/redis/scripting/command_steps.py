@@ -1,7 +1,7 @@
 """The steps for calling a command, from LONG_SCRIPTS_SINCE on, beside those that each call takes.
 
 Cost functions count only the work that grows with the data. But a script can call a short command a million times, and
-some of them take ten times as long as GET. `python -m tests.lua.charges --commands` measures this.
+some of them take ten times as long as GET. `python -m benchmarks.script_steps --commands` measures this.
 """
 
 from __future__ import annotations

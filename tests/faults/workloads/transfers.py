@@ -17,7 +17,6 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 from raftkv.archive import merging
-
 from raftkv.cli.backup import fetch_backup
 from raftkv.errors import CommandError, NotDone
 from raftkv.storage.files import Files

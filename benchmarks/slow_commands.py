@@ -1,4 +1,4 @@
-"""Search for commands that take long on large data: ``python -m tests.hostile.large_data --seed 1 --seconds 200``.
+"""Search for commands that take long on large data: ``python -m benchmarks.slow_commands --seed 1 --seconds 200``.
 
 Every member executes every write, and does so again at each restart. So each command counts its work in steps, and
 scripts and transactions have a limit (`raftkv/redis/engine/limits.py`). A command that counts too few steps is a
@@ -94,7 +94,7 @@ def drawn(client: MachineClient, extremes: Extremes, spec: Command) -> Argv | No
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.hostile.large_data", description="Find slow commands.")
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.slow_commands", description="Find slow commands.")
     parser.add_argument("--seed", type=int, default=1, help="the same seed draws the same commands")
     parser.add_argument("--seconds", type=int, default=200, help="how long to search")
     options = parser.parse_args()

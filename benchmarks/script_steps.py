@@ -1,6 +1,6 @@
 """Measures how long the steps of scripts take::
 
-    python -m tests.lua.charges | sort -n
+    python -m benchmarks.script_steps | sort -n
 
 Each case repeats one operation until the script is ended at its limit. Where this takes much longer than five seconds,
 one script keeps all clients waiting for too long. Where it takes milliseconds, ordinary scripts pay too much.
@@ -12,6 +12,7 @@ import argparse
 import os
 import sys
 import time
+from collections.abc import Iterable, Iterator
 from math import inf
 from pathlib import Path
 from random import Random
@@ -31,6 +32,9 @@ REPETITIONS = 3
 CASES = Path(__file__).with_suffix(".txt")
 """For each case its name, what the script does once, and what it repeats. The second one may be missing."""
 
+Measurement = tuple[float, str, str]
+"""The CPU time of a script, its name, and its end if that is not the usual one."""
+
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -41,7 +45,7 @@ def main() -> None:
     if not os.environ.get("RAFTKV_PURE"):  # members without a compiler are the slowest
         os.execve(
             sys.executable,
-            [sys.executable, "-m", "tests.lua.charges", *sys.argv[1:]],
+            [sys.executable, "-m", "benchmarks.script_steps", *sys.argv[1:]],
             os.environ | {"RAFTKV_PURE": "1"},
         )
     measure = _commands if options.commands else _operations
@@ -49,14 +53,14 @@ def main() -> None:
         print(f"{1000 * seconds:7.0f} ms  {name}{reply}", flush=True)
 
 
-def _operations(word, version):
+def _operations(word: str, version: int | None) -> Iterator[Measurement]:
     for case in CASES.read_text().split("\n\n"):
         name, *before, repeated = case.splitlines()
         if word in name:
             yield _measured(name, f"{' '.join(before)} while true do {repeated} end".encode(), [], version, [])
 
 
-def _commands(word, version):
+def _commands(word: str, version: int | None) -> Iterator[Measurement]:
     extremes = Extremes(Random(1), reps=(1, 1, 2, 40))
     for spec in SPECS:
         for _ in range(12):
@@ -66,8 +70,9 @@ def _commands(word, version):
                 yield _measured(shown, b"while true do redis.pcall(unpack(ARGV)) end", argv, version, PREPARATION)
 
 
-def _measured(name, text, arguments, version, preparation):
-    """Return the processor time of a script, its name, and its end if that is not the usual one."""
+def _measured(
+    name: str, text: bytes, arguments: list[bytes], version: int | None, preparation: Iterable[list[bytes]]
+) -> Measurement:
     client = MachineClient()
     for argv in preparation:
         client.call(*argv)
