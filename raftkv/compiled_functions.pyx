@@ -21,10 +21,11 @@ from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
 from raftkv.commands.numbers import shortest_text as _shortest_text
+from raftkv.commands.failures import Failure as _Failure
 from raftkv.commands.replies import OK as _OK, Error as _Error, Pairs as _Pairs, SetReply as _SetReply
 from raftkv.commands.replies import Simple as _Simple
 
-cdef object OK = _OK, Error = _Error, Pairs = _Pairs, SetReply = _SetReply, Simple = _Simple
+cdef object OK = _OK, Error = _Error, Failure = _Failure, Pairs = _Pairs, SetReply = _SetReply, Simple = _Simple
 cdef object shortest_text = _shortest_text
 
 python = {}
@@ -1262,7 +1263,7 @@ def common_name(commands not None, replies not None):
                 return python["common_name"](commands, replies)
             name = (<list>argv)[0]
     for reply in replies:
-        if type(reply) is Error:
+        if type(reply) is Error or type(reply) is Failure:
             return None
     return name
 

@@ -12,9 +12,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+if TYPE_CHECKING:
+    from raftkv.commands.failures import Failure
+
 
 class RaftkvError(Exception):
     """Base class of all errors that raftkv raises on purpose."""
+
+    failure: Failure | None = None
+    """The certainty and the reason, if a member has replied with one of raftkv's own messages."""
 
 
 class NotDone(RaftkvError):
@@ -52,11 +58,12 @@ class LeaseInForce(NotDone):
 
     def __init__(self, leader_id: int | None) -> None:
         whose = "a leader it no longer knows" if leader_id is None else f"member {leader_id}"
-        super().__init__(
-            f"no election: this member has promised {whose} not to stand for a moment, because reads by lease"
+        self.explanation = (
+            f"this member has promised {whose} not to stand for a moment, because reads by lease"
             " (raft.lease_drift_percent_max) rely on it. Let the leader hand over (RAFT.TRANSFER_LEADER), or try again"
             " later"
         )
+        super().__init__(f"no election: {self.explanation}")
 
 
 class ServerStopped(NotDone):

@@ -24,7 +24,7 @@ from raftkv.archive.merging import DoNotFit, GroupSnapshot, in_transactions, mer
 from raftkv.archive.reporter import Reporter
 from raftkv.client.admin import AdminClient
 from raftkv.client.blocking import BlockingConnection
-from raftkv.client.protocol import NOT_DONE_CODES, Unreachable
+from raftkv.client.protocol import Unreachable
 from raftkv.client.status import MemberStatus
 from raftkv.commands.refusals import SNAPSHOT_FAILED
 from raftkv.datadir.backup import Backup, examine
@@ -163,10 +163,9 @@ def _at_one_moment(members: Mapping[int, AdminClient]) -> dict[int, int]:
         try:
             return {taken[each]: each.result() for each in as_completed(taken)}  # a refusal waits for no snapshot
         except NotDone as error:
-            code, _, text = str(error).partition(" ")
-            if code not in NOT_DONE_CODES:
+            if error.failure is None:
                 raise
-            failure = text.partition(";")[0]
+            failure = str(error).partition(" ")[2].partition(";")[0]
     raise NotDone(
         f"the groups could not take snapshots of one moment ({failure}). No backup was made. Try again when `raftkv"
         " status` shows a leader for each group, and no `raftkv member verify` runs"

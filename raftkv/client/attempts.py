@@ -6,8 +6,9 @@ import re
 from collections.abc import Container
 from typing import Any
 
-from raftkv.client.protocol import Command, Lost
+from raftkv.client.protocol import Command, Lost, reason_of
 from raftkv.client.session import OnceSession
+from raftkv.commands.failures import REPLY_GONE, Reason
 from raftkv.errors import CommandError, NoLeaderFound, NotDone, OutcomeUnknown, RaftkvError
 from raftkv.wire.arguments import encode_arguments
 
@@ -17,9 +18,8 @@ CONNECTION_COMMANDS = frozenset(
 )
 """They change a connection for all commands that follow. The client's tasks share its connections."""
 
-SCRIPTS = frozenset({b"eval", b"evalsha", b"fcall"})
-REFUSAL = re.compile(r"^(CLUSTERDOWN|MOVED|LOADING|NOAUTH|NOPERM|OOM|MISCONF) |(not|Nothing was) carried out")
-"""Finds the errors with which a member refuses a command. Other errors are the result of the command itself."""
+MAY_BE_REFUSAL = re.compile(r"^(NOAUTH|NOPERM|OOM|MISCONF) |(not|Nothing was) carried out")
+"""Finds the errors that a member may send without looking at the session. They leave earlier attempts in doubt."""
 
 
 class PendingCommand:
@@ -99,19 +99,18 @@ class PendingCommand:
     # ---- how an attempt ended
 
     def on_reply(self, reply: Any) -> None:
-        code = reply.code if isinstance(reply, CommandError) and self._numbered else ""
-        if isinstance(reply, NotDone) and self.name in SCRIPTS and not REFUSAL.search(str(reply)):
-            self._settle(CommandError(str(reply)))  # the script may have written before it returned its own BUSY
-        elif isinstance(reply, NotDone):
+        if isinstance(reply, NotDone):
             self._failure = reply
         elif isinstance(reply, OutcomeUnknown):
             self.on_no_answer(reply)
-        elif code == "NOSESSION":
+        elif self._numbered is None or not isinstance(reply, CommandError):
+            self._settle(reply)
+        elif reason_of(reply) is Reason.NO_SESSION:
             self._on_no_session(reply)
-        elif code == "REPLYGONE":
+        elif reply.failure == REPLY_GONE:
             self._settle(OutcomeUnknown(str(reply)))
-        elif code and REFUSAL.search(str(reply)):
-            self.give_up(reply)  # it says nothing of earlier attempts
+        elif MAY_BE_REFUSAL.search(str(reply)):
+            self.give_up(reply)
         else:
             self._settle(reply)
 

@@ -12,21 +12,18 @@ from __future__ import annotations
 
 import os
 from collections import deque
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
 
 import hiredis
 
-from raftkv.errors import NotDone, OutcomeUnknown, Overloaded, RaftkvError, command_error
+from raftkv.commands.failures import Certainty, Failure, Reason, recognize
+from raftkv.errors import CommandError, NoLeaderFound, NotDone, OutcomeUnknown, Overloaded, RaftkvError, command_error
 from raftkv.settings import OWN_CLIENT_NAME, split_address
 from raftkv.wire.arguments import NOTHING_YET, Argument
 
 Command = Sequence[Argument]
 """The arguments of one command, its name first."""
-
-NOT_DONE_CODES = frozenset({"CLUSTERDOWN", "TRYAGAIN", "LOADING", "STALE"})
-OVERLOADED_CODES = frozenset({"BUSY", "SESSIONSFULL"})
-TOO_MANY_CLIENTS = "ERR max number of clients reached"
 
 
 class Unreachable(RaftkvError):
@@ -51,26 +48,45 @@ class Lost(Unreachable, OutcomeUnknown):
 
 
 class Moved(NotDone):
-    """Another member leads. `leader` is its client address, or empty if the reply does not tell it."""
+    """Another member leads. `leader` is its client address."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
         host, _, port = "".join(text.split()[2:3]).rpartition(":")
         if ":" in host:  # an IPv6 address, in Redis without brackets
             host = f"[{host.strip('[]')}]"
-        self.leader = f"{host}:{port}" if host else ""
+        self.leader = f"{host}:{port}"
+
+
+_EXCEPTIONS: Final[Mapping[Reason, type[RaftkvError]]] = {
+    Reason.NO_LEADER: NoLeaderFound,
+    Reason.REDIRECTED: Moved,
+    Reason.OVERLOADED: Overloaded,
+    Reason.LIMIT: Overloaded,
+    # The same request would get the same reply again.
+    Reason.FULL: CommandError,
+    Reason.NO_SESSION: CommandError,
+    Reason.REPLY_LOST: CommandError,
+    Reason.INTERNAL_ERROR: CommandError,
+}
+
+
+def exception_for(failure: Failure) -> RaftkvError:
+    family = NotDone if failure.certainty is Certainty.NOT_EXECUTED else OutcomeUnknown
+    exception = _EXCEPTIONS.get(failure.reason, family)(failure.text)
+    exception.failure = failure
+    return exception
 
 
 def reply_error(text: str) -> RaftkvError:
     """The exception for an error reply. Its class says what is certain."""
-    code = text.partition(" ")[0]
-    if code == "MOVED":
-        return Moved(text)
-    if code == "UNKNOWN":
-        return OutcomeUnknown(text)
-    if code in OVERLOADED_CODES or text == TOO_MANY_CLIENTS:
-        return Overloaded(text)
-    return NotDone(text) if code in NOT_DONE_CODES else command_error(text)
+    failure = recognize(text)
+    return command_error(text) if failure is None else exception_for(failure)
+
+
+def reason_of(reply: object) -> Reason | None:
+    """Why a command has failed, if its reply is one of raftkv's own failures."""
+    return reply.failure.reason if isinstance(reply, RaftkvError) and reply.failure is not None else None
 
 
 def complete_address(text: str) -> str:

@@ -8,7 +8,9 @@ from typing import Self
 import trio
 
 from raftkv.client.connection import Connection
-from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError
+from raftkv.client.protocol import reason_of
+from raftkv.commands.failures import Reason
+from raftkv.errors import NotDone, OutcomeUnknown, RaftkvError
 
 TTL_MS = 60_000
 NUMBERS_MAX = 64
@@ -61,7 +63,7 @@ class OnceSession:
                 [reply] = await (await connection()).ask([("RAFT.SESSION", "KEEPALIVE", self.id)])
             except RaftkvError:
                 continue  # the next attempt may reach a member
-            if isinstance(reply, CommandError) and reply.code == "NOSESSION":
+            if reason_of(reply) is Reason.NO_SESSION:
                 self.has_ended = True
 
     async def close(self, connection: Connection) -> None:

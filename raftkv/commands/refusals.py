@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from raftkv import old_names
+from raftkv.commands.failures import MEMORY_FULL
 from raftkv.commands.replies import Error, printable
 
 _is_code: Final = re.compile(r"[A-Z][A-Z0-9_]{2,}").fullmatch
@@ -51,7 +52,7 @@ WOULD_OVERFLOW: Final = Error("ERR increment or decrement would overflow")
 INDEX_OUT_OF_RANGE: Final = Error("ERR index out of range")
 NO_SUCH_KEY: Final = Error("ERR no such key")
 SAME_OBJECT: Final = Error("ERR source and destination objects are the same")
-OUT_OF_MEMORY: Final = Error("OOM command not allowed when used memory > 'maxmemory'.")
+OUT_OF_MEMORY: Final = Error(MEMORY_FULL.text)
 DATABASE_OUT_OF_RANGE: Final = Error("ERR DB index is out of range")
 STRING_TOO_LONG: Final = Error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
 

@@ -10,6 +10,7 @@ from typing import Final
 
 from raftkv.acl.rights import Denial, Rights
 from raftkv.commands.command import DIRTY, LOCAL, WRITE, Command
+from raftkv.commands.failures import ADDRESS_UNKNOWN, MOVED, USERS_NOT_REPLICATED
 from raftkv.commands.glob import has_wildcard
 from raftkv.commands.keys import hash_slot, keys_of
 from raftkv.commands.replies import Error, printable, unknown_command, wrong_arity
@@ -30,7 +31,6 @@ and CLIENT KILL each client with each filter."""
 NOAUTH: Final = Error("NOAUTH Authentication required.")
 NOT_ALLOWED_IN_TRANSACTION: Final = Error("ERR Command not allowed inside a transaction")
 MONITOR_READS_NOTHING: Final = Error("ERR Replica can't interact with the keyspace")
-ADDRESS_UNKNOWN: Final = Error("CLUSTERDOWN The leader's address is not known yet; try again")
 DENIED: Final = Error(
     "DENIED This member is in protected mode: no password is set, so it serves only clients that connect to 127.0.0.1."
     " Set a password on all members (client.requirepass), or, if everybody who can reach this port may read and change"
@@ -86,12 +86,6 @@ CHANGED_SINCE: Final = (
 )
 
 
-NO_USERS_YET: Final = Error(
-    "TRYAGAIN The users in client.users_file are not yet those of the cluster, because it has no leader. Until then,"
-    " users with restrictions can run no scripts. Nothing was carried out"
-)
-
-
 def _denial(client: ClientState, rights: Rights, spec: Command, argv: list[bytes]) -> Error | None:
     """Why the user of `client` may not send `argv`. The commands of a transaction are looked at once more at EXEC, if
     the rules have changed since they were queued."""
@@ -109,7 +103,7 @@ def _denial(client: ClientState, rights: Rights, spec: Command, argv: list[bytes
                 note_refusal(client, denial)
                 return Error(CHANGED_SINCE + denial.explanation)
     if client.frontend.shared.users is None and client.account.limited(argv) != argv:
-        return NO_USERS_YET  # RAFT.ONCE takes no script with rights before there are users (`once_refusal`)
+        return USERS_NOT_REPLICATED  # RAFT.ONCE takes no script with rights before there are users (`once_refusal`)
     return None
 
 
@@ -181,7 +175,7 @@ def moved(frontend: Frontend, argv: list[bytes], leader_id: int) -> Error:
 def _moved(frontend: Frontend, slot: int, member_id: int) -> Error:
     host, port = host_and_port(frontend.client_address_of(member_id))
     # An IPv6 address has no brackets: clients of Redis split the address at its last colon.
-    return Error(f"MOVED {slot} {host}:{port}") if host else ADDRESS_UNKNOWN
+    return MOVED.format(slot=slot, host=host, port=port) if host else ADDRESS_UNKNOWN
 
 
 def _slot(spec: Command, argv: list[bytes]) -> int | None:

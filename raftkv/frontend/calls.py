@@ -15,13 +15,14 @@ from typing import Any, Final
 import hiredis
 import trio
 
+from raftkv.client.protocol import exception_for
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import Failure, decode_error
 from raftkv.commands.refusals import Refused
-from raftkv.commands.replies import Error, Reply, unknown_command, wrong_arity
+from raftkv.commands.replies import Reply, unknown_command, wrong_arity
 from raftkv.errors import (
     CommandError,
     DirtyReadDisabled,
-    NoLeaderFound,
     NotDone,
     NotLeader,
     OutcomeUnknown,
@@ -34,12 +35,12 @@ from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.parts.blocking.clients import WaitingClient
 from raftkv.frontend.parts.staleness import max_lag_ms
-from raftkv.group.request import NO_LEADER
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import Waker
 from raftkv.wire.arguments import NOTHING_YET
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
+from raftkv.wire.resp_values import unavailability_in
 
 Value = None | bytes | int | float | bool | list[Any] | dict[Any, Any]
 """A reply as Python sees it (RESP3). Status lines such as OK are bytes, sets are lists."""
@@ -73,11 +74,11 @@ class EmbeddedCall:
     def on_redirect(self, leader_id: int) -> None:
         self.fail(NotLeader(leader_id))
 
-    def on_not_done(self, error: Error) -> None:
-        self.fail((NoLeaderFound if error.text.startswith(NO_LEADER.text) else NotDone)(error.text))
+    def on_not_done(self, error: Failure) -> None:
+        self.fail(exception_for(error))
 
-    def on_unknown(self, error: Error) -> None:
-        self.fail(OutcomeUnknown(error.text))
+    def on_unknown(self, error: Failure) -> None:
+        self.fail(exception_for(error))
 
     def fail(self, error: RaftkvError) -> None:
         self._settle([error] * self._count)
@@ -274,4 +275,5 @@ def decode(replies: Sequence[bytes]) -> Outcome:
 
 
 def _exception(text: str) -> RaftkvError:
-    return OutcomeUnknown(text) if text.startswith("UNKNOWN ") else command_error(text)
+    failure = unavailability_in(decode_error(text))
+    return command_error(text) if failure is None else exception_for(failure)

@@ -6,6 +6,7 @@ import contextlib
 import socket
 from typing import Final
 
+from raftkv.commands.failures import TOO_MANY_CLIENTS
 from raftkv.commands.replies import Error
 from raftkv.frontend.access import DENIED, NO_TLS, ONLY_TLS, is_denied, is_open
 from raftkv.frontend.connection import ClientConnection
@@ -18,7 +19,6 @@ from raftkv.net.tls import TlsSocket, why_failed
 from raftkv.settings import DEFAULTS
 from raftkv.wire.resp_encode import encode
 
-TOO_MANY_CLIENTS: Final = Error("ERR max number of clients reached")
 MEMBER_RULES: Final = b"on +hello +raft.status +raft.node +raft.group"
 
 

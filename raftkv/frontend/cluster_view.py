@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
+from raftkv.commands.failures import NO_LEADER
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import REDIS_VERSION
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
-from raftkv.group.request import NO_LEADER
 from raftkv.settings import split_address
 
 NO_CLUSTER: Final = Error("ERR This instance has cluster support disabled")

@@ -27,9 +27,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftkv.commands.command import DIRTY, KINDS, READ, Kind
+from raftkv.commands.failures import ADDRESS_UNKNOWN, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.errors import ProtocolError
-from raftkv.frontend.access import ADDRESS_UNKNOWN, may_be_for_other_group, moved, redirects_to_groups
+from raftkv.frontend.access import may_be_for_other_group, moved, redirects_to_groups
 from raftkv.frontend.dispatcher import Dispatcher, ReplySlots, cut_pipeline
 from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath, FastPathClient
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
@@ -335,11 +336,11 @@ class ClientConnection(FastPathClient):
             return self.on_not_done(ADDRESS_UNKNOWN)
         return self._on_failure([moved(self.frontend, argv, leader_id) for argv in self.pipeline])
 
-    def on_not_done(self, error: Error) -> None:
+    def on_not_done(self, error: Failure) -> None:
         self.frontend.stats.commands_not_done += len(self.pipeline)
         self._on_failure([error] * len(self.pipeline))
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         self.frontend.stats.commands_unknown += len(self.pipeline)
         self._on_failure([outcome_unknown(argv, error) for argv in self.pipeline])
 

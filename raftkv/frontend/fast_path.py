@@ -26,7 +26,8 @@ from typing import Final, TypeVar
 import msgspec
 
 from raftkv.commands.command import DIRTY, KINDS, LOCAL, READ
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import Reply
 from raftkv.frontend.access import redirects_to_groups
 from raftkv.frontend.dispatcher import PIPELINE_COST_MAX
 from raftkv.frontend.frontend import ClientState, Frontend
@@ -324,11 +325,11 @@ class ClientBatch(msgspec.Struct, eq=False):
         for client, _ in self.each():
             client.on_redirect(leader_id)
 
-    def on_not_done(self, error: Error) -> None:
+    def on_not_done(self, error: Failure) -> None:
         for client, _ in self.each():
             client.on_not_done(error)
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         for client, _ in self.each():
             client.on_unknown(error)
 

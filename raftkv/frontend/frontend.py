@@ -55,12 +55,11 @@ from raftkv.runtime.shared_settings import SharedSettings
 from raftkv.settings import Settings
 from raftkv.wire.resp_encode import HugeReply, encode_in_pieces, encode_together
 from raftkv.wire.resp_parse import RequestParser
+from raftkv.wire.resp_values import unavailability_in
 
 HEAVY_BYTES: Final = 64 * 1024
 """A pipeline of this size or more is counted in the memory that clients take up. Such a message is sent at once."""
 
-FAILOVER_ERRORS: Final = ("UNKNOWN ", "TRYAGAIN ", "CLUSTERDOWN ")
-"""How the replies begin that say: the group could not execute the command, or nobody knows whether it did."""
 
 ALL_REPLIES: Final = -1
 """See `ClientState.hidden_replies`."""
@@ -370,7 +369,7 @@ class ClientState(Transport, ABC):
     def disconnects_at(self, error: Error) -> bool:
         """If `client.failover_reply` says so, end the connection instead of sending `error`, and return True. Earlier
         replies are still sent. Later commands are not executed."""
-        if self.frontend.settings.client.failover_reply != "disconnect" or not error.text.startswith(FAILOVER_ERRORS):
+        if self.frontend.settings.client.failover_reply != "disconnect" or unavailability_in(error) is None:
             return False
         self.queued = []
         self.close_when_sent = True

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from itertools import chain
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.access import moved
 from raftkv.frontend.frontend import ClientState
@@ -56,10 +57,10 @@ class InternalRequest(ABC):
     def on_redirect(self, leader_id: int) -> None:
         self.fail(moved(self.client.frontend, self.argv, leader_id))
 
-    def on_not_done(self, error: Error) -> None:
+    def on_not_done(self, error: Failure) -> None:
         self.client.frontend.stats.commands_not_done += 1
         self.fail(error)
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         self.client.frontend.stats.commands_unknown += 1
         self.fail(error)

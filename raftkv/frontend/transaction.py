@@ -18,6 +18,7 @@ from operator import itemgetter
 from typing import Final
 
 from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
+from raftkv.commands.failures import LEADERSHIP_LOST, REPLY_TOO_LARGE, may_have_run
 from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend.access import database_after, is_quick, too_large, transaction_refusal
@@ -25,7 +26,6 @@ from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.table import lowest_kind
-from raftkv.group.request import LEADERSHIP_LOST, NO_REFUSALS, REPLY_TOO_LARGE
 from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches, watch_command
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
@@ -209,7 +209,7 @@ def exec_abort(refusal: Error) -> Error:
 def _exec_reply(reply: Reply) -> Reply:
     """EXEC's reply, made from the machine's reply."""
     reply = error_in(reply) or reply
-    if not isinstance(reply, Error) or reply.text.startswith(NO_REFUSALS):
+    if not isinstance(reply, Error) or may_have_run(reply):
         return reply
     return reply if reply == CROSS_SLOT else exec_abort(reply)  # as in Redis Cluster
 

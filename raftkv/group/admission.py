@@ -18,7 +18,7 @@ from collections.abc import Callable
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.refusals import OUT_OF_MEMORY
+from raftkv.commands.failures import DISKS_FULL, MEMORY_FULL, OUTBOX_FULL
 from raftkv.commands.replies import Error, Reply, unknown_command
 from raftkv.group.request import Request, answer
 from raftkv.group.settings import GroupSettings
@@ -26,16 +26,6 @@ from raftkv.group.state import ReplicatedState
 from raftkv.group.system.groups import Fill, change_with_branch, is_change
 from raftkv.group.system.versions import Check, Versions
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext, has_denyoom_commands
-
-OUTBOX_FULL = Error(
-    "BUSY The outbox is full of effects that have not been carried out yet (effects.outbox_max,"
-    " effects.outbox_bytes_max); the command was not carried out, try again later"
-)
-
-DISKS_FULL = Error(
-    "MISCONF The disks of too many members are full (storage.reserve_bytes, storage.quota_bytes); the command was not"
-    " carried out. Reads go on, and so do commands that only remove data"
-)
 
 Read = Callable[[ReadContext, list[list[bytes]]], list[Reply]]
 
@@ -165,7 +155,7 @@ class Admission:
         refusal = self._system_machine.refusal(argv) if request.system else unknown_command(argv)
         inner = self._system_machine.inner(argv)
         if refusal is None and (self.memory_is_full or self.disks_are_full) and is_change(argv, Fill):
-            return OUT_OF_MEMORY if self.memory_is_full else DISKS_FULL
+            return MEMORY_FULL if self.memory_is_full else DISKS_FULL
         if refusal is None and self._may_refuse and (change := change_with_branch(argv)) is not None:
             return self._branch_refusal(request.kind, change.branch.command)
         if refusal is not None or inner is None:
@@ -182,7 +172,7 @@ class Admission:
         machine = self._system_machine.machine
         refusal = self._machine_refusal(kind, argv)
         if refusal is None and self.memory_is_full and any(map(machine.may_grow, machine.commands_in(argv))):
-            return OUT_OF_MEMORY
+            return MEMORY_FULL
         return refusal
 
     def _needs_memory(self, argv: list[bytes]) -> bool:
@@ -210,7 +200,7 @@ class Admission:
         if self.outbox_is_full:
             return OUTBOX_FULL
         if self.memory_is_full and self._needs_memory(argv):
-            return OUT_OF_MEMORY
+            return MEMORY_FULL
         if self.disks_are_full and (self._system_machine.may_grow(argv) or not self._knows_growth):
             return DISKS_FULL
         for check in self.checks:

@@ -19,17 +19,9 @@ from typing import Protocol
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Encoded, Error, Reply
-from raftkv.group.request import (
-    BYTES_PER_COST,
-    LEADERSHIP_LOST,
-    LONG_WEIGHT,
-    Request,
-    Responder,
-    apart,
-    between,
-    split_weight,
-)
+from raftkv.commands.failures import LEADERSHIP_LOST, Failure
+from raftkv.commands.replies import Encoded, Reply
+from raftkv.group.request import BYTES_PER_COST, LONG_WEIGHT, Request, Responder, apart, between, split_weight
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import DEFERRED
 from raftkv.wire.resp_encode import encode
@@ -138,13 +130,13 @@ class _Continuation:
     def on_redirect(self, leader_id: int) -> None:
         self.on_not_done(LEADERSHIP_LOST)
 
-    def on_not_done(self, error: Error) -> None:
+    def on_not_done(self, error: Failure) -> None:
         self._fail(error, self._request.responder.on_not_done)
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         self._fail(error, self._request.responder.on_unknown)
 
-    def _fail(self, error: Error, fail_all: Callable[[Error], None]) -> None:
+    def _fail(self, error: Failure, fail_all: Callable[[Failure], None]) -> None:
         if self._replies:
             self._replies += [error] * (len(self._request.commands) - len(self._replies))
             self._go_on(0, is_long=False)

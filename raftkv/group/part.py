@@ -17,13 +17,14 @@ from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
+from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.admission import Admission
 from raftkv.group.events import Event
 from raftkv.group.log_time import Report
 from raftkv.group.moments import MomentClock
 from raftkv.group.outbound import Outbound
-from raftkv.group.request import PendingRequests, Request, in_group
+from raftkv.group.request import PendingRequests, Request
 from raftkv.group.settings import GroupSettings
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import Batch, Context
@@ -110,9 +111,9 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         """Whether this member knows a leader, and has applied all entries that it knows to be committed."""
         return self.node.leader_id is not None and self.state.applied >= self.node.log.commit
 
-    def named(self, error: Error) -> Error:
+    def named(self, error: Failure) -> Failure:
         """Return an error about the leader or the quorum, with the number of the group if there are several."""
-        return in_group(error, self.named_group) if self.named_group else error
+        return error.in_group(self.named_group) if self.named_group else error
 
     def send(self, member: int, message: PeerMessage) -> None:
         """Send a message to a member, which may be this one. So the leader's clients take the same way as all."""

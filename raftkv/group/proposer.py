@@ -24,14 +24,14 @@ from typing import Final
 
 import msgspec
 
-from raftkv.commands.replies import Error
+from raftkv.commands.failures import OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Failure
 from raftkv.group.deferral import estimated_cost
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.pace import Pace
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.parts.eviction import Eviction
-from raftkv.group.request import LONG_WEIGHT, OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Request, apart, join
+from raftkv.group.request import LONG_WEIGHT, Request, apart, join
 from raftkv.group.state import Share
 from raftkv.group.system.commands import close_command, opens_session
 from raftkv.machine.interface import Batch, Origin, Waiter
@@ -330,7 +330,7 @@ class Proposals:
             skipped += self.waiting.popleft().requests
         return skipped
 
-    def give_up_older_than(self, since_ms: int, error: Error) -> None:
+    def give_up_older_than(self, since_ms: int, error: Failure) -> None:
         """Tell the clients of proposals made before `since_ms` that the outcome is unknown."""
         for proposal in self.waiting:
             if proposal.requests and proposal.requests[0].since_ms < since_ms:

@@ -42,7 +42,8 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import Reply
 from raftkv.errors import Fatal
 from raftkv.group.admission import read_one_by_one
 from raftkv.group.callbacks import internal_error
@@ -343,8 +344,8 @@ class Question:
     def on_redirect(self, leader_id: int) -> None:
         self._reads.on_failed(self, lambda request: request.responder.on_redirect(leader_id))
 
-    def on_not_done(self, error: Error) -> None:
+    def on_not_done(self, error: Failure) -> None:
         self._reads.on_failed(self, lambda request: request.responder.on_not_done(error))
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         self._reads.on_failed(self, lambda request: request.responder.on_not_done(error))

@@ -498,7 +498,7 @@ class Replica:
         self._look_due_ms = now_ms + LOOK_INTERVAL_MS
         self.on_quiet()
         self.node.on_tick(now_ms)
-        tick = Tick(now_ms, waited_ms - settings.request_timeout_ms, waited_ms - settings.no_leader_wait_ms)
+        tick = Tick(now_ms, waited_ms - self._timeouts.request_timeout_ms, waited_ms - settings.no_leader_wait_ms)
         for part in self.group.parts:
             part.on_tick(tick)
 

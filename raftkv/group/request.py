@@ -25,43 +25,18 @@ from typing import Final, Protocol, TypeVar, cast
 import msgspec
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import LEADERSHIP_LOST, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.group.pace import Pace
 from raftkv.wire.resp_values import error_in
 
 _T = TypeVar("_T")
 
-NO_LEADER: Final = Error("CLUSTERDOWN No leader is known; the command was not carried out, try again later")
-NO_QUORUM: Final = Error("CLUSTERDOWN No quorum answered in time; the command was not carried out, try again later")
-REMOVED: Final = Error(
-    "CLUSTERDOWN This member was removed from its cluster; the command was not carried out, ask another member"
-)
-LEADERSHIP_LOST: Final = Error("TRYAGAIN The leader changed; the command was not carried out, try again")
-RIGHTS_CHANGED: Final = Error(
-    "TRYAGAIN The rights of this user have just changed; the command was not carried out, try again"
-)
-EARLIER_FAILED: Final = Error(
-    "TRYAGAIN An earlier command of this pipeline has failed in another group; the command was not carried out"
-)
-OUTCOME_UNKNOWN: Final = Error(
-    "UNKNOWN The leader was lost while the command was under way; it may or may not have been applied,"
-    " read before trying again"
-)
-TIMED_OUT_UNKNOWN: Final = Error(
-    "UNKNOWN No quorum confirmed the command in time; it may or may not be applied, read before trying again"
-)
-CHANGE_UNKNOWN: Final = Error(
-    "UNKNOWN The leader was lost while the change was under way; it may still be completed, asking again is harmless"
-)
 BAD_ADDRESS: Final = Error("ERR invalid address: host:port is wanted, with a host name or IP address")
 TOO_LONG_TO_WAIT: Final = Error("ERR the command is too long to wait; it was not carried out")
 TOO_MANY_WAIT: Final = Error(
     "ERR too many clients of this member wait; the command was not carried out, try again later"
 )
-
-
-def in_group(error: Error, number: int) -> Error:
-    return Error(f"{error.text} (group {number})")
 
 
 BYTES_PER_COST: Final = 40
@@ -110,9 +85,9 @@ class Responder(Protocol):
 
     def on_redirect(self, leader_id: int) -> None: ...
 
-    def on_not_done(self, error: Error) -> None: ...
+    def on_not_done(self, error: Failure) -> None: ...
 
-    def on_unknown(self, error: Error) -> None: ...
+    def on_unknown(self, error: Failure) -> None: ...
 
 
 MATCHES: Final = b"RAFT.MATCHES"
@@ -136,16 +111,16 @@ class OwnResponder(ABC):
     def on_encoded(self, replies: Sequence[bytes]) -> None: ...
 
     @abstractmethod
-    def on_failed(self, error: Error) -> None:
+    def on_failed(self, error: Failure) -> None:
         """The commands were not executed, or nobody knows whether they were."""
 
     def on_redirect(self, leader_id: int) -> None:
-        self.on_failed(Error(f"MOVED member {leader_id} leads"))
+        self.on_failed(LEADERSHIP_LOST)
 
-    def on_not_done(self, error: Error) -> None:
+    def on_not_done(self, error: Failure) -> None:
         self.on_failed(error)
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         self.on_failed(error)
 
 
@@ -161,7 +136,7 @@ class ErrorResponder(OwnResponder):
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         self._on_end(next(filter(None, map(error_in, map(Encoded, replies))), None))
 
-    def on_failed(self, error: Error) -> None:
+    def on_failed(self, error: Failure) -> None:
         self._on_end(error)
 
 
@@ -340,15 +315,6 @@ def with_errors(errors: Mapping[int, Error], replies: list[Reply]) -> list[Reply
     remaining = iter(replies)
     count = len(errors) + len(replies)
     return [errors[position] if position in errors else next(remaining) for position in range(count)]
-
-
-REPLY_TOO_LARGE: Final = Error(
-    "ERR the reply is too large to be carried between members (peer.frame_bytes_max); the command was carried out,"
-    " ask the leader itself for such a reply"
-)
-
-NO_REFUSALS: Final = (REPLY_TOO_LARGE.text, "UNKNOWN ", "ERR internal error in ")
-"""How the errors begin after which a transaction was executed, or may have been."""
 
 
 class PendingRequests:

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftkv.commands.failures import NO_LEADER, NO_QUORUM, OVERLOADED
 from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.reads import FollowerReads, LeaderReads
-from raftkv.group.request import NO_LEADER, NO_QUORUM, Request
+from raftkv.group.request import Request
 from raftkv.raft.membership import are_enough
 from raftkv.raft.state import Role
 
@@ -33,6 +34,9 @@ SHORT_LATELY_MS: Final = 2000
 
 HELD_MS_MAX: Final = 1000
 
+FOLLOWER_GRACE_MS: Final = 250
+"""A follower waits this much longer than its leader, which knows why a request has timed out."""
+
 
 class Timeouts(Part):
     def __init__(self, group: ReplicaContext, reads: LeaderReads, follower_reads: FollowerReads) -> None:
@@ -48,11 +52,19 @@ class Timeouts(Part):
         self._follower_reads = follower_reads
         self._ticked_ms = self._excused_until_ms = now_ms
         self._uncounted_ms = self._busy_until_ms = self._held_ms = 0
+        self._commit = self._committed_ms = 0
+        """The commit index, and when it last rose or had no entry to wait for."""
 
     @property
     def patience_ms(self) -> int:
         """How long a request may be tried again and again."""
         return self._uncounted_ms + self.group.settings.no_leader_wait_ms + self.group.settings.request_timeout_ms
+
+    @property
+    def request_timeout_ms(self) -> int:
+        node = self.group.node
+        follows = node.leader_id not in (None, node.id)
+        return self.group.settings.request_timeout_ms + (FOLLOWER_GRACE_MS if follows else 0)
 
     def waited_until(self, now_ms: int) -> int:
         """Return the time now, minus the time that does not count. Call this once for each tick."""
@@ -89,10 +101,24 @@ class Timeouts(Part):
         for request in self._follower_reads.give_up_older_than(tick.timed_out_ms):
             request.responder.on_not_done(self.group.named(NO_QUORUM))
         # A majority may still answer while its disks hang. It deposes nobody, so the leader needs a limit, too.
-        leads = self.group.node.role is Role.LEADER
+        node = self.group.node
+        if node.log.commit == node.log.last_index or node.log.commit > self._commit:
+            self._commit, self._committed_ms = node.log.commit, tick.now_ms
+        leads = node.role is Role.LEADER
         since_ms, error = (tick.timed_out_ms, NO_QUORUM) if leads else (tick.leaderless_ms, NO_LEADER)
-        for request in self.group.pending.give_up_older_than(since_ms) + self._reads.give_up_older_than(since_ms):
+        for request in self.group.pending.give_up_older_than(since_ms):
+            request.responder.on_not_done(self.group.named(OVERLOADED if self._leads_a_working_quorum() else error))
+        for request in self._reads.give_up_older_than(since_ms):
             request.responder.on_not_done(self.group.named(error))
+
+    def _leads_a_working_quorum(self) -> bool:
+        """Whether a quorum answers this leader, and commits its entries."""
+        node, settings = self.group.node, self.group.settings
+        if not self.group.may_propose:
+            return False
+        lately_ms = node.now_ms - self._uncounted_ms - settings.request_timeout_ms // 2
+        heard = [member for member, each in node.progress.items() if each.heard_ms >= lately_ms]
+        return self._committed_ms >= lately_ms and are_enough(node.voter_sets, heard)
 
     def take_older_than(self, since_ms: int) -> list[Request]:
         """Take the requests that arrived before `since_ms`, and that have not left this member."""

@@ -100,6 +100,7 @@ import msgspec
 
 from raftkv import old_names
 from raftkv.commands.command import Command
+from raftkv.commands.failures import ENTRY_FULL, HANDLER_RAISED, decode_error
 from raftkv.commands.replies import Error, Reply, printable
 from raftkv.errors import ONE_MEMBER_ALONE, Unsupported
 from raftkv.machine.changes import Changes
@@ -112,7 +113,7 @@ from raftkv.machine.waiting import Waiting
 IN_DATABASE_0: Final[Mapping[int, int]] = {}
 """All commands of a batch are for database 0."""
 
-DEFERRED: Final = Error("BUSY earlier commands were too much work; this one was not carried out, try again")
+DEFERRED: Final = Error(ENTRY_FULL.text)
 """`handle_write` may return this very object for the last commands of an entry, if the others were much work. It must
 then leave out the same commands on every member. raftkv puts them into a later entry (`group/deferral.py`)."""
 
@@ -153,7 +154,7 @@ class Origin(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaul
 
     @property
     def errors(self) -> dict[int, Error]:
-        return {position: Error(text) for text, positions in self.refusals.items() for position in positions}
+        return {position: decode_error(text) for text, positions in self.refusals.items() for position in positions}
 
 
 class Batch(msgspec.Struct, array_like=True, gc=False):
@@ -363,10 +364,7 @@ class Context:
             raise error
         name = printable(argv[0].lower()) if argv else ""
         self.exceptions.append((name, error))
-        return Error(
-            f"ERR internal error in '{name}': {type(error).__name__}; the command may have been carried out in part, in"
-            " the same way on all members. Read the data before you repeat it, and see the member's log"
-        )
+        return Error(HANDLER_RAISED.text.format(name=name, exception=type(error).__name__))
 
     def part(self, first: int, stop: int, *, session: int = 0, wants_replies: bool | None = None) -> Context:
         """Return the context of the commands from `first` up to, but not including, `stop`. Their positions count from

@@ -130,8 +130,6 @@ def settings_command(texts: Mapping[str, str]) -> list[bytes]:
 
 
 USERS: Final = b"RAFT.USERS"
-CHANGED_MEANWHILE: Final = Error("TRYAGAIN The users have changed meanwhile; nothing was changed, try again")
-"""The reply to RAFT.USERS if another change came first."""
 
 
 def users_command(index: int, texts: Mapping[bytes, bytes], *, replaces_all: bool = False) -> list[bytes]:

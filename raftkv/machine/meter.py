@@ -22,6 +22,7 @@ from operator import itemgetter
 from typing import Final, TypeVar
 
 from raftkv.commands.command import Command
+from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Error, Reply
 from raftkv.compiled import has_compiled
 from raftkv.errors import Fatal
@@ -65,12 +66,15 @@ _WAYS: Final = 3
 _name_of: Final = itemgetter(0)
 
 
+_ERROR_TYPES: Final = frozenset({Error, Failure})
+
+
 @has_compiled
 def common_name(commands: Sequence[list[bytes]], replies: Iterable[Reply]) -> bytes | None:
     """Return the name that all these commands have. None: they have several names, or a reply is an error. Raises
     IndexError if a command has no arguments."""
     names = set(map(_name_of, commands))
-    return names.pop() if len(names) == 1 and Error not in map(type, replies) else None
+    return names.pop() if len(names) == 1 and _ERROR_TYPES.isdisjoint(map(type, replies)) else None
 
 
 Mark = tuple["list[tuple[list[bytes], int]] | None", int]
@@ -263,7 +267,7 @@ class Meter:
                 count = len(commands)
                 figures.durations.add(duration_ns // count, count)
             elif commands:
-                if Error in set(map(type, replies)):
+                if not _ERROR_TYPES.isdisjoint(map(type, replies)):
                     self._count_failures(commands, replies)
                 self._count_apart(commands, long or [], duration_ns)
         except IndexError:
@@ -286,7 +290,7 @@ class Meter:
         (commands, replies), duration_ns = self._inside, self._inside_ns
         self._inside, self._inside_ns = ([], []), 0
         with suppress(IndexError):  # see `end`
-            if Error in set(map(type, replies)):
+            if not _ERROR_TYPES.isdisjoint(map(type, replies)):
                 self._count_failures(commands, replies)
             self._count_shares(commands, duration_ns // len(commands))
 

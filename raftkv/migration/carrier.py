@@ -33,10 +33,11 @@ import msgspec
 import trio
 
 from raftkv.client.connection import Connection, open_connection
-from raftkv.client.protocol import Command, complete_address, hello, reply_error, user_of_variables
+from raftkv.client.protocol import Command, complete_address, hello, reason_of, reply_error, user_of_variables
 from raftkv.client.retries import MemberRotation, ToolClock
 from raftkv.client.status import MemberStatus, read_status
 from raftkv.client.tls import context_from_variables
+from raftkv.commands.failures import Reason
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
 from raftkv.migration.layout import Layout, is_out_of_reach, layout_of
 
@@ -55,9 +56,6 @@ FIRST_PATIENCE_S: Final = 3.0
 
 _DELETED_KEYS: Final = 500
 """A spread database is emptied by about so many keys of each group at a time."""
-
-_CONCERN_ALL_WRITES: Final = frozenset({"OOM", "MISCONF"})
-"""The codes of refusals that say nothing about the refused command."""
 
 
 class Position(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -495,7 +493,7 @@ def _refusal(reply: Any, queued: list[Any]) -> _Refusal | None:
         return None
     inner = reply_error(str(reply).removeprefix("EXECABORT Transaction discarded because of: "))
     for error in (*queued, reply, inner):
-        if isinstance(error, CommandError) and error.code in _CONCERN_ALL_WRITES:
+        if reason_of(error) is Reason.FULL:
             raise NotDone(str(error))
         if isinstance(error, NotDone | OutcomeUnknown):
             raise error

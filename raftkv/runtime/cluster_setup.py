@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 import trio
 
+from raftkv.commands.failures import SETUP_DECIDED, SETUP_RUNNING
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.datadir import data_directory, origin
 from raftkv.datadir.origin import ClusterOrigin
@@ -34,8 +35,6 @@ from raftkv.settings import FIRST_GROUP, Settings
 from raftkv.storage.files import Files
 
 REQUESTS_MAX: Final = 8
-BUSY: Final = Error("TRYAGAIN Other RAFT.CLUSTER commands are under way; nothing was done for this one")
-DECIDED: Final = Error("TRYAGAIN Another RAFT.CLUSTER command has just told this member its cluster")
 LOOK_S: Final = 0.01
 
 
@@ -63,7 +62,7 @@ class SetupRequests:
         try:
             self._send.send_nowait(request)
         except trio.WouldBlock:
-            request.reply = BUSY
+            request.reply = SETUP_RUNNING
         return request
 
     def on_join(self, addresses: list[str]) -> SetupRequest:
@@ -146,7 +145,7 @@ class UnassignedMember(SetupRequests):
                 request.reply = Error(f"ERR {str(error).removeprefix('ERR ')}")
             finally:
                 if self.decided is not None and self.decided[0] is not request:
-                    request.reply = DECIDED
+                    request.reply = SETUP_DECIDED
             if self.decided is not None:
                 return
 
@@ -158,7 +157,7 @@ class UnassignedMember(SetupRequests):
                 self._log.info("joining" if began.began_empty else "founded", cluster_id=began.cluster_id)
                 self.decided = request, began
         for _ in range(self._requests.statistics().current_buffer_used):
-            self._requests.receive_nowait().reply = DECIDED
+            self._requests.receive_nowait().reply = SETUP_DECIDED
 
     def _store(self, began: ClusterOrigin) -> None:
         origin.store(Files(), self._settings.node.data_dir, began)

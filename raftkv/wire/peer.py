@@ -225,6 +225,9 @@ class ForwardRefused(msgspec.Struct, array_like=True, frozen=True, gc=False, tag
     """Not 0: the sender leads, but the receiver must first apply the change of users in this entry. Otherwise
     its clients could go on using rights that they have lost."""
 
+    is_overloaded: bool = False
+    """Whether they have timed out in the queue of a leader whose quorum works. They are not sent again."""
+
 
 class ForwardUnknown(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=21):
     """The commands may have been executed, or may still be."""

@@ -21,6 +21,7 @@ from functools import lru_cache
 from itertools import chain, islice
 from typing import Any, Final
 
+from raftkv.commands.failures import Failure
 from raftkv.commands.numbers import shortest_text
 from raftkv.commands.replies import (
     OK,
@@ -445,6 +446,7 @@ _WRITERS: Final[dict[type, _Writer]] = {
     float: lambda out, reply, resp3: _write_double(out, double_text(reply), resp3),
     Simple: lambda out, reply, _resp3: out.append(_status(reply.text)),
     Error: lambda out, reply, _resp3: out.append(b"-%b\r\n" % _line(reply.text)),
+    Failure: lambda out, reply, _resp3: out.append(b"-%b\r\n" % _line(reply.text)),
     NullArray: lambda out, _reply, resp3: out.append(_NULL_ARRAY[resp3]),
     Encoded: _write_encoded,
     Verbatim: _write_verbatim,

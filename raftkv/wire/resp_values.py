@@ -6,6 +6,7 @@ from typing import Any, cast
 
 import hiredis
 
+from raftkv.commands.failures import Certainty, Failure, decode_error
 from raftkv.commands.replies import Encoded, Error, NullArray, Reply
 from raftkv.wire.resp_encode import NULLS
 from raftkv.wire.resp_interleave import elements
@@ -13,8 +14,20 @@ from raftkv.wire.resp_interleave import elements
 
 def error_in(reply: Reply) -> Error | None:
     if isinstance(reply, Encoded) and reply.data.startswith(b"-"):
-        return Error(reply.data[1:-2].decode(errors="replace"))
+        return decode_error(reply.data[1:-2].decode(errors="replace"))
     return reply if isinstance(reply, Error) else None
+
+
+def unavailability_in(reply: Reply) -> Failure | None:
+    """Return the reply if it is a failure that `is_unavailable`. The error of a command never is."""
+    error = error_in(reply)
+    return error if isinstance(error, Failure) and error.is_unavailable else None
+
+
+def is_unknown(reply: Reply) -> bool:
+    """Whether the reply says that the command may or may not have been executed."""
+    failure = unavailability_in(reply)
+    return failure is not None and failure.certainty is Certainty.UNKNOWN
 
 
 def is_null(reply: Reply) -> bool:

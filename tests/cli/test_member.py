@@ -14,13 +14,14 @@ from raftkv.cli.member import progress
 from raftkv.client import admin, blocking
 from raftkv.client.admin import AdminClient
 from raftkv.client.status import MemberStatus, read_status
+from raftkv.commands.failures import LEADERSHIP_LOST, NO_LEADER, OUTCOME_UNKNOWN
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown
 from tests.cli.fake_member import GONE, HELLO, in_turn, member, peer, status
 from tests.support.tool_clock import use_virtual_clock
 from tests.support.waiting import TIMEOUT_S
 
 LEADS = status(1, leader=1)
-TRY_AGAIN = Exception("TRYAGAIN The leader changed")
+TRY_AGAIN = Exception(LEADERSHIP_LOST.text)
 
 
 @pytest.fixture(autouse=True)
@@ -82,7 +83,7 @@ def ask(at: str, tell: Callable[[MemberStatus], None] = lambda _status: None) ->
 
 
 def test_an_answer_that_says_to_try_again_is_obeyed() -> None:
-    down = Exception("CLUSTERDOWN no leader")
+    down = Exception(NO_LEADER.text)
     with member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.NODE": in_turn(TRY_AGAIN, down, "OK")}) as address:
         assert ask(address) == "OK"
 
@@ -116,7 +117,7 @@ def test_one_that_redirects_is_followed() -> None:
     ("reply", "family", "said"),
     [
         (TRY_AGAIN, NotDone, "nothing was done: .*TRYAGAIN"),
-        (Exception("UNKNOWN The leader was lost"), OutcomeUnknown, "UNKNOWN.*harmless"),
+        (Exception(OUTCOME_UNKNOWN.text), OutcomeUnknown, "UNKNOWN.*harmless"),
         (GONE, OutcomeUnknown, "closed the connection.*harmless"),
     ],
 )
@@ -139,7 +140,7 @@ def test_to_wait_for_a_leader_that_never_comes_ends_too(monkeypatch: pytest.Monk
 
     def refuse_late(_command: list[str]) -> object:
         looked.wait(TIMEOUT_S)
-        return Exception("CLUSTERDOWN no leader")
+        return Exception(NO_LEADER.text)
 
     lost = {"HELLO": HELLO, "RAFT.STATUS": status(1, leader=None), "RAFT.NODE": refuse_late}
     with member(lost) as address, pytest.raises(NotDone, match=r"nothing was done: .*CLUSTERDOWN"):

@@ -15,6 +15,7 @@ from typer.testing import CliRunner
 from raftkv.cli import move
 from raftkv.cli.commands import app
 from raftkv.client import admin, blocking
+from raftkv.commands.failures import NO_LEADER, OUTCOME_UNKNOWN
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
 from raftkv.errors import RaftkvError
@@ -177,14 +178,14 @@ def test_the_command_outlasts_timeouts_failovers_and_its_member(cluster):
         cluster.dead.add(1)
         return GONE
 
-    errors = ("TIMEOUT it goes on", "UNKNOWN who knows", "CLUSTERDOWN no leader")
+    errors = ("TIMEOUT it goes on", OUTCOME_UNKNOWN.text, NO_LEADER.text)
     cluster.replies += [die, *map(Exception, errors)]
     assert "5,461 slots in group 3" in cluster.run("spread --db 0")
 
 
 def test_a_failure_after_a_first_part_does_not_claim_that_nothing_was_done(cluster, monkeypatch):
     monkeypatch.setattr(admin, "PATIENCE_S", 0)
-    cluster.replies += [Exception("CLUSTERDOWN no leader"), "OK", Exception("CLUSTERDOWN no leader")]
+    cluster.replies += [Exception(NO_LEADER.text), "OK", Exception(NO_LEADER.text)]
     assert cluster.run("spread --db 0").startswith("error: nothing was done")
     assert cluster.run("spread --db 0").startswith("error: it is not certain")
 
@@ -205,7 +206,7 @@ def test_progress_is_told_without_a_terminal(cluster, monkeypatch):
     monkeypatch.setattr(blocking, "LOOK_S", 0.02)
     monkeypatch.setattr(move, "LINE_S", 0)
     monkeypatch.setattr(move, "describe_move", lambda *args: was_told.set() or describe(*args))
-    cluster.replies += [Exception("CLUSTERDOWN no leader"), copy]
+    cluster.replies += [Exception(NO_LEADER.text), copy]
     output = cluster.run("move --db 0 --to 2")
     assert "0 %: waiting for the leaders of the groups\n" in output
     assert "25 %: database 0 moves from group 1 to group 2; 1,000 of 4,000 keys\n" in output

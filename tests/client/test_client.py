@@ -12,15 +12,13 @@ import trio.testing
 import raftkv
 from raftkv.client import client as client_module
 from raftkv.client import session as session_module
+from raftkv.commands.failures import LEADERSHIP_LOST, NO_LEADER, NO_SESSION, OUTBOX_FULL, OUTCOME_UNKNOWN, OVERLOADED
 from raftkv.commands.replies import Error
 from raftkv.errors import CommandError, NoAnswer, NoLeaderFound, NotDone, OutcomeUnknown, Overloaded, RaftkvError
 from raftkv.machine.interface import DEFERRED
 from tests.client.fake import CLOSE, SILENCE, FakeCluster, in_turn
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, let_run_until, wait_until
-
-CLUSTERDOWN = Error("CLUSTERDOWN No leader is known; the command was not carried out, try again later")
-UNKNOWN = Error("UNKNOWN The leader was lost while the command was under way")
 
 
 @pytest.fixture
@@ -76,7 +74,7 @@ async def test_an_error_reply_is_raised_and_not_asked_again(one: FakeCluster) ->
 
 
 async def test_many_in_one_go_have_their_errors_in_place(one: FakeCluster) -> None:
-    one.members[0].answer = in_turn(b"1", Error("ERR bad"), CLUSTERDOWN, b"3", b"late")
+    one.members[0].answer = in_turn(b"1", Error("ERR bad"), NO_LEADER, b"3", b"late")
     async with raftkv.connect(one.addresses) as client:
         outcomes = await client.call_many([("SET", "a", 1)] * 4)
     assert outcomes[0] == b"1"
@@ -87,7 +85,7 @@ async def test_many_in_one_go_have_their_errors_in_place(one: FakeCluster) -> No
 # ---- certainly not done
 
 
-@pytest.mark.parametrize("error", [CLUSTERDOWN, Error("TRYAGAIN later"), Error("BUSY full"), Error("LOADING it")])
+@pytest.mark.parametrize("error", [NO_LEADER, LEADERSHIP_LOST, OUTBOX_FULL, OVERLOADED.in_group(2)])
 async def test_what_is_certainly_not_done_is_tried_again(one: FakeCluster, error: Error) -> None:
     one.members[0].answer = in_turn(error, error, b"done")
     async with raftkv.connect(one.addresses) as client:
@@ -95,9 +93,9 @@ async def test_what_is_certainly_not_done_is_tried_again(one: FakeCluster, error
 
 
 async def test_in_the_end_it_is_told_that_it_was_not_done(idle_clock, one: FakeCluster) -> None:
-    one.members[0].answer = in_turn(Error("BUSY full"))
+    one.members[0].answer = in_turn(OUTBOX_FULL)
     async with raftkv.connect(one.addresses, retry_for_ms=50) as client:
-        with pytest.raises(Overloaded, match="BUSY full"):
+        with pytest.raises(Overloaded, match="BUSY The outbox"):
             await client.call("SET", "a", 1)
 
 
@@ -128,7 +126,7 @@ async def test_a_wrong_password_is_told_at_once(one: FakeCluster) -> None:
 # ---- in doubt
 
 
-@pytest.mark.parametrize("answer", [UNKNOWN, CLOSE, b"raw:what is this\r\n"])
+@pytest.mark.parametrize("answer", [OUTCOME_UNKNOWN, CLOSE, b"raw:what is this\r\n"])
 async def test_a_write_in_doubt_is_not_repeated(one: FakeCluster, answer: Any) -> None:
     one.members[0].answer = in_turn(answer, b"done")
     async with raftkv.connect(one.addresses) as client:
@@ -137,7 +135,7 @@ async def test_a_write_in_doubt_is_not_repeated(one: FakeCluster, answer: Any) -
     assert len(one.members[0].asked) == 1
 
 
-@pytest.mark.parametrize("answer", [UNKNOWN, CLOSE, b"raw:what is this\r\n"])
+@pytest.mark.parametrize("answer", [OUTCOME_UNKNOWN, CLOSE, b"raw:what is this\r\n"])
 async def test_a_read_in_doubt_is_asked_again(one: FakeCluster, answer: Any) -> None:
     one.members[0].answer = in_turn(answer, b"value")
     async with raftkv.connect(one.addresses) as client:
@@ -155,7 +153,7 @@ async def test_a_member_that_falls_silent_counts_as_gone(idle_clock, one: FakeCl
 
 
 async def test_a_write_in_doubt_is_repeated_under_its_number(one: FakeCluster) -> None:
-    one.members[0].answer = in_turn(77, CLOSE, UNKNOWN, b"first reply", b"closed")
+    one.members[0].answer = in_turn(77, CLOSE, OUTCOME_UNKNOWN, b"first reply", b"closed")
     async with raftkv.connect(one.addresses, exactly_once=True) as client:
         assert await client.call("INCR", "a") == b"first reply"
     asked = one.members[0].asked
@@ -165,14 +163,14 @@ async def test_a_write_in_doubt_is_repeated_under_its_number(one: FakeCluster) -
 
 
 async def test_a_session_that_has_ended_is_replaced_for_what_is_not_in_doubt(one: FakeCluster) -> None:
-    one.members[0].answer = in_turn(77, Error("NOSESSION 77"), 78, b"done", b"closed")
+    one.members[0].answer = in_turn(77, NO_SESSION.format(session=77), 78, b"done", b"closed")
     async with raftkv.connect(one.addresses, exactly_once=True) as client:
         assert await client.call("INCR", "a") == b"done"
     assert one.members[0].asked[3] == [b"RAFT.ONCE", b"78", b"1", b"INCR", b"a"]
 
 
 async def test_what_was_in_doubt_is_never_sent_in_another_session(one: FakeCluster) -> None:
-    one.members[0].answer = in_turn(77, CLOSE, Error("NOSESSION 77"), b"never")
+    one.members[0].answer = in_turn(77, CLOSE, NO_SESSION.format(session=77), b"never")
     async with raftkv.connect(one.addresses, exactly_once=True) as client:
         with pytest.raises(OutcomeUnknown, match="in doubt before"):
             await client.call("INCR", "a")
@@ -192,14 +190,14 @@ async def test_a_refused_repeat_does_not_deny_the_first_attempt(one: FakeCluster
 
 
 async def test_a_session_whose_outcome_is_unknown_is_opened_again(one: FakeCluster) -> None:
-    one.members[0].answer = in_turn(UNKNOWN, 77, b"done")
+    one.members[0].answer = in_turn(OUTCOME_UNKNOWN, 77, b"done")
     async with raftkv.connect(one.addresses, exactly_once=True) as client:
         assert await client.call("INCR", "a") == b"done"
 
 
 @pytest.mark.parametrize("text", ["BUSY the lock is taken", "TRYAGAIN later"])
 async def test_a_script_that_returns_its_own_error_was_executed(one: FakeCluster, text: str) -> None:
-    one.members[0].answer = in_turn(CLUSTERDOWN, DEFERRED, Error(text), b"twice")
+    one.members[0].answer = in_turn(NO_LEADER, DEFERRED, Error(text), b"twice")
     async with raftkv.connect(one.addresses) as client:
         with pytest.raises(CommandError, match=text):
             await client.call("EVAL", "...", 0)

@@ -12,7 +12,8 @@ import pytest
 
 from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import ClientProtocol, Lost, Moved, NotSent, reply_error
-from raftkv.errors import CommandError, NoAnswer, NotDone, OutcomeUnknown, Overloaded
+from raftkv.commands.failures import NO_LEADER, NO_QUORUM, OUTBOX_FULL, OUTCOME_UNKNOWN
+from raftkv.errors import CommandError, NoAnswer, NoLeaderFound, NotDone, OutcomeUnknown, Overloaded
 
 
 @pytest.mark.parametrize(
@@ -21,11 +22,13 @@ from raftkv.errors import CommandError, NoAnswer, NotDone, OutcomeUnknown, Overl
         ("ERR bad", CommandError),
         ("NOANSWER none", NoAnswer),
         ("", CommandError),
-        ("CLUSTERDOWN no leader", NotDone),
-        ("BUSY full", Overloaded),
+        (NO_LEADER.text, NoLeaderFound),
+        (NO_QUORUM.text, NotDone),
+        (OUTBOX_FULL.text, Overloaded),
         ("ERR max number of clients reached", Overloaded),
-        ("UNKNOWN lost", OutcomeUnknown),
-        ("MOVED", Moved),
+        (OUTCOME_UNKNOWN.text, OutcomeUnknown),
+        ("MOVED 0 host:1", Moved),
+        ("MOVED 0 ", CommandError),
     ],
 )
 def test_the_class_of_an_error_says_what_is_certain(text: str, kind: type[Exception]) -> None:
@@ -34,7 +37,7 @@ def test_the_class_of_an_error_says_what_is_certain(text: str, kind: type[Except
 
 @pytest.mark.parametrize(
     ("address", "leader"),
-    [("10.0.0.1:7001", "10.0.0.1:7001"), ("::1:7001", "[::1]:7001"), ("[::1]:7001", "[::1]:7001"), ("", "")],
+    [("10.0.0.1:7001", "10.0.0.1:7001"), ("::1:7001", "[::1]:7001"), ("[::1]:7001", "[::1]:7001")],
 )
 def test_a_redirection_names_the_leader(address: str, leader: str) -> None:
     moved = reply_error(f"MOVED 0 {address}")

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import trio
 
+from raftkv.commands.failures import NO_LEADER
 from tests.client.fake import SILENCE, FakeCluster
-from tests.client.test_client import CLUSTERDOWN
 
 pytestmark = pytest.mark.slow
 
@@ -52,7 +52,7 @@ async def one(nursery: trio.Nursery) -> FakeCluster:
     return cluster
 
 
-@pytest.mark.parametrize("reply", [SILENCE, CLUSTERDOWN])
+@pytest.mark.parametrize("reply", [SILENCE, NO_LEADER])
 @pytest.mark.parametrize("mode", ["plain", "once"])
 async def test_an_interrupted_call_leaves_no_thread_and_no_socket(one: FakeCluster, reply: Any, mode: str) -> None:
     """Whether it waits for a reply, or for the next attempt."""

@@ -11,9 +11,10 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.commands.command import WRITE
+from raftkv.commands.failures import REPLY_TOO_LARGE
 from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import NULL_ARRAY, OK
-from raftkv.group.request import REPLY_TOO_LARGE, Request
+from raftkv.group.request import Request
 from raftkv.group.sharding.coordinator import TOO_LARGE, Coordinator
 from raftkv.group.system.groups import groups_command, is_change
 from raftkv.group.system.transactions import Branch, Commit, Decide, Prepare

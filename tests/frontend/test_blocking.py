@@ -11,10 +11,10 @@ from collections.abc import Callable
 
 import pytest
 
+from raftkv.commands.failures import OUTCOME_UNKNOWN
 from raftkv.commands.replies import OK, Error, NullArray, Simple
 from raftkv.frontend.parts.blocking import clients as waiting_clients
 from raftkv.group.events import ClientServed, WaitLost
-from raftkv.group.request import OUTCOME_UNKNOWN
 from tests.support.cluster import Client, Cluster
 
 NULL = NullArray()

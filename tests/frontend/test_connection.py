@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import OUTCOME_UNKNOWN
 from raftkv.commands.replies import Error, LazyItems, Reply, SetReply, Simple
 from raftkv.frontend.huge_replies import HugeReplySender
 from raftkv.group.request import Responder
@@ -446,12 +447,12 @@ def test_client_reply_skip_hides_only_the_next_reply(desk: Desk, client: Client)
 @pytest.mark.parametrize("call", ["on_not_done", "on_unknown"])
 def test_an_error_for_the_whole_request_replaces_each_of_its_replies(desk: Desk, client: Client, call: str) -> None:
     send(client, "ping", "get a", "client id")
-    getattr(desk.take().responder, call)(Error("UNKNOWN why"))
+    getattr(desk.take().responder, call)(OUTCOME_UNKNOWN)
     client._cluster.run()
-    assert replies(client, 3) == [Simple("PONG"), Error("UNKNOWN why"), client.connection.id]
+    assert replies(client, 3) == [Simple("PONG"), OUTCOME_UNKNOWN, client.connection.id]
     send(client, "get a", "get b")
-    getattr(desk.take().responder, call)(Error("UNKNOWN why"))
-    assert replies(client, 2) == [Error("UNKNOWN why")] * 2
+    getattr(desk.take().responder, call)(OUTCOME_UNKNOWN)
+    assert replies(client, 2) == [OUTCOME_UNKNOWN] * 2
 
 
 @pytest.mark.parametrize("call", ["on_not_done", "on_unknown"])
@@ -462,7 +463,7 @@ def test_a_failover_can_close_connections_instead_of_sending_errors(desk: Desk, 
     send(client, "get a")
     desk.take().answer(b"1")
     send(client, "set a 2", "get a")
-    getattr(desk.take().responder, call)(Error("UNKNOWN why"))
+    getattr(desk.take().responder, call)(OUTCOME_UNKNOWN)
     client._cluster.run()
     assert client.receive() == b"1"
     assert client.is_closed

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import OUTCOME_UNKNOWN
 from raftkv.commands.replies import Error, Reply, Simple
 from raftkv.frontend import fast_path
 from raftkv.raft.messages import HeartbeatReply
@@ -263,8 +264,8 @@ def test_a_client_that_does_not_read_and_the_others_are_served(
 def test_an_error_for_the_whole_batch_reaches_each_client(desk: Desk, cluster: Cluster, call: str) -> None:
     clients = idle(cluster, 3)
     post(clients, "set a 1", "set b 1", "incr c")
-    getattr(desk.take().responder, call)(Error("UNKNOWN why"))
-    assert received(clients) == [Error("UNKNOWN why")] * 3
+    getattr(desk.take().responder, call)(OUTCOME_UNKNOWN)
+    assert received(clients) == [OUTCOME_UNKNOWN] * 3
     stats = cluster.frontend.stats
     assert (stats.commands_not_done, stats.commands_unknown) == ((3, 0) if call == "on_not_done" else (0, 3))
     post(clients, "get a", "get b", "get c")

@@ -10,12 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import REPLY_TOO_LARGE
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.errors import ProtocolError
 from raftkv.frontend import transaction
 from raftkv.frontend.transaction import QUEUED
 from raftkv.group.forwarding.forwarder import Forwarder
-from raftkv.group.request import REPLY_TOO_LARGE, Request
+from raftkv.group.request import Request
 from raftkv.settings import FRAME_SLACK_BYTES
 from raftkv.wire import resp_encode, resp_interleave
 from raftkv.wire.peer import ForwardReply, LeaderSync

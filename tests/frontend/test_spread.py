@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from raftkv.commands.keys import hash_slot, slots_of_keys
 from raftkv.commands.refusals import CROSS_SLOT
-from raftkv.commands.replies import NULL_ARRAY, OK, Push
+from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push
 from raftkv.group.settings import MoveLimits
 from raftkv.group.sharding.placement import Placement
 from raftkv.group.sharding.routing import Routing
@@ -429,3 +429,12 @@ def test_random_commands_get_the_replies_of_a_whole_database(spread, seed) -> No
             assert says(reply, "CROSSSLOT") or reply == reference.call(*argv), argv
         halves = [keys_at(spread, member, 0) for member in (1, 4)]
         assert halves == [[key for key in keys_at(spread, 1, 1) if hash_slot(key) // 8192 == half] for half in (0, 1)]
+
+
+@pytest.mark.parametrize("code", ["UNKNOWN", "TRYAGAIN", "CLUSTERDOWN"])
+def test_the_error_of_a_script_does_not_end_its_pipeline(spread, code: str) -> None:
+    script = f"return redis.error_reply('{code} user')".encode()
+    for at in (1, 2, 4, 5):
+        client = connect(spread, at, 0)
+        client.send([b"EVAL", script, b"1", b"b"], [b"SET", b"a", b"1"])
+        assert [wait(client), wait(client)] == [Error(f"{code} user"), OK]

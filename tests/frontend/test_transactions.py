@@ -16,13 +16,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import ADDRESS_UNKNOWN, OUTCOME_UNKNOWN, REPLY_TOO_LARGE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, NullArray, Reply, Simple
-from raftkv.frontend.access import ADDRESS_UNKNOWN
 from raftkv.frontend.access import NOT_ALLOWED_IN_TRANSACTION as NOT_ALLOWED
 from raftkv.frontend.frontend import MUST_NOT_WAIT
 from raftkv.frontend.handlers import transactions as specs
 from raftkv.frontend.transaction import TOO_MANY
-from raftkv.group.request import OUTCOME_UNKNOWN, REPLY_TOO_LARGE
 from raftkv.machine import internal_commands
 from tests.frontend.test_connection import Desk, replies, send
 from tests.redis_machine.differential import families
@@ -448,8 +447,8 @@ def test_replies_that_the_leader_has_encoded(cluster: Cluster, desk: Packed, res
 @pytest.mark.parametrize("call", ["on_not_done", "on_unknown"])
 def test_certain_and_uncertain_failures(desk: Packed, client: Client, cluster: Cluster, call: str) -> None:
     send(client, "multi", "select 3", "set a 1", "client setname x", "exec")
-    getattr(desk.take().responder, call)(Error("UNKNOWN why"))
-    assert replies(client, 5)[-1] == Error("UNKNOWN why")
+    getattr(desk.take().responder, call)(OUTCOME_UNKNOWN)
+    assert replies(client, 5)[-1] == OUTCOME_UNKNOWN
     assert (client.connection.db, client.connection.name, client.connection.transaction) == (0, b"", None)
     assert cluster.frontend.stats.commands_not_done + cluster.frontend.stats.commands_unknown == 1
     send(client, "exec")

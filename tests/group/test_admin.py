@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import CHANGE_UNKNOWN, LEADERSHIP_LOST, REMOVED
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.group.parts.members import BAD_ADDRESS, BAD_ID
 from raftkv.group.replica import Replica
-from raftkv.group.request import CHANGE_UNKNOWN, LEADERSHIP_LOST, REMOVED
 from raftkv.group.system.commands import SYNTAX
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.membership import Membership

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from raftkv.commands.failures import NO_QUORUM
 from raftkv.commands.replies import OK, Error
-from raftkv.group.request import NO_QUORUM
 from raftkv.raft.messages import RaftMessage
 from raftkv.raft.reads import ROUND_PATIENCE_MS
 from raftkv.wire.peer import Forward, ForwardReply

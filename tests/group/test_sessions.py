@@ -11,11 +11,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.commands.command import Command, Kind
+from raftkv.commands.failures import REPLY_GONE
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.errors import MachineTooOld
 from raftkv.group.system import sessions as sessions_file
 from raftkv.group.system.machine import SET_SESSION_KEY, SWEEP_DELAY_MS, SystemMachine
-from raftkv.group.system.sessions import REPLY_GONE, SESSION_KEY_BYTES, SessionLimits, no_session
+from raftkv.group.system.sessions import SESSION_KEY_BYTES, SessionLimits, no_session
 from raftkv.machine.interface import Context, ReadContext, StateMachine
 from raftkv.redis.machine import RedisMachine
 from tests.support.cluster import Cluster

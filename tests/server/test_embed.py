@@ -22,6 +22,7 @@ import trio.testing
 
 import raftkv
 from raftkv import config
+from raftkv.commands.failures import OUTCOME_UNKNOWN
 from raftkv.errors import (
     CommandError,
     ConfigError,
@@ -576,7 +577,7 @@ async def test_a_change_of_the_members_that_has_begun_is_not_denied_at_the_end(o
 
 
 def test_a_reply_that_says_unknown_is_no_error_of_the_command() -> None:
-    outcome = decode([b"-UNKNOWN The leader was lost\r\n", b"-ERR no\r\n"])
+    outcome = decode([b"-%b\r\n" % OUTCOME_UNKNOWN.text.encode(), b"-ERR no\r\n"])
     assert [type(error) for error in outcome] == [OutcomeUnknown, CommandError]
 
 

@@ -135,7 +135,7 @@ MUTANTS = {
     "notes stay": (changes.execute, "table.committed.pop(each, None)", "pass", NOTE),
     "Abort follows an unknown decision": (
         Coordinator._check_decision,
-        "error.text.startswith(NO_REFUSALS)",
+        "may_have_run(error)",
         "False",
         directed.test_a_member_that_does_not_hear_the_decision_aborts_nothing,
     ),

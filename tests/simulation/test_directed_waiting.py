@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import NO_LEADER, OUTCOME_UNKNOWN
 from raftkv.group.events import ClientServed, Event, WaitEnded, WaitLost
-from raftkv.group.request import NO_LEADER, OUTCOME_UNKNOWN
 from raftkv.group.settings import SnapshotSettings
 from raftkv.machine.interface import Batch
 from raftkv.raft.messages import Entry

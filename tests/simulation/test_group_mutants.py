@@ -204,7 +204,7 @@ def sends_all_parts_at_once(patch) -> None:
 
 
 def goes_on_after_a_part_has_failed(patch) -> None:
-    patch.setattr(responders, "has_failed", lambda reply: False)
+    patch.setattr(responders, "unavailability_in", lambda reply: None)
 
 
 def checks_no_rights_for_later_parts(patch) -> None:

@@ -126,7 +126,7 @@ MUTANTS = {
         "is not None",
         NUMBERS,
     ),
-    "a full target stops nothing": (Mover._reason_to_stop, '("OOM", "MISCONF")', "()", FULL),
+    "a full target stops nothing": (Mover._reason_to_stop, "error.reason is Reason.FULL", "False", FULL),
     "a target that is gone stops nothing": (Mover._reason_to_stop, "> PATIENCE_MS", "< 0", GONE),
     "a target that is gone stops a move after Give": (Mover._drive, "if self._table.given is None:", "if True:", GONE),
     "an operator stops nothing": (Mover._check_wanted, "self._table.move.is_stopping", "False", STOP),

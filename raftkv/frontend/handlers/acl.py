@@ -21,6 +21,7 @@ from raftkv.acl.rules import (
     user_of,
     with_all_channels,
 )
+from raftkv.commands.failures import CHANGED_MEANWHILE
 from raftkv.commands.refusals import Refused, wrong_words
 from raftkv.commands.replies import OK, Encoded, Error, Reply, SetReply, printable, wrong_arity
 from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState
@@ -29,7 +30,7 @@ from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.parts.users import AclLogEntry
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.machine.internal_commands import CHANGED_MEANWHILE, users_command
+from raftkv.machine.internal_commands import users_command
 from raftkv.redis.handlers.arguments import integer
 from raftkv.runtime import clock, passwords, users_file
 from raftkv.runtime.shared_settings import NOT_UPGRADED

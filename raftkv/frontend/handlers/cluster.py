@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from raftkv.commands.failures import NO_LEADER
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.replies import OK, Error, Reply, Verbatim, printable, wrong_arity
 from raftkv.commands.slots import count_slots
@@ -24,7 +25,6 @@ from raftkv.frontend.handlers.cluster_keys import count_keys_in_slot, get_keys_i
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.shards import DATABASE, Shard, shards
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.group.request import NO_LEADER
 
 command: Final = LocalSpecs("cluster")
 

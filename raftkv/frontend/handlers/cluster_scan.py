@@ -18,6 +18,7 @@ from string import ascii_letters, digits
 from typing import Final
 
 from raftkv.commands.command import READ
+from raftkv.commands.failures import CURSOR_MOVING
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
@@ -37,7 +38,6 @@ _CURSOR: Final = re.compile(rb"0|([0-9]{1,5})-\{([^}]+)\}-([0-9]{1,20})")
 _COUNT_MAX: Final = 10_000
 
 INVALID_CURSOR: Final = Error("ERR Invalid cursor")
-NO_OWNER: Final = Error("TRYAGAIN The slots of this cursor are moving, or their group has no leader. Send it again")
 
 
 @command("clusterscan", -2, "readonly", acl="keyspace", keys="not_key", in_transaction="refused")
@@ -63,7 +63,7 @@ def cluster_scan(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         if end is None and argv[1] == b"0":  # a client may send this cursor to any member
             return [_cursor(first, last, position), []]
         if end is None:
-            return moved_to_owner(frontend, first) or NO_OWNER
+            return moved_to_owner(frontend, first) or CURSOR_MOVING
         last = min(last, end)
 
     def translate(reply: Reply) -> Reply:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftkv.commands.failures import NO_LEADER, UPGRADE_PENDING
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX, Refused
@@ -16,7 +17,7 @@ from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.members import Asked
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.group.request import BAD_ADDRESS, NO_LEADER, in_group
+from raftkv.group.request import BAD_ADDRESS
 from raftkv.group.status import GroupSummary
 from raftkv.group.system.groups import AddGroup, BeginMove, Change, GroupMembers, RemoveGroup, StopMove
 from raftkv.redis.engine.versions import GROUPS_SINCE
@@ -32,10 +33,7 @@ ONE_GROUP: Final = Error("ERR only the Redis machine can have several groups: ra
 BAD_SLOTS: Final = Error(
     f"ERR each range needs its first and last slot, from 0 to {SLOTS - 1}, and no two may overlap; nothing was changed"
 )
-NOT_UPGRADED: Final = Error(
-    f"TRYAGAIN Several groups need version {GROUPS_SINCE} of the machine on every member; nothing was changed. Upgrade"
-    " all members first"
-)
+NOT_UPGRADED: Final = UPGRADE_PENDING.format(version=GROUPS_SINCE)
 
 
 def summaries(frontend: Frontend) -> list[GroupSummary]:
@@ -125,7 +123,7 @@ def add(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         return BAD_ADDRESS
     known = summaries(client.frontend)
     if not known:
-        return in_group(NO_LEADER, FIRST_GROUP)
+        return NO_LEADER.in_group(FIRST_GROUP)
     first = GroupMembers(known[0].cluster_id, dict(known[0].addresses))
     asked = _ask(
         client, argv, AddGroup(_number(argv[2]), GroupMembers(cluster_id, {_number(argv[4], 1): address}), first)
@@ -146,7 +144,7 @@ def move_database(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     groups, due_ms = frontend.replica.groups, frontend.now_ms() + MOVE_MS_MAX
     for group in summaries(frontend):  # other moves would have to wait for this one
         if group.leader_id is None and _takes_part(group, wanted):
-            return in_group(NO_LEADER, group.number)
+            return NO_LEADER.in_group(group.number)
     asked = _ask(client, argv, wanted)
 
     def poll() -> Reply | NoReply:

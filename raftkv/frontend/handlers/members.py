@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import OK, Encoded, Error, Reply
+from raftkv.commands.failures import LEASE_IN_FORCE, Failure
+from raftkv.commands.replies import OK, Encoded, Reply
 from raftkv.errors import LeaseInForce
 from raftkv.frontend.access import moved
 from raftkv.frontend.cluster_view import own_view, peers
@@ -42,7 +43,7 @@ class Asked(OwnResponder):
     def on_redirect(self, leader_id: int) -> None:
         self.reply = moved(self._frontend, self._argv, leader_id)
 
-    def on_failed(self, error: Error) -> None:
+    def on_failed(self, error: Failure) -> None:
         self.reply = error
 
 
@@ -91,7 +92,7 @@ def trigger_election(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: 
     try:
         client.frontend.replica.trigger_election()
     except LeaseInForce as error:
-        return Error(f"TRYAGAIN {error}")
+        return LEASE_IN_FORCE.format(explanation=error.explanation)
     return OK
 
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.cluster_view import connected_replicas, host_and_port, leader_address, reports_master
 from raftkv.frontend.frontend import ClientState
@@ -122,7 +123,7 @@ class Copies(OwnResponder):
             self._told = self._count_in(matches)
             self._frontend.polling.poll(self._client)
 
-    def on_failed(self, error: Error) -> None:  # noqa: ARG002
+    def on_failed(self, error: Failure) -> None:  # noqa: ARG002
         self._ask_later()
 
     def _ask_later(self) -> None:

@@ -18,6 +18,7 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Command, Kind
+from raftkv.commands.failures import NO_CLUSTER
 from raftkv.commands.replies import Error, Reply, printable
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
@@ -46,12 +47,6 @@ def join(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
 def _when_answered(client: ClientState, request: SetupRequest) -> Reply | NoReply:
     return client.answer_when(lambda: NO_REPLY if request.reply is None else request.reply)
-
-
-NO_CLUSTER: Final = Error(
-    "CLUSTERDOWN This member belongs to no cluster yet. Begin one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER"
-    " JOIN host:port, where clients reach one of its members"
-)
 
 
 def without_cluster(commands: Mapping[bytes, Command]) -> dict[bytes, Command]:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from typing import Final
 
+from raftkv.commands.failures import COPY_RUNNING
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.errors import NotDone
 from raftkv.frontend.frontend import ClientState
@@ -27,9 +28,6 @@ _NO_REPLICAS: Final = Error(
 _FROM_REPLICAS: Final = frozenset({b"listening-port", b"ip-address", b"ack"})
 """Options of REPLCONF that only replicas send."""
 
-_ONE_AT_A_TIME: Final = Error(
-    "BUSY this member is making a copy for another client. Try again later, or ask another member"
-)
 _SEVERAL_GROUPS: Final = Error(
     "ERR the cluster has several groups, and this member has the data of only one. For all data, use raftkv export"
 )
@@ -69,7 +67,7 @@ def sync(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: AR
             outcome = snapshots.outcome_of(number)
             return NO_REPLY if outcome is None else _begin(client, outcome)
         if copy.owner is not client:
-            return _ONE_AT_A_TIME
+            return COPY_RUNNING
         try:
             if not copy.is_ready:
                 return NO_REPLY

@@ -23,6 +23,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftkv.commands.command import Command, Kind
+from raftkv.commands.failures import TOO_STALE, Failure
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.part import FrontendPart, PartClient
@@ -76,10 +77,7 @@ class Staleness(FrontendPart[PartClient], OwnResponder):
         """The reply to a read that needs a newer state."""
         known_ms = self.ms
         age = "is not known yet" if known_ms is None else f"may be {known_ms} ms"
-        return Error(
-            f"STALE The age of this member's data {age}; you allow {lag_ms} ms. Nothing was read: ask another member,"
-            " or use GET"
-        )
+        return TOO_STALE.format(age=age, lag_ms=lag_ms)
 
     # ---- asking
 
@@ -115,7 +113,7 @@ class Staleness(FrontendPart[PartClient], OwnResponder):
         self._is_asking = False
         self._index = index
 
-    def on_failed(self, error: Error) -> None:  # noqa: ARG002
+    def on_failed(self, error: Failure) -> None:  # noqa: ARG002
         self._is_asking = False
 
 

@@ -43,21 +43,13 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import CHANGE_UNKNOWN, OUTCOME_UNKNOWN, OVERLOADED, TIMED_OUT_UNKNOWN, Failure
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.replies import Reply
 from raftkv.errors import ProtocolError
 from raftkv.group.deferral import Submit, continued
 from raftkv.group.reads import Question
-from raftkv.group.request import (
-    CHANGE_UNKNOWN,
-    OUTCOME_UNKNOWN,
-    TIMED_OUT_UNKNOWN,
-    Request,
-    answer,
-    join,
-    share_in,
-    with_errors,
-)
+from raftkv.group.request import Request, answer, join, share_in, with_errors
 from raftkv.machine.interface import Origin
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, ForwardUnknown, LeaderSync
 from raftkv.wire.resp_encode import encode
@@ -112,7 +104,7 @@ class _Forwarded(msgspec.Struct, eq=False):
             self.replies.append(bytes(self.unfinished))
             self.unfinished = bytearray()
 
-    def end(self, error: Error) -> None:
+    def end(self, error: Failure) -> None:
         """The leader will answer no more. `error`: what the clients get if nobody knows the replies."""
         if self.known is not None:
             answer(self.requests, self.known)
@@ -125,7 +117,7 @@ def _may_skip_round(request: Request) -> bool:
     return isinstance(request.responder, Question) and not request.responder.needs_time
 
 
-def _same(error: Error) -> Error:
+def _same(error: Failure) -> Failure:
     return error
 
 
@@ -133,7 +125,12 @@ class Forwarder:
     """Keeps the requests that are on their way to the leader, and finds out what has become of them."""
 
     def __init__(
-        self, chance: Random, reply_bytes_max: int, named: Callable[[Error], Error] = _same, *, is_foreign: bool = False
+        self,
+        chance: Random,
+        reply_bytes_max: int,
+        named: Callable[[Failure], Failure] = _same,
+        *,
+        is_foreign: bool = False,
     ) -> None:
         """`named`: see `ReplicaContext.named`. `is_foreign`: the leader is that of another group."""
         self.incarnation = chance.getrandbits(63)
@@ -285,9 +282,15 @@ class Forwarder:
             start = stop
 
     def on_refused(self, sender: int, message: ForwardRefused) -> list[Request]:
-        """Returns the requests, which were certainly not executed."""
-        forwarded = self._asked(sender, message.request_id)
-        return [] if forwarded is None else self.in_flight.pop(message.request_id).requests
+        """Returns the requests to try again. They were certainly not executed."""
+        if self._asked(sender, message.request_id) is None:
+            return []
+        requests = self.in_flight.pop(message.request_id).requests
+        if not message.is_overloaded:
+            return requests
+        for request in requests:
+            request.responder.on_not_done(self._named(OVERLOADED))
+        return []
 
     def on_unknown(self, sender: int, message: ForwardUnknown) -> None:
         """The leader of another group has given up."""

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final
 
+from raftkv.commands.failures import REPLY_TOO_LARGE, Failure, Reason
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.part import ReplicaContext
-from raftkv.group.request import REPLY_TOO_LARGE
 from raftkv.group.system.stored_replies import is_longer
 from raftkv.machine.interface import DEFERRED, ForeignOrigin, Origin
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, ForwardUnknown
@@ -64,10 +64,10 @@ class RemoteResponder:
     def on_redirect(self, leader_id: int) -> None:
         self._send(ForwardRefused(self.forward.request_id, leader_id))
 
-    def on_not_done(self, error: Error) -> None:
-        self._send(ForwardRefused(self.forward.request_id, None))
+    def on_not_done(self, error: Failure) -> None:
+        self._send(ForwardRefused(self.forward.request_id, None, is_overloaded=error.reason is Reason.OVERLOADED))
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         """A member of this group has a time limit of its own."""
         if self.is_foreign:
             self._send(ForwardUnknown(self.forward.request_id, error.text))

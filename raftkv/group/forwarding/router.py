@@ -13,16 +13,14 @@ from collections.abc import Sequence
 from functools import partial
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import REMOVED
 from raftkv.group.deferral import Submit
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.reads import FollowerReads
-from raftkv.group.request import (
-    REMOVED,
-    Request,
-)
+from raftkv.group.request import Request
 from raftkv.group.system.groups import GROUPS
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import SETTINGS, USERS

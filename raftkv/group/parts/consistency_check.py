@@ -24,11 +24,12 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.failures import LEADERSHIP_LOST
 from raftkv.errors import Fatal
 from raftkv.group.events import ConsistencyVerdict, StateDifference
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
-from raftkv.group.request import LEADERSHIP_LOST, Request
+from raftkv.group.request import Request
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.group.system.machine import MARK, SystemMachine
 from raftkv.machine.digests import sum_bytes

@@ -13,7 +13,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import Reply
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.request import OwnResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
@@ -48,6 +49,6 @@ class ContainedExceptions(Part, OwnResponder):
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         pass
 
-    def on_failed(self, error: Error) -> None:
+    def on_failed(self, error: Failure) -> None:
         """There was no leader, or it was lost: ask again."""
         self._is_wanted, self._not_before_ms = True, 0

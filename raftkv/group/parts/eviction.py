@@ -32,7 +32,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import Reply
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.request import OwnResponder, Request
 from raftkv.group.snapshots.taker import SnapshotTaker
@@ -278,4 +279,4 @@ class Eviction(Part, OwnResponder):
 
     def on_encoded(self, replies: Sequence[bytes]) -> None: ...
 
-    def on_failed(self, error: Error) -> None: ...
+    def on_failed(self, error: Failure) -> None: ...

@@ -24,12 +24,13 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.failures import CHANGE_UNKNOWN, LEADERSHIP_LOST
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NO_MEMBER
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.errors import InvalidMembership, LastServer, NotDone, RaftkvError, UnstableLeader, YourFault
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
-from raftkv.group.request import BAD_ADDRESS, CHANGE_UNKNOWN, LEADERSHIP_LOST, MATCHES, Request
+from raftkv.group.request import BAD_ADDRESS, MATCHES, Request
 from raftkv.group.system.commands import SYNTAX
 from raftkv.raft.membership import Membership, are_enough, voter_sets_of
 from raftkv.raft.node import Node

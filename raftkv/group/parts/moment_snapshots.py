@@ -10,12 +10,12 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.failures import MOMENT_MISSED, NO_LEADER
 from raftkv.commands.refusals import snapshot_failed
 from raftkv.commands.replies import Error
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
-from raftkv.group.request import NO_LEADER
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.wire.peer import KnownMoment
 
@@ -25,7 +25,6 @@ WAIT_MS_MAX: Final = 10_000
 AGAIN_MS: Final = 500
 
 TOO_FAR: Final = Error("ERR this moment is more than an hour ahead of the member's clock; no snapshot was taken")
-MISSED: Final = Error("TRYAGAIN This member has missed the moment; no snapshot was taken")
 
 
 class Planned(msgspec.Struct, eq=False):
@@ -62,7 +61,7 @@ class MomentSnapshots(Part):
         if moments.is_too_late(moment_us):
             planned.error = TOO_FAR
         elif moments.applied_us > moment_us:
-            planned.error = MISSED
+            planned.error = MOMENT_MISSED
         else:
             self._planned.append(planned)
             group.before_entry = self._before_entry
@@ -74,14 +73,14 @@ class MomentSnapshots(Part):
         outcome = self._snapshots.outcome_of(planned.number) if planned.number else planned.error
         if isinstance(outcome, str):
             return snapshot_failed(outcome)
-        return MISSED if isinstance(outcome, int) and outcome != planned.index else outcome
+        return MOMENT_MISSED if isinstance(outcome, int) and outcome != planned.index else outcome
 
     def _before_entry(self, moment_us: int) -> None:
         if due := [each for each in self._planned if each.moment_us < moment_us]:
             number = self._snapshots.begin_at_once()
             for planned in due:
                 planned.number, planned.index = number, self.group.state.applied
-            self._end(due, MISSED)
+            self._end(due, MOMENT_MISSED)
 
     def _end(self, ended: list[Planned], error: Error) -> None:
         """`error`: for those that have not begun."""
@@ -92,7 +91,7 @@ class MomentSnapshots(Part):
             self.group.before_entry = None
 
     def on_restored(self) -> None:
-        self._end(self._planned, MISSED)
+        self._end(self._planned, MOMENT_MISSED)
 
     def poll(self) -> bool:
         return bool(self._planned)

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
+from raftkv.commands.failures import NO_QUORUM, RIGHTS_CHANGED
 from raftkv.group.events import SettingsChanged
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext
-from raftkv.group.request import NO_QUORUM, RIGHTS_CHANGED, Request, apart, by_age
+from raftkv.group.request import Request, apart, by_age
 from raftkv.group.timeouts import Timeouts
 from raftkv.wire.peer import UsersKnown
 

@@ -17,16 +17,27 @@ from itertools import repeat
 from typing import Any, Final
 
 from raftkv.commands.command import READ, WRITE, Kind
+from raftkv.commands.failures import (
+    COMMIT_REPLY_LOST,
+    GROUP_SILENT,
+    LOCKED,
+    NO_LEADER,
+    OUTDATED,
+    REPLY_TOO_LARGE,
+    Certainty,
+    Failure,
+    may_have_run,
+)
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.part import ReplicaContext
-from raftkv.group.request import NO_LEADER, NO_REFUSALS, REPLY_TOO_LARGE, Request, in_group, part_of
+from raftkv.group.request import Request, part_of
 from raftkv.group.sharding.branches import Branches, split
-from raftkv.group.sharding.responders import OUTDATED, Routes, Step, has_failed
+from raftkv.group.sharding.responders import Routes, Step
 from raftkv.group.system.groups import groups_command, is_change
-from raftkv.group.system.transactions import LOCKED, Abort, Branch, Commit, Decide, Prepare
+from raftkv.group.system.transactions import Abort, Branch, Commit, Decide, Prepare
 from raftkv.machine.internal_commands import (
     EXEC,
     WatchStamp,
@@ -36,7 +47,7 @@ from raftkv.machine.internal_commands import (
     last_change_command,
 )
 from raftkv.wire.limits import command_bytes
-from raftkv.wire.resp_values import elements_of, error_in, is_array, is_null, value_of
+from raftkv.wire.resp_values import elements_of, error_in, is_array, is_null, unavailability_in, value_of
 
 READ_ATTEMPTS: Final = 2
 
@@ -44,7 +55,6 @@ TOO_LARGE: Final = Error(
     "ERR the command or its reply is too large for several groups (peer.frame_bytes_max); it was not carried out. Send"
     " fewer keys"
 )
-NO_ANSWER: Final = Error("TRYAGAIN A group has not answered in time; the command was not carried out, try again")
 
 _Replies = dict[int, Reply]
 _Rounds = Generator[tuple[Kind, Mapping[int, list[bytes]]], _Replies, _Replies | None]
@@ -89,7 +99,7 @@ class Coordinator:
 
     def _all_rounds(self) -> _Rounds:
         for number in filter(self._routing.is_down, self._of_group):
-            raise Refused(in_group(NO_LEADER, number))
+            raise Refused(NO_LEADER.in_group(number))
         if self._request.kind is READ and not any(own.used.slots for own in self._of_group.values()):
             for _ in range(READ_ATTEMPTS):
                 if (replies := (yield from self._read())) is not None:
@@ -151,7 +161,7 @@ class Coordinator:
         if REPLY_TOO_LARGE in map(error_in, replies.values()):
             raise Refused(TOO_LARGE) if self._request.kind is READ else _MayBeDone(REPLY_TOO_LARGE)
         for number in (number for number, reply in replies.items() if error_in(reply) is not None):
-            raise _MayBeDone(Error(f"UNKNOWN The command takes effect, but its reply from group {number} is lost"))
+            raise _MayBeDone(COMMIT_REPLY_LOST.format(group=number))
         return replies
 
     def _check_size(self, commands: Iterable[list[bytes]]) -> None:
@@ -162,7 +172,7 @@ class Coordinator:
         """Raises unless the transaction is committed. In doubt, the leaders finish it."""
         if (error := error_in(reply)) == REPLY_TOO_LARGE:
             return  # only a branch that was executed has such a reply
-        if error is not None and error.text.startswith(NO_REFUSALS):
+        if error is not None and may_have_run(error):
             raise _MayBeDone(error)
         _check_votes([reply])
         if not is_array(reply):
@@ -216,26 +226,31 @@ class Coordinator:
             self._routing.try_again(request)
         elif self._one_by_one is not None:
             self._one_by_one()
-        elif has_failed(error):
-            request.responder.on_not_done(NO_ANSWER if error.text.startswith("UNKNOWN") else error)
+        elif (failure := unavailability_in(error)) is not None:
+            request.responder.on_not_done(_without_effect(failure))
         else:
             give_replies(request.responder, [error])
 
     def _tell_doubt(self, error: Error) -> None:
         request = self._request
-        if not has_failed(error):
+        if (failure := unavailability_in(error)) is None:
             give_replies(request.responder, [error] * len(request.commands))
         elif request.kind is WRITE:
-            request.responder.on_unknown(error)
+            request.responder.on_unknown(failure)
         else:
-            request.responder.on_not_done(NO_ANSWER)
+            request.responder.on_not_done(GROUP_SILENT)
+
+
+def _without_effect(failure: Failure) -> Failure:
+    """Return the failure for a client whose command has no effect, whatever has become of this step of it."""
+    return failure if failure.certainty is Certainty.NOT_EXECUTED else GROUP_SILENT
 
 
 def _are_answers(replies: Iterable[Reply]) -> bool:
     """Raises Refused if a group has not answered, lacks the keys, or cannot send so much."""
     are_answers = True
     for reply in replies:
-        if (error := error_in(reply)) is not None and has_failed(error):
+        if (error := error_in(reply)) is not None and unavailability_in(error):
             raise Refused(error)
         if error == REPLY_TOO_LARGE:
             raise Refused(TOO_LARGE)
@@ -265,8 +280,10 @@ def watch_in_groups(routing: Routes, request: Request) -> None:
             error = next((each for each in found if isinstance(each, Error)), None)
             if error is None:
                 give_replies(request.responder, [found])
+            elif isinstance(error, Failure):
+                request.responder.on_not_done(_without_effect(error))
             else:
-                request.responder.on_not_done(NO_ANSWER if error.text.startswith("UNKNOWN") else error)
+                give_replies(request.responder, [error])
 
     for number, piece in pieces.items():
         part = part_of(request, 0, 1, Step(request.responder, 1, partial(on_reply, number)))

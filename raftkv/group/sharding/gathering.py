@@ -18,16 +18,17 @@ from random import Random
 from typing import Any
 from zlib import crc32
 
+from raftkv.commands.failures import NO_LEADER, OUTDATED, PARTLY_EXECUTED
 from raftkv.commands.keys import ALL_KEYS_COMMANDS
 from raftkv.commands.replies import Encoded, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.part import ReplicaContext
-from raftkv.group.request import NO_LEADER, Request, in_group, innermost, part_of
-from raftkv.group.sharding.responders import OUTDATED, Routes, Step
+from raftkv.group.request import Request, innermost, part_of
+from raftkv.group.sharding.responders import Routes, Step
 from raftkv.redis.used_keys import unwrapped
 from raftkv.settings import OWN_CLIENT_NAME
 from raftkv.wire.resp_encode import NULLS, encode
-from raftkv.wire.resp_values import value_of
+from raftkv.wire.resp_values import is_unknown, value_of
 
 
 class Gathering:
@@ -55,7 +56,7 @@ class Gathering:
         shares = [(group, placement.share_of(group, request)) for group in groups]
         missing = [each for each in shares if each not in self._replies]
         errors = [reply for reply in self._replies.values() if reply.startswith(b"-")]
-        down = [in_group(NO_LEADER, group) for group, _ in missing if routing.is_down(group)]
+        down = [NO_LEADER.in_group(group) for group, _ in missing if routing.is_down(group)]
         if down and not self._replies:
             request.responder.on_not_done(down[0])
         elif errors or down:
@@ -78,9 +79,9 @@ class Gathering:
 
     def _failure(self, errors: list[bytes]) -> bytes:
         if self._is_flush and not all(reply.startswith(b"-") for reply in self._replies.values()):
-            text = b"-UNKNOWN %b was carried out in some groups, repeat it for the others: %b"
-            return text % (self._name.upper(), errors[0][1:])
-        return next((error for error in errors if error.startswith(b"-UNKNOWN ")), errors[0])
+            cause = errors[0][1:-2].decode(errors="replace")
+            return encode(PARTLY_EXECUTED.format(name=self._name.upper().decode(), cause=cause), resp3=False)
+        return next((error for error in errors if is_unknown(Encoded(error))), errors[0])
 
 
 def _joined(name: bytes, replies: list[bytes], chance: Random) -> Reply:

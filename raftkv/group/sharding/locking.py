@@ -14,16 +14,17 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from raftkv.commands.command import WRITE
+from raftkv.commands.failures import LEADERSHIP_LOST, LOCK_TIMED_OUT, LOCKED
 from raftkv.commands.replies import Error
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.forwarding.receiver import is_sent_again
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
-from raftkv.group.request import LEADERSHIP_LOST, Request, apart, by_age
+from raftkv.group.request import Request, apart, by_age
 from raftkv.group.system.group_changes import keyspace_of
 from raftkv.group.system.groups import change_with_branch
-from raftkv.group.system.transactions import LOCKED, Prepare
+from raftkv.group.system.transactions import Prepare
 from raftkv.raft.state import Role
 from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.redis.used_keys import keys_used
@@ -184,7 +185,7 @@ class Locking(Part):
         for request in self.take_older_than(tick.timed_out_ms + early_ms) if self._waiting else ():
             oldest = next(iter(self._state.transactions.prepared.values()), None)
             what = "" if oldest is None else f" by a transaction that waits for group {oldest.prepare.decider}"
-            _refuse(request, Error(f"TRYAGAIN A key is locked{what}; the command was not carried out, try again later"))
+            _refuse(request, LOCK_TIMED_OUT.format(holder=what))
 
 
 def _is_of_one_client(request: Request) -> bool:

@@ -13,6 +13,7 @@ from contextlib import closing
 from itertools import count
 from typing import Final
 
+from raftkv.commands.failures import Failure, Reason
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
@@ -154,7 +155,7 @@ class Mover:
         yield from self._propose(End(self.move.id, reason))
 
     def _reason_to_stop(self, error: Error) -> str:
-        if error.text.startswith(("OOM", "MISCONF")):
+        if isinstance(error, Failure) and error.reason is Reason.FULL:
             return f"group {self.move.target} is full: {error.text}"
         if self._group.node.now_ms - self._answered_ms > PATIENCE_MS:
             return f"group {self.move.target} does not take the keys: {error.text}"

@@ -16,6 +16,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.failures import NO_LEADER
 from raftkv.group.deferral import Submit
 from raftkv.group.events import KeysChanged
 from raftkv.group.forwarding.forwarder import Forwarder
@@ -23,7 +24,7 @@ from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
 from raftkv.group.part import ReplicaContext, Tick
 from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.group.parts.users import UserChanges
-from raftkv.group.request import NO_LEADER, PendingRequests
+from raftkv.group.request import PendingRequests
 from raftkv.group.sharding.outcomes import INTERVAL_MS
 from raftkv.group.system.stored_replies import unpack
 from raftkv.wire.peer import (

@@ -12,20 +12,18 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import chain
-from typing import Final, Protocol
+from typing import Protocol
 
+from raftkv.commands.failures import EARLIER_FAILED, LEADERSHIP_LOST, Failure
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.replies import Encoded, Error, Reply
+from raftkv.commands.replies import Encoded, Reply
 from raftkv.group.deferral import give_replies
-from raftkv.group.request import EARLIER_FAILED, LEADERSHIP_LOST, Request, Responder, innermost, part_of
+from raftkv.group.request import Request, Responder, innermost, part_of
 from raftkv.group.sharding.placement import Placement
 from raftkv.group.system.groups import Change, OpenSession, groups_command
 from raftkv.redis.used_keys import unwrapped
 from raftkv.wire.resp_encode import encode
-from raftkv.wire.resp_values import error_in
-
-OUTDATED: Final = Error("TRYAGAIN The group has other slots by now; the command was not carried out")
-"""What a `Step` with a share or a placement gets if its member has learned of a move."""
+from raftkv.wire.resp_values import is_unknown, unavailability_in
 
 
 class Routes(Protocol):
@@ -84,16 +82,11 @@ class Step:
     def on_redirect(self, leader_id: int) -> None:
         self.on_not_done(LEADERSHIP_LOST)
 
-    def on_not_done(self, error: Error) -> None:
+    def on_not_done(self, error: Failure) -> None:
         self._then([error] * self._count)
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         self._then([error] * self._count)
-
-
-def has_failed(reply: Reply) -> bool:
-    """Whether a command was not executed for certain. Only the reply tells: a part may take several requests."""
-    return (error := error_in(reply)) is not None and error.text.startswith(("CLUSTERDOWN ", "TRYAGAIN ", "UNKNOWN "))
 
 
 class InParts:
@@ -109,7 +102,7 @@ class InParts:
         """The error of an executed command ends nothing, as in Redis."""
         self._replies += replies
         request, start, stop = self._request, len(self._replies), next(self._stops, None)
-        if stop is None or (replies and has_failed(replies[-1])):
+        if stop is None or (replies and unavailability_in(replies[-1])):
             give_replies(request.responder, self._replies + [EARLIER_FAILED] * (len(request.commands) - start))
         else:
             step = Step(request.responder, stop - start, self.go_on)
@@ -158,7 +151,7 @@ class ToAllGroups:
         if self._replies[0].startswith(b"-"):
             return give_replies(request.responder, replies)
         is_opening = self._words == [b"raft.session", b"open"]
-        if is_opening and self._replies[-1].startswith(b"-UNKNOWN"):
+        if is_opening and is_unknown(replies[0]):
             self._left_out.append(group)
             self._is_in_doubt = True
         if len(self._replies) < len(self._asked):

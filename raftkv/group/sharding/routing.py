@@ -16,6 +16,7 @@ from itertools import count
 from typing import Final
 
 from raftkv.commands.command import WRITE, Kind
+from raftkv.commands.failures import LEADERSHIP_LOST, MOVE_STUCK, NO_LEADER, OUTDATED, RIGHTS_CHANGED, Failure
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.slots import DatabaseOwner
@@ -25,9 +26,6 @@ from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.request import (
-    LEADERSHIP_LOST,
-    NO_LEADER,
-    RIGHTS_CHANGED,
     ErrorResponder,
     Request,
     Responder,
@@ -44,7 +42,7 @@ from raftkv.group.sharding.locking import Locking
 from raftkv.group.sharding.pipelines import joining, stops_of
 from raftkv.group.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement, fixed_group
 from raftkv.group.sharding.remote_group import RemoteGroup
-from raftkv.group.sharding.responders import OUTDATED, InParts, Step, ToAllGroups
+from raftkv.group.sharding.responders import InParts, Step, ToAllGroups
 from raftkv.group.system.group_changes import keyspace_of
 from raftkv.group.system.groups import NEVER_MOVED, Change, GroupTable, groups_command
 from raftkv.group.system.machine import PASSWORD
@@ -458,7 +456,7 @@ class Routing(Part):
                 del self._busy[remote]
         return bool(self._busy or self._soon or self._later or self._unplaced or self._unshared)
 
-    def _held_up(self, request: Request) -> Error | None:
+    def _held_up(self, request: Request) -> Failure | None:
         """Return the error for a request that has come back for too long, if a portion of its database is given and not
         taken. All others end as after a failover (`UserChanges.try_again`)."""
         if self._table is None or (move := self._table.move) is None:
@@ -468,10 +466,7 @@ class Routing(Part):
         is_concerned = share_in(request) or move.database in databases_of(request.commands, request.databases)
         if given <= taken or not is_concerned:
             return None
-        return Error(
-            f"TRYAGAIN Keys of database {move.database} are held up on their way from group {move.source} to group"
-            f" {move.target}; the command was not carried out, try again later"
-        )
+        return MOVE_STUCK.format(database=move.database, source=move.source, target=move.target)
 
     def on_tick(self, tick: Tick) -> None:
         self._timed_out_ms = tick.timed_out_ms

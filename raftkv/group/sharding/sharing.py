@@ -15,7 +15,8 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import Reply
 from raftkv.errors import NotDone, ProtocolError
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
@@ -143,5 +144,5 @@ class _Confirmation(OwnResponder):
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         pass
 
-    def on_failed(self, error: Error) -> None:
+    def on_failed(self, error: Failure) -> None:
         pass

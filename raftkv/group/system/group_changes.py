@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from raftkv.commands.failures import MOVE_RUNNING
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
 from raftkv.commands.slots import SPREAD, DatabaseOwner, ranges_of, slots_in
@@ -224,10 +225,7 @@ def _begin_move(table: GroupTable, change: BeginMove, index: int) -> GroupTable 
 
 
 def _is_moving(move: Move) -> Error:
-    return Error(
-        f"TRYAGAIN Database {move.database} is on its way from group {move.source} to group {move.target}; nothing was"
-        " changed"
-    )
+    return MOVE_RUNNING.format(database=move.database, source=move.source, target=move.target)
 
 
 # ---- the other groups

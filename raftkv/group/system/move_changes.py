@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftkv.commands.failures import NOT_NOW
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
 from raftkv.group.system.groups import Arrive, Done, End, Fill, Give, GroupTable, Keep, MoveEnd, Take
@@ -16,7 +17,6 @@ from raftkv.group.system.sessions import Sessions
 from raftkv.redis import moving, parcels, sharing
 from raftkv.redis.engine.database import Keyspace
 
-NOT_NOW: Final = Error("TRYAGAIN This step of a move is too early or too late; nothing was changed")
 TAKEN: Final = Error("TAKEN This group has the portion already")
 
 

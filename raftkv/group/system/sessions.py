@@ -46,6 +46,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.failures import NO_SESSION, REPLY_GONE, SESSIONS_FULL
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.system.stored_replies import NO_REPLY, is_longer, pack, unpack
 from raftkv.settings import DEFAULTS
@@ -53,10 +54,6 @@ from raftkv.settings import DEFAULTS
 NEW: Final = object()
 """Returned by `Session.find`: this number has to be applied."""
 
-REPLY_GONE: Final = Error(
-    "REPLYGONE This number has been applied or passed over before, and its reply is not kept (session.replies_max,"
-    " session.reply_bytes_max); it was not applied now and will not be"
-)
 LOOKED_AT_MAX: Final = 5000
 """Only this many of the oldest sessions, and as many of the newest, may give way to new ones. To look at a million
 would stop the leader for half a second."""
@@ -73,10 +70,7 @@ _PASSED: Final = msgspec.Raw()
 
 
 def no_session(session_id: int) -> Error:
-    return Error(
-        f"NOSESSION Session {session_id} is not open: it expired, was closed, or never was. The command was not"
-        " carried out now. Earlier attempts may have been"
-    )
+    return NO_SESSION.format(session=session_id)
 
 
 class SessionLimits(msgspec.Struct, frozen=True, array_like=True):
@@ -225,10 +219,7 @@ class Sessions:
         if ttl_ms > limits.ttl_ms_max:
             return Error(f"ERR a session's TTL may be at most {limits.ttl_ms_max} ms (session.ttl_ms_max)")
         if self.room <= 0:
-            return Error(
-                f"SESSIONSFULL {limits.sessions_max} sessions are open (session.sessions_max); none was opened, close"
-                " some or wait until some expire"
-            )
+            return SESSIONS_FULL.format(count=limits.sessions_max)
         session_id = session_id or self._new_id()
         self.table[session_id] = Session(ttl_ms, now_ms + ttl_ms)
         heappush(self._due, (now_ms + ttl_ms, session_id))

@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.msgpack import Ext
 
+from raftkv.commands.failures import Failure
 from raftkv.commands.replies import (
     NULL_ARRAY,
     OK,
@@ -96,6 +97,7 @@ def _text(data: bytes) -> str:
 _WRITERS: Final[dict[type, Callable[[Any], Ext]]] = {
     Simple: lambda reply: Ext(_SIMPLE, _bytes(reply.text)),
     Error: lambda reply: Ext(_ERROR, _bytes(reply.text)),
+    Failure: lambda reply: Ext(_ERROR, _bytes(reply.text)),
     NullArray: lambda reply: Ext(_NULL_ARRAY, b""),  # noqa: ARG005
     SetReply: lambda reply: Ext(_SET, pack([*reply.items])),
     Verbatim: lambda reply: Ext(_VERBATIM, reply.format.encode() + b"\0" + reply.text),

@@ -5,9 +5,9 @@ The leader has seen to it that the keys of a branch are here, and that no other 
 
 from __future__ import annotations
 
+from raftkv.commands.failures import LOCKED
 from raftkv.commands.replies import NULL_ARRAY, OK, Reply
 from raftkv.group.system.transactions import (
-    LOCKED,
     NOT_PREPARED,
     Abort,
     Branch,

@@ -28,7 +28,6 @@ from raftkv.commands.replies import Error
 from raftkv.machine.internal_commands import WatchStamp
 from raftkv.redis.engine.locks import KeySet
 
-LOCKED: Final = Error("TRYAGAIN A key is locked; the command was not carried out, try again")
 NOT_PREPARED: Final = Error("ERR this transaction is not prepared here; nothing was changed")
 
 _Number = Annotated[int, msgspec.Meta(ge=0, le=2**62)]

@@ -19,9 +19,9 @@ from typing import Final
 import msgspec
 
 from raftkv.acl.rules import DEFAULT_USER, NAME_BYTES_MAX, TEXT_BYTES_MAX, BadRule, Unclosed, default_user, user_of
+from raftkv.commands.failures import CHANGED_MEANWHILE
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
-from raftkv.machine.internal_commands import CHANGED_MEANWHILE
 
 USERS_MAX: Final = 10_000
 BYTES_MAX: Final = 8 * 1024 * 1024

@@ -25,6 +25,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.failures import BUDGET_SPENT
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
 from raftkv.redis.types.rope import EDIT_BYTES_MAX, GROWTH_PER_BYTE, ROPE_BYTES_MIN, String
@@ -64,9 +65,7 @@ REPEATED_TOO_OFTEN: Final = Error(
 TRANSACTION_TOO_LONG: Final = Error(
     f"ERR the transaction is too much work: more than {TRANSACTION_COST_MAX} steps. Split it into smaller ones"
 )
-COMMAND_TOO_LATE: Final = Error(
-    "BUSY the commands that came together with this one were too much work; this one was not carried out, try again"
-)
+COMMAND_TOO_LATE: Final = Error(BUDGET_SPENT.text)
 
 
 def edit_cost(string: String, end: int, edits: int = 1) -> int:

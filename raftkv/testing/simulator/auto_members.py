@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 from random import Random
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import OK, Error, Reply
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import OK, Reply
 from raftkv.datadir import auto_id, origin
 from raftkv.datadir.auto_id import ClusterView, Stored
 from raftkv.errors import NotDone, Removed
@@ -43,10 +44,10 @@ class _Answer:
     def on_redirect(self, leader_id: int) -> None:
         pass
 
-    def on_not_done(self, error: Error) -> None:
+    def on_not_done(self, error: Failure) -> None:
         pass
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         pass
 
 

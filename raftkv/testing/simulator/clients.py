@@ -17,9 +17,8 @@ from random import Random
 from typing import ClassVar, Final
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error, Reply
-from raftkv.group.admission import DISKS_FULL
-from raftkv.group.request import OUTCOME_UNKNOWN, in_group
+from raftkv.commands.failures import DISKS_FULL, OUTCOME_UNKNOWN, Failure
+from raftkv.commands.replies import Reply
 from raftkv.machine.internal_commands import WatchStamp, exec_command
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.event_recorder import EventRecorder
@@ -195,10 +194,10 @@ class _ClientRequest:
         self._operation.redirected_to = leader_id
         self._on_answer(Outcome.NOT_DONE, [])
 
-    def on_not_done(self, error: Error) -> None:
+    def on_not_done(self, error: Failure) -> None:
         self._on_answer(Outcome.NOT_DONE, [encode(error, self.resp3)])
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         self._on_answer(Outcome.UNKNOWN, [encode(error, self.resp3)])
 
     def _on_answer(self, outcome: Outcome, encoded: Sequence[bytes]) -> None:
@@ -218,14 +217,14 @@ class _ClientRequest:
             outcome, replies = self._without_refused(replies)
         self.end(outcome, replies)
 
-    def _without_excuse(self) -> list[Error]:
+    def _without_excuse(self) -> list[Failure]:
         """A failover may leave an outcome unknown only if a snapshot has taken the place of entries: at this member, or
         at the leader of another group. Return the errors for which this is not so."""
         own, members = self._member.group, self._clients.members.values()
-        errors = [OUTCOME_UNKNOWN, in_group(OUTCOME_UNKNOWN, own)]
+        errors = [OUTCOME_UNKNOWN, OUTCOME_UNKNOWN.in_group(own)]
         errors = errors if self._member.snapshot_index == self._snapshot_index else []
         others = {each.group for each in members} - {own, *(each.group for each in members if each.snapshots.list())}
-        return errors + [in_group(OUTCOME_UNKNOWN, group) for group in others]
+        return errors + [OUTCOME_UNKNOWN.in_group(group) for group in others]
 
     def _without_refused(self, replies: list[object]) -> tuple[Outcome, list[object]]:
         """Remove the commands that were refused because disks are full. They were never executed."""

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from random import Random
 
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import OK, Error, Reply
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import OK, Reply
 from raftkv.errors import StorageCorrupt
 from raftkv.group.system.machine_record import SET_VERSION
 from raftkv.raft.membership import Membership, decode_membership
@@ -48,10 +49,10 @@ class _Operator:
     def on_redirect(self, leader_id: int) -> None:
         pass
 
-    def on_not_done(self, error: Error) -> None:
+    def on_not_done(self, error: Failure) -> None:
         pass
 
-    def on_unknown(self, error: Error) -> None:
+    def on_unknown(self, error: Failure) -> None:
         pass
 
     def _on_done(self) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftkv.group.request import REPLY_TOO_LARGE
+from raftkv.commands.failures import REPLY_TOO_LARGE
 
 State = tuple[bytes | None, bool]
 States = frozenset[State]

@@ -24,6 +24,7 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import READ
+from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Encoded, Error, NullArray, Reply
 from raftkv.group.events import KeysChanged
 from raftkv.group.request import OwnResponder, refusal_to_wait, waiting_bytes
@@ -72,7 +73,7 @@ class _Asking(OwnResponder):
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         self._then(replies)
 
-    def on_failed(self, error: Error) -> None:
+    def on_failed(self, error: Failure) -> None:
         self._then(error)
 
 

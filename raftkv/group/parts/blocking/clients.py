@@ -30,20 +30,14 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Kind
+from raftkv.commands.failures import NO_LEADER, OUTCOME_UNKNOWN, REMOVED, TIMED_OUT_UNKNOWN, Failure
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
 from raftkv.group.callbacks import internal_error
 from raftkv.group.events import ClientServed, WaitEnded, WaitLost
 from raftkv.group.forwarding.leader_sync import KnownLeader, LeaderSyncReceiver
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
-from raftkv.group.request import (
-    NO_LEADER,
-    OUTCOME_UNKNOWN,
-    REMOVED,
-    TIMED_OUT_UNKNOWN,
-    refusal_to_wait,
-    waiting_bytes,
-)
+from raftkv.group.request import refusal_to_wait, waiting_bytes
 from raftkv.machine.interface import Waiter, waiting_of
 from raftkv.wire.peer import NewWaiter, WaitReport, WaitsForgotten
 
@@ -245,7 +239,7 @@ class WaitingClients(Part):
         """Any of the skipped entries may have served a client that was reported."""
         self._lose([ticket for ticket, client in self._clients.items() if client.is_reported], OUTCOME_UNKNOWN)
 
-    def _lose(self, tickets: list[int], error: Error) -> None:
+    def _lose(self, tickets: list[int], error: Failure) -> None:
         for ticket in filter(self._forget, tickets):
             self.group.events.append(WaitLost(ticket, self.group.named(error)))
 
