@@ -69,14 +69,14 @@ DRIVING = (
 )
 LINKING = "on_link_up on_link_down on_message on_synced"
 REPLICA_NAMES = {
-    "frontend": "submit waiting keys machine_view status commands applied leads leader_id memory_is_full snapshots"
+    "frontend": "router keys machine_view status commands applied leads leader_id memory_is_full snapshots"
     " trigger_election groups moment_snapshots",
     "web": "status snapshots groups",
     "server": f"{LINKING} on_wall_clock apply close applied leads leader_id machine_view meter node snapshots"
     " trigger_election groups",
-    "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings submit applied leads leader_id"
-    " meter node machine system_machine state admission backups eviction health users groups",
-    "testing": f"{DRIVING} {LINKING} submit waiting keys applied leader_id trigger_election node machine system_machine"
+    "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings router applied leads leader_id"
+    " meter node machine system_machine state admission backups eviction health retries users groups",
+    "testing": f"{DRIVING} {LINKING} router retries keys applied leader_id trigger_election node machine system_machine"
     " state groups users admission",
 }
 """Folder -> what it may use of a `Replica`. Other folders use nothing."""

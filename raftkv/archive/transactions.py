@@ -16,12 +16,13 @@ import msgspec
 
 from raftkv.archive.replay import NEVER, ArchivedEntry, entries_in
 from raftkv.archive.search import Matcher, Sent, writes_of
-from raftkv.commands.keys import split_step
 from raftkv.errors import StorageCorrupt
 from raftkv.group.moments import US_PER_MS
-from raftkv.group.system.groups import GROUPS, decode_change
+from raftkv.group.system.groups import decode_change
 from raftkv.group.system.transactions import Abort, Branch, Commit, Decide, Prepare, TransactionChange
 from raftkv.machine.interface import StateMachine
+from raftkv.machine.internal_commands import GROUPS
+from raftkv.redis.used_keys import split_step
 from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
 

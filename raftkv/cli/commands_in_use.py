@@ -19,12 +19,13 @@ from typing import Final
 from raftkv.archive.descriptions import shown_args
 from raftkv.cli.options import explained
 from raftkv.client.admin import AdminClient
-from raftkv.commands.keys import ALL_KEYS_COMMANDS, SlotFinder, hash_slot, slots_of_keys, split_step
+from raftkv.commands.keys import SlotFinder, hash_slot, slots_of_keys
 from raftkv.commands.numbers import parse_integer
 from raftkv.errors import RaftkvError
 from raftkv.migration.layout import databases_named
 from raftkv.redis.handlers.sort import leaves_slot
 from raftkv.redis.registry import COMMANDS
+from raftkv.redis.used_keys import scope_of, split_step
 
 SCRIPTS_MAX: Final = 20
 """Further scripts are counted together. Some programs make a new one for each call."""
@@ -134,7 +135,7 @@ class MonitorReader:
         if self._database in named and named[0] != named[1]:
             return TWO_DATABASES
         is_own = database == self._database
-        if is_queued and (name == b"flushall" or (is_own and name in ALL_KEYS_COMMANDS)):
+        if is_queued and (scope_of(argv) == "all databases" or (is_own and scope_of(argv) == "database")):
             return NOT_IN_TRANSACTION
         return PATTERNS if is_own and name in (b"sort", b"sort_ro") and _sorts_by_other_slots(argv) else ""
 

@@ -28,6 +28,22 @@ WRITE, READ, DIRTY, LOCAL, ADMIN = KINDS
 long as to parse a command."""
 
 
+Scope = Literal[
+    "keys",  # the group of its keys, which must have one slot. Without keys: that of the client's database
+    "each key",  # it is split, and each group gets its own keys
+    "database",  # it is about all keys of the client's database, so each group with slots of it does its share
+    "all databases",  # the same for all keys of the cluster
+    "named database",  # the group of the database that its first argument names
+    "database groups",  # it uses no keys, and asks each group with slots of the client's database
+    "all groups",
+    "first group",  # it changes what group 1 keeps for all
+]
+"""Which groups of a sharded cluster execute a command."""
+
+Merge = Literal["first", "sum", "by key", "concatenate", "random", "pages", "minimum"]
+"""How the replies of several groups become one (`sharding/merging.py`)."""
+
+
 class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """The spec of a command. COMMAND, COMMAND DOCS, the check of arity and the help texts are all made from it.
 
@@ -94,6 +110,9 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
 
     takes_many_words: bool = False
     """Whether a connection's own command may have more than `ARGS_MAX` arguments."""
+
+    scope: Scope = "keys"
+    merge: Merge = "first"
 
     # How much work a command is. Only the Redis machine uses this (`redis/handlers/costs.py`).
 

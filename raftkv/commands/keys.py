@@ -171,17 +171,6 @@ def hash_slots(keys: Sequence[bytes]) -> Iterator[int]:
     return map(mod, map(crc_hqx, keys, repeat(0)), repeat(SLOTS))
 
 
-ALL_KEYS_COMMANDS: Final = frozenset({b"dbsize", b"flushdb", b"keys", b"randomkey", b"scan"})
-"""These commands name no key, and are about all keys of their database."""
-
-_SPLIT_STEPS: Final = {b"mset": 2, **dict.fromkeys((b"mget", b"del", b"unlink", b"exists", b"touch", b"watch"), 1)}
-
-
-def split_step(argv: list[bytes]) -> int:
-    """Return how many arguments belong to each key, if the command can be split by its keys. Otherwise 0."""
-    return _SPLIT_STEPS.get(argv[0].lower(), 0)
-
-
 _MANY_KEYS: Final = 8
 _up_to_tag: Final = re.compile(rb"[^{]*\{[^}]+\}").match
 

@@ -35,6 +35,7 @@ from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.parts.blocking.clients import WaitingClient
 from raftkv.frontend.parts.staleness import max_lag_ms
+from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import Waker
 from raftkv.wire.arguments import NOTHING_YET
@@ -183,7 +184,7 @@ class Calls:
         replica = self._frontend.replica
         specs = [self._frontend.commands.lookup(argv[0]) for argv in commands]
         system = any(spec is not None and spec.is_system for spec in specs)
-        replica.submit(kind, commands, IN_DATABASE_0, size_bytes, call, system)
+        replica.router.submit(Request(kind, commands, IN_DATABASE_0, size_bytes, call, INTERNAL, system))
         return await self._outcome_of(call)
 
     async def _outcome_of(self, call: EmbeddedCall, on_end: Callable[[], object] = lambda: None) -> Outcome:

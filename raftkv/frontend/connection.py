@@ -37,6 +37,7 @@ from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
 from raftkv.frontend.parts.audit import AuditedCommand
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import outcome_unknown
+from raftkv.group.request import Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import DATA, ROOM
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
@@ -315,8 +316,8 @@ class ClientConnection(FastPathClient):
         self.busy = True
         if self.pipeline_bytes >= HEAVY_BYTES:
             self.weigh()
-        return frontend.replica.submit(
-            kind, commands, databases, self.pipeline_bytes + added_bytes, self, system, cost=cost
+        return frontend.replica.router.submit(
+            Request(kind, commands, databases, self.pipeline_bytes + added_bytes, self, [self], system, cost=cost)
         )
 
     # ---- replies back, from the Raft group (`Responder`)

@@ -34,7 +34,7 @@ from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL
 from raftkv.frontend.parts.users import Account
 from raftkv.frontend.table import lowest_kind
-from raftkv.group.request import Responder
+from raftkv.group.request import Request, Responder
 from raftkv.net.event_loop import End, EventLoop, Message, joined, receive_each, send_each
 from raftkv.wire.resp_encode import encode_separately, encode_shares
 from raftkv.wire.resp_parse import whole_commands
@@ -182,8 +182,17 @@ class FastPath:
                 batch.on_replies(replies, 0, len(commands))
             else:
                 way = READ if kind == DIRTY else KINDS[kind]
-                frontend.replica.submit(
-                    way, commands, batch.databases, batch.size_bytes, batch, clients=clients, cost=batch.cost
+                frontend.replica.router.submit(
+                    Request(
+                        way,
+                        commands,
+                        batch.databases,
+                        batch.size_bytes,
+                        batch,
+                        batch.clients,
+                        clients=clients,
+                        cost=batch.cost,
+                    )
                 )
 
     def _by_group(self, kind: int, batch: ClientBatch) -> list[ClientBatch]:

@@ -15,6 +15,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.access import moved
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NoReply
+from raftkv.group.request import Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.wire.resp_encode import encode
 
@@ -28,7 +29,6 @@ class InternalRequest(ABC):
     def __init__(self, client: ClientState, argv: list[bytes]) -> None:
         self.client = client
         self.argv = argv
-        self.account = client.account
         self.resp3 = client.resp3
         self.readonly = client.readonly
 
@@ -36,13 +36,17 @@ class InternalRequest(ABC):
         """Send `argv` to the machine. Nothing else of this client is executed until it has its answer."""
         client = self.client
         databases = {0: client.db} if client.db else IN_DATABASE_0
-        client.frontend.replica.submit(kind, [client.signed(kind, argv)], databases, size_bytes, self, cost=cost)
+        client.frontend.replica.router.submit(
+            Request(kind, [client.signed(kind, argv)], databases, size_bytes, self, [self.client], cost=cost)
+        )
         return client.answer_later()
 
     def submit_to_system(self, commands: list[list[bytes]]) -> None:
         """Send commands that change raftkv's own state."""
         size_bytes = sum(map(len, chain(*commands)))
-        self.client.frontend.replica.submit(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, self, system=True)
+        self.client.frontend.replica.router.submit(
+            Request(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, self, [self.client], system=True)
+        )
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         self.on_encoded([encode(reply, self.resp3) for reply in replies[start:stop]])

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from raftkv.group.deferral import Submit, continued
+from raftkv.group.deferral import continued
 from raftkv.group.events import KeysChanged, Published
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.part import Applied, Part, ReplicaContext
 from raftkv.group.proposer import Proposals
-from raftkv.group.request import Request, answer
+from raftkv.group.request import Request, Submit, answer
 from raftkv.group.state import Share, commands_of
 from raftkv.group.timeouts import STALL_MS_MIN
 from raftkv.machine.interface import DEFERRED
@@ -99,14 +99,14 @@ class Applier:
         named = self._forwarder.named_by(batch.origins) if batch.origins else ()
         if named:
             shares = [*shares, *((origin.start, forwarded.stop_in(origin)) for forwarded, origin in named)]
-        if group.on_entry is None:
+        if group.other_groups is None:
             replies, context = group.state.apply(entry, batch, shares)
         else:
             if group.before_entry is not None:
                 group.before_entry(batch.moment_us)
             keeps_replies = any(origin.foreign for origin in batch.origins)
             replies, context = group.state.apply(entry, batch, shares, keeps_replies=keeps_replies)
-            group.on_entry(batch, context, replies)
+            group.other_groups.on_entry(batch, context, replies)
         if requests:
             group.pending.writes.on_answered(requests)
         if not shares:

@@ -14,33 +14,15 @@ submits the rest again, and other clients come in between::
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Protocol
 
 import msgspec
 
-from raftkv.commands.command import Kind
 from raftkv.commands.failures import LEADERSHIP_LOST, Failure
 from raftkv.commands.replies import Encoded, Reply
-from raftkv.group.request import BYTES_PER_COST, LONG_WEIGHT, Request, Responder, apart, between, split_weight
+from raftkv.group.request import BYTES_PER_COST, LONG_WEIGHT, Request, Responder, Submit, apart, between, split_weight
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import DEFERRED
 from raftkv.wire.resp_encode import encode
-
-
-class Submit(Protocol):
-    """See `Replica.submit`."""
-
-    def __call__(
-        self,
-        kind: Kind,
-        commands: list[list[bytes]],
-        databases: Mapping[int, int],
-        size_bytes: int,
-        responder: Responder,
-        system: bool = False,
-        clients: int = 1,
-        cost: int = 0,
-    ) -> None: ...
 
 
 def estimated_cost(state: ReplicatedState, commands: list[list[bytes]], databases: Mapping[int, int]) -> int:
@@ -57,19 +39,11 @@ def estimated_cost(state: ReplicatedState, commands: list[list[bytes]], database
 def estimating(submit: Submit, state: ReplicatedState) -> Submit:
     """Return a `submit` that first estimates the cost anew: the member knows more about these commands by now."""
 
-    def submit_again(
-        kind: Kind,
-        commands: list[list[bytes]],
-        databases: Mapping[int, int],
-        size_bytes: int,
-        responder: Responder,
-        system: bool = False,
-        clients: int = 1,
-        cost: int = 0,
-    ) -> None:
-        estimate = estimated_cost(state, commands, databases)
-        size_bytes, more = split_weight((estimate - cost) * BYTES_PER_COST, size_bytes)
-        submit(kind, commands, databases, size_bytes, responder, system, clients, cost + more)
+    def submit_again(request: Request) -> None:
+        estimate = estimated_cost(state, request.commands, request.databases)
+        request.size_bytes, more = split_weight((estimate - request.cost) * BYTES_PER_COST, request.size_bytes)
+        request.cost += more
+        submit(request)
 
     return submit_again
 
@@ -95,13 +69,12 @@ def give_replies(responder: Responder, replies: list[Reply]) -> None:
 
 
 class _Continuation:
-    """Collects the replies to one client's commands from several entries. `clients`: see `Accounts` in `frontend/`."""
+    """Collects the replies to one client's commands from several entries."""
 
     remote = False
 
     def __init__(self, request: Request, submit: Submit) -> None:
         self.resp3, self.readonly = request.responder.resp3, request.responder.readonly
-        self.clients = [request.responder]
         self._request = request
         self._submit = submit
         self._replies: list[Reply] = []
@@ -123,7 +96,18 @@ class _Continuation:
             databases = between(start, start + len(commands), request.databases)
             weight = max(request.weight, (2 * LONG_WEIGHT + 1) * is_long)
             size_bytes, cost = split_weight(weight, request.size_bytes)
-            self._submit(request.kind, commands, databases, size_bytes, self, request.system, cost=cost)
+            rest = Request(
+                request.kind,
+                commands,
+                databases,
+                size_bytes,
+                self,
+                request.senders,
+                request.system,
+                cost=cost,
+                route=request.route,
+            )
+            self._submit(rest)
         else:
             give_replies(request.responder, self._replies)
 

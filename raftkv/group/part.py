@@ -13,46 +13,28 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 import msgspec
 
 from raftkv.commands.failures import Failure
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.replies import Reply
 from raftkv.group.admission import Admission
 from raftkv.group.events import Event
+from raftkv.group.hooks import OtherGroups, OwnerCheck
 from raftkv.group.log_time import Report
 from raftkv.group.moments import MomentClock
 from raftkv.group.outbound import Outbound
 from raftkv.group.request import PendingRequests, Request
 from raftkv.group.settings import GroupSettings
 from raftkv.group.state import ReplicatedState
-from raftkv.machine.interface import Batch, Context
+from raftkv.machine.interface import Context
 from raftkv.raft.node import Node
 from raftkv.raft.state import Role
 from raftkv.wire.peer import PeerMessage
 
 Handlers = Mapping[type, Callable[[int, Any], None]]
 """Type of a message -> the function that takes its sender and the message. It may raise ProtocolError."""
-
-
-class OwnerCheck(Protocol):
-    """Judges by this member's state."""
-
-    def check_writes(self, requests: list[Request]) -> None:
-        """Take out of `requests` what is not for this group, or has to wait for a lock. They go on later."""
-
-    def check_reads(self, requests: list[Request]) -> None:
-        """The same for reads that are about to be answered."""
-
-    def is_here(self, argv: list[bytes], database: int) -> bool:
-        """Whether this group has the keys of a command, and may execute it."""
-
-    def has_part_of(self, database: int) -> bool:
-        """Whether this group has a database, or some of its slots."""
-
-    def refusal_of(self, argv: list[bytes], database: int) -> Error | None:
-        """Why no group may execute a command, as far as this member knows. None: one may."""
 
 
 class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
@@ -66,8 +48,8 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
         answers them.
     is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.
-    named_group, owner_check, on_entry: only with several groups (`sharding/`). The number that errors name; what finds
-        the commands that are not for this group; and what hears of each entry with commands, and of its replies.
+    named_group: the number that errors name. 0: the cluster has one group.
+    owner_check, other_groups: see `hooks.py`.
     before_entry: gets the moment of each entry before it is applied, while a snapshot waits for one.
     """
 
@@ -91,7 +73,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     is_catching_up: bool = False
     named_group: int = 0
     owner_check: OwnerCheck | None = None
-    on_entry: Callable[[Batch, Context, list[Reply]], None] | None = None
+    other_groups: OtherGroups | None = None
     before_entry: Callable[[int], None] | None = None
 
     @property

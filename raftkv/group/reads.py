@@ -49,7 +49,7 @@ from raftkv.group.admission import read_one_by_one
 from raftkv.group.callbacks import internal_error
 from raftkv.group.part import ReplicaContext
 from raftkv.group.proposer import Proposer
-from raftkv.group.request import Request, RequestBatch, answer, by_age, join, prepare
+from raftkv.group.request import INTERNAL, Request, RequestBatch, answer, by_age, join, prepare
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.machine.meter import READ_ROUND
 from raftkv.raft.reads import ROUND_PATIENCE_MS
@@ -273,7 +273,7 @@ class FollowerReads:
         if requests:
             self.asked.append(Question(self, requests, now_ms, needs_time=self._needs_time))
             self._needs_time = self._needs_time and self.waiting.clients > 0
-            questions.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked[-1], now_ms))
+            questions.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked[-1], INTERNAL, since_ms=now_ms))
             self.waiting.on_begun(requests, now_ms)
 
     def on_answered(self, question: Question, read_index: int) -> None:

@@ -4,7 +4,6 @@ This class is the interface of the group. `tests/test_architecture.py` lists wha
 
     submit        commands go in, and their `Responder` gets the replies
     waiting       a client waits until its command can be executed, and an event brings the reply
-    groups        the other groups of the cluster, and the links to their members (`sharding/`)
     keys          questions about keys. Each answer may be "not here" (`views.py`)
     machine_view  what the state machine can do, and its figures (`views.py`)
     status        everything that commands such as INFO show about the group (`status.py`)
@@ -40,7 +39,7 @@ from typing import Final
 
 import msgspec
 
-from raftkv.commands.command import ADMIN, WRITE, Command, Kind
+from raftkv.commands.command import ADMIN, WRITE, Command
 from raftkv.errors import ProtocolError, StorageCorrupt
 from raftkv.group.admission import Admission
 from raftkv.group.applier import Applier
@@ -51,12 +50,13 @@ from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSe
 from raftkv.group.forwarding.receiver import ForwardReceiver
 from raftkv.group.forwarding.router import Router
 from raftkv.group.health import HealthExchange
+from raftkv.group.hooks import OtherGroups, OwnerCheck
 from raftkv.group.housekeeping import Housekeeping
 from raftkv.group.log_time import LogTime, Report
 from raftkv.group.machine_start import start_machine, stored_records
 from raftkv.group.moments import MomentClock
 from raftkv.group.outbound import Outbound
-from raftkv.group.part import ReplicaContext, Tick
+from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.parts.backups import Backups
 from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.group.parts.blocking.queue import WaitingQueue
@@ -72,10 +72,9 @@ from raftkv.group.parts.moment_snapshots import MomentSnapshots
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.proposer import Proposer
 from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor
-from raftkv.group.request import LONG_WEIGHT, Request, Responder, answer
+from raftkv.group.request import LONG_WEIGHT, Request, answer
+from raftkv.group.retries import Retries
 from raftkv.group.settings import GroupSettings
-from raftkv.group.sharding.groups import Groups
-from raftkv.group.sharding.routing import Routing
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.group.state import ReplicatedState, recover_node
@@ -199,14 +198,11 @@ class Replica:
         self.reads = LeaderReads(group, proposer, self._reader)
         self.follower_reads = FollowerReads(group, self._reader)
         self._timeouts = Timeouts(group, self.reads, self.follower_reads)
-        self.users = UserChanges(group, self._timeouts)
+        self.users = UserChanges(group)
+        self.retries = Retries(group, self._timeouts)
         submit_again = estimating(self.submit, state)
-        self._router = Router(group, self.follower_reads, sync_receiver, self.users, submit_again)
-        waiting = WaitingClients(group, node, sync_receiver)
-        self.waiting: WaitingClients | Routing = waiting
-        self.groups = Groups(
-            group, proposer, sync_sender, self._queue, self.users, waiting, self.submit, partial(_route, self)
-        )
+        self._router = Router(group, self.follower_reads, sync_receiver, self.users, self.retries, submit_again)
+        self.waiting = waiting = WaitingClients(group, node, sync_receiver)
         self.health: HealthExchange = HealthExchange(group)
         self.snapshots: Snapshots = Snapshots(group, snapshots, self.health, cluster_id)
         self.moment_snapshots = MomentSnapshots(group, proposer, self.snapshots)
@@ -234,7 +230,7 @@ class Replica:
             ContainedExceptions(group),
             self.consistency,
             self.members,
-            self.groups,
+            *self._parts_of_subclass(sync_sender),
             waiting,  # before `_queue`, so that the leader's own clients are served in the same turn
             self._queue,  # before `sync_sender`: a new leader empties its queue, and then asks who waits
             sync_sender,
@@ -250,7 +246,18 @@ class Replica:
             group.handlers[Heartbeat] = self._grant_lease
         forwarder, applying = self._router.forwarder, applying or Applying()
         self.applier = Applier(group, proposer.proposals, forwarder, submit_again, applying, skipped)
-        self.groups.follow_state()
+
+    def _parts_of_subclass(self, sync_sender: LeaderSyncSender) -> Sequence[Part]:
+        return ()
+
+    def attach(self, owner_check: OwnerCheck, other_groups: OtherGroups, parts: Sequence[Part]) -> None:
+        """The cluster has several groups from now on. The new `parts` get all calls but `on_applied`."""
+        group = self.group
+        group.named_group, group.owner_check, group.other_groups = group.settings.group, owner_check, other_groups
+        group.parts = [*group.parts, *parts]
+        for part in parts:
+            group.handlers.update(part.messages())
+        self.keys.limit_to(owner_check)
 
     # ---- the interface
 
@@ -325,34 +332,17 @@ class Replica:
         self.events.clear()
         return events
 
-    def submit(
-        self,
-        kind: Kind,
-        commands: list[list[bytes]],
-        databases: Mapping[int, int],
-        size_bytes: int,
-        responder: Responder,
-        system: bool = False,
-        clients: int = 1,
-        cost: int = 0,
-    ) -> None:
-        """Take in commands of one client, or of several `clients`.
-
-        kind: WRITE, READ or ADMIN. There may be reads among writes. They then go through the log, and keep their place.
-        databases: position of a command -> its database, if that is not 0.
-        size_bytes: about how much room the commands take in an entry.
-        responder: gets the result of all commands, once.
-        system: whether any command is for raftkv's own state.
-        cost: that of all commands (`KeyView.cost_of`).
+    def submit(self, request: Request) -> None:
+        """Take in commands for this group.
 
         A READ without commands asks for the read index. On the leader, the responder gets no replies, and `applied` is
         the index. On other members, `on_encoded` brings the leader's index.
         """
         now_ms, pending = self.node.now_ms, self.group.pending
-        request = Request(kind, commands, databases, size_bytes, responder, now_ms, system, None, clients, cost)
-        if (request.weight if cost else size_bytes) <= LONG_WEIGHT:
+        request.since_ms, kind = now_ms, request.kind
+        if (request.weight if request.cost else request.size_bytes) <= LONG_WEIGHT:
             self._timeouts.short_ms = now_ms
-        if system:
+        if request.system:
             self.admission.has_system = True
         if kind is ADMIN:
             self.needs_turn = True
@@ -446,9 +436,6 @@ class Replica:
 
     def on_link_down(self, peer: int) -> None:
         self.needs_turn = True
-        if peer in self.group.links.foreign:
-            self.groups.on_link_down(peer)
-            return
         self.group.links.on_down(peer)
         self.node.on_link_lost(peer)
         for part in self.group.parts:
@@ -605,7 +592,7 @@ class Replica:
             for part in group.parts:
                 part.on_lead()
             self.needs_turn = True  # from now on, requests may enter the log
-        if self.users.have_changed:  # `UserChanges.reconsider` comes before the answers to reads
+        if self.users.have_changed:  # `Retries.reconsider` comes before the answers to reads
             self.users.have_changed = False
             self.needs_turn = self.can_answer = True
             return True
@@ -634,9 +621,3 @@ class Replica:
         writes = self.group.pending.writes
         has_writes = writes.clients >= writes.expected and self._proposer.has_room
         return self.group.may_propose and (has_writes or self.reads.may_begin)
-
-
-def _route(replica: Replica, routing: Routing) -> None:
-    """The cluster has several groups from now on. With one, `submit` and `waiting` know nothing of them."""
-    replica.submit, replica.waiting = routing.submit, routing  # type: ignore[method-assign]
-    replica.keys.limit_to(routing)

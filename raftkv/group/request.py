@@ -20,7 +20,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from operator import itemgetter
-from typing import Final, Protocol, TypeVar, cast
+from typing import Any, Final, Protocol, TypeVar, cast
 
 import msgspec
 
@@ -140,6 +140,10 @@ class ErrorResponder(OwnResponder):
         self._on_end(error)
 
 
+NOBODY: Final = ErrorResponder(lambda _: None)
+"""For a request whose outcome does not matter."""
+
+
 class SharedResponder(Responder, Protocol):
     """The responder of a request that has commands of several clients."""
 
@@ -153,10 +157,40 @@ class SharedResponder(Responder, Protocol):
         ...
 
 
+class Sender(Protocol):
+    """A client connection."""
+
+    @property
+    def name(self) -> bytes: ...
+
+    @property
+    def account(self) -> Any:
+        """Its user. Only `Retries.is_still_allowed` looks at it."""
+
+
+INTERNAL: Final[Sequence[Sender]] = ()
+"""The senders of a request that needs no permissions, or whose permissions another member checks."""
+
+
+class Route(msgspec.Struct, frozen=True, kw_only=True, eq=False):
+    """Marks a request as one of several that carry out a client's request in different groups. It is never redirected.
+
+    share: a digest of the slots that its group must own. Empty: its keys decide.
+    stands_for: the client's request, if permissions cannot be checked by the commands of this one.
+    """
+
+    share: bytes = b""
+    stands_for: Request | None = None
+
+
 class Request(msgspec.Struct, gc=False, eq=False):
     """Commands that go through the group together.
 
-    since_ms: when the request arrived, by the member's monotonic clock.
+    kind: WRITE, READ or ADMIN. There may be reads among writes. They then go through the log, and keep their place.
+    databases: position of a command -> its database, if that is not 0.
+    responder: gets the result of all commands, once.
+    senders: the clients, in the order of their commands. Their permissions are checked again if the request waits.
+    since_ms: when the request arrived, by the member's monotonic clock. `Replica.submit` sets it.
     size_bytes: about how much room it takes in an entry of the log.
     system: whether any command is for raftkv's own state (`group/system/machine.py`).
     refusals: position of a command that the leader does not let into the log -> the error for the client. None: all
@@ -171,12 +205,18 @@ class Request(msgspec.Struct, gc=False, eq=False):
     databases: Mapping[int, int]
     size_bytes: int
     responder: Responder
-    since_ms: int
+    senders: Sequence[Sender]
     system: bool = False
-    refusals: dict[int, Error] | None = None
     clients: int = 1
     cost: int = 0
+    since_ms: int = 0
+    refusals: dict[int, Error] | None = None
     goes_alone: bool = False
+    route: Route | None = None
+
+    @property
+    def share(self) -> bytes:
+        return b"" if self.route is None else self.route.share
 
     @property
     def weight(self) -> int:
@@ -187,6 +227,10 @@ class Request(msgspec.Struct, gc=False, eq=False):
     def admitted(self) -> int:
         """How many commands are not refused."""
         return len(self.commands) - len(self.refusals or ())
+
+
+Submit = Callable[[Request], None]
+"""See `Replica.submit`."""
 
 
 def split_weight(weight: int, size_bytes: int) -> tuple[int, int]:
@@ -236,13 +280,15 @@ def apart(request: Request) -> list[Request]:
         return [request]
     parts: list[Request] = []
     start = 0
-    for responder, count in cast(SharedResponder, request.responder).each():
-        parts.append(part_of(request, start, start + count, responder))
+    for number, (responder, count) in enumerate(cast(SharedResponder, request.responder).each()):
+        part = part_of(request, start, start + count)
+        part.responder, part.senders = responder, request.senders[number : number + 1]
+        parts.append(part)
         start += count
     return parts
 
 
-def part_of(request: Request, start: int, stop: int, responder: Responder) -> Request:
+def part_of(request: Request, start: int, stop: int) -> Request:
     """Return a request with the commands at these positions, and their share of the weight."""
     count, total = stop - start, len(request.commands)
     size_bytes, cost = split_weight(request.weight * count // total, request.size_bytes * count // total)
@@ -251,23 +297,14 @@ def part_of(request: Request, start: int, stop: int, responder: Responder) -> Re
         request.commands[start:stop],
         between(start, stop, request.databases),
         size_bytes,
-        responder,
-        request.since_ms,
+        request.responder,
+        request.senders,
         request.system,
-        between(start, stop, request.refusals or {}) or None,
         cost=cost,
+        since_ms=request.since_ms,
+        refusals=between(start, stop, request.refusals or {}) or None,
+        route=request.route,
     )
-
-
-def innermost(responder: Responder) -> Responder:
-    """Return the first responder of commands that were deferred (`deferral.py`)."""
-    clients: list[Responder] = getattr(responder, "clients", None) or [responder]
-    return clients[0]
-
-
-def share_in(request: Request) -> bytes:
-    """The slots that the request's group must have (`sharding/gathering.py`). Empty for nearly all requests."""
-    return getattr(innermost(request.responder), "share", b"")
 
 
 def names_of(commands: list[list[bytes]]) -> Iterator[bytes]:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from raftkv.commands.replies import Error, Reply
-from raftkv.group.part import OwnerCheck
+from raftkv.group.hooks import OwnerCheck
 from raftkv.group.reads import ReadExecutor
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import changes_of, waiting_of

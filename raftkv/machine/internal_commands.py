@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.command import Scope
 from raftkv.commands.replies import Error
 
 EXEC: Final = b"EXEC"
@@ -198,3 +199,17 @@ decode_evicted: Final = msgspec.msgpack.Decoder(EvictedKeys).decode
 def evict_command(keys: dict[int, list[bytes]], *, only_expiring: bool) -> list[bytes]:
     """Make the internal command that deletes keys to make room. Its reply is the number of deleted keys."""
     return [EVICT, _encode(EvictedKeys(keys, only_expiring))]
+
+
+GROUPS: Final = b"RAFT.GROUPS"
+"""Its argument is an entry of `sharding/`."""
+
+INTERNAL_SCOPES: Final[Mapping[bytes, Scope]] = {
+    WATCH: "each key",
+    CONFIGURE: "first group",
+    ADD_LIBRARIES: "first group",
+    SETTINGS: "first group",
+    USERS: "first group",
+    GROUPS: "all groups",
+}
+"""Internal commands have no spec that could say this."""

@@ -1,6 +1,6 @@
 """Which keys of a spread database a command may use. They decide its group, and which locks it has to wait for.
 
-A command that has one key, or that can be split (`commands/keys.py`), uses the keys that it names. Any other may use
+A command that has one key, or that can be split (`Command.scope`), uses the keys that it names. Any other may use
 its whole slot, as a script does.
 """
 
@@ -12,8 +12,9 @@ from typing import Final
 
 import msgspec
 
-from raftkv.commands.keys import SLOTS, SlotFinder, split_step
-from raftkv.machine.internal_commands import EXEC, LATER_READS, as_sent, decode_transaction
+from raftkv.commands.command import WRITE, Command, Scope
+from raftkv.commands.keys import SLOTS, SlotFinder
+from raftkv.machine.internal_commands import EXEC, INTERNAL_SCOPES, LATER_READS, as_sent, decode_transaction
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.registry import COMMANDS
 
@@ -24,6 +25,29 @@ WITH_ONE_KEY: Final = _SLOTS.with_one_key
 def unwrapped(argv: list[bytes]) -> list[bytes]:
     """Return the command inside ONBEHALF, LIMITED and RAFT.ONCE."""
     return as_sent(argv[3:] if len(argv) > 3 and argv[0].lower() == b"raft.once" else argv)
+
+
+def spec_of(argv: list[bytes]) -> Command | None:
+    """Return the spec of a command, or that of its subcommand."""
+    spec = COMMANDS.get(argv[0]) or COMMANDS.get(argv[0].lower())
+    return None if spec is None else spec.meant(argv)
+
+
+def scope_of(argv: list[bytes]) -> Scope:
+    spec = spec_of(argv)
+    return INTERNAL_SCOPES.get(argv[0].upper(), "keys") if spec is None else spec.scope
+
+
+def split_step(argv: list[bytes]) -> int:
+    """Return how many arguments belong to each key, if the command can be split by its keys. Otherwise 0."""
+    if (spec := spec_of(argv)) is None:
+        return int(scope_of(argv) == "each key")
+    return spec.keys[2] if spec.scope == "each key" else 0
+
+
+def writes_all_keys(argv: list[bytes]) -> bool:
+    spec = spec_of(argv)
+    return spec is not None and spec.kind is WRITE and spec.scope in ("database", "all databases")
 
 
 def single_keys(commands: list[list[bytes]]) -> list[bytes] | None:
@@ -67,9 +91,9 @@ def _add_all(
         argv = unwrapped(command)
         if argv[0] in opened and len(argv) == 2:
             _add_transaction(argv[1], used)
-        elif (name := argv[0].lower()) in (b"flushall", b"flushdb"):
+        elif writes_all_keys(argv):
             for each in used.values():
-                if each is own or name == b"flushall":
+                if each is own or scope_of(argv) == "all databases":
                     each.slots = [*range(SLOTS)]
         elif own is not None:
             add_keys_of(argv, own)

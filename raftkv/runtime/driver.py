@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 from raftkv.group.events import Event
-from raftkv.group.replica import Replica
+from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.raft.state import Role
 from raftkv.runtime.clock import now_ms, now_ns, wall_ms
 from raftkv.runtime.disk_thread import DiskThread
@@ -48,7 +48,7 @@ class Driver:
 
     def __init__(
         self,
-        replica: Replica,
+        replica: ShardedReplica,
         owner: DriverOwner,
         *,
         links: Links,

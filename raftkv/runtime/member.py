@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raftkv.group.replica import Replica
+from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.machine.interface import obeys_maxmemory
 from raftkv.net.event_loop import EventLoop
 from raftkv.runtime import clock
@@ -30,7 +30,7 @@ class Member:
         settings: Settings,
         *,
         event_loop: EventLoop,
-        replica: Replica,
+        replica: ShardedReplica,
         links: Links,
         cluster_id: str,
         founders: Mapping[int, str],

@@ -26,7 +26,7 @@ from raftkv import config
 from raftkv.acl.rules import DEFAULT_USER, default_user, limits_databases
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
-from raftkv.group.request import ErrorResponder, Request
+from raftkv.group.request import INTERNAL, ErrorResponder, Request
 from raftkv.group.settings import group_settings
 from raftkv.group.snapshots.file_jobs import Job, ignore
 from raftkv.machine.interface import IN_DATABASE_0
@@ -144,7 +144,7 @@ class SharedSettings:
         self.users = users
         self._share(decided)
         if had_other_users:
-            replica.users.reconsider()
+            replica.retries.reconsider()
         is_late = replica.state.time.now_ms - replica.system_machine.settings_time_ms > LATE_MS
         if is_late and password != self._member.settings.client.requirepass:
             # Clients have logged in with a password that the cluster had already replaced.
@@ -221,7 +221,7 @@ class SharedSettings:
 
     def judge_requests(self, is_still_allowed: Callable[[Request], bool]) -> None:
         """Have `is_still_allowed` asked about requests that wait while users change."""
-        self._member.replica.users.is_still_allowed = is_still_allowed
+        self._member.replica.retries.is_still_allowed = is_still_allowed
 
     def others_follow(self, index: int) -> bool:
         """Whether all members that this one is connected to know the change of users in entry `index`."""
@@ -306,4 +306,6 @@ class SharedSettings:
         if name not in self._in_flight:
             self._in_flight.add(name)
             size_bytes, responder = sum(map(len, chain(*commands))), ErrorResponder(on_end)
-            self._member.replica.submit(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, responder, system=True)
+            self._member.replica.router.submit(
+                Request(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, responder, INTERNAL, system=True)
+            )

@@ -1,6 +1,6 @@
 """One incarnation of a member: its parts, made from the data on disk, and the tasks that run them.
 
-    clients' sockets, links, disk thread  ->  EventLoop  ->  Driver  ->  Replica (Raft core, state machine, log)
+    clients' sockets, links, disk thread  ->  EventLoop  ->  Driver  ->  ShardedReplica (Raft core, state machine, log)
 
 An incarnation ends when it is cancelled or when one of its tasks fails. The exception then leaves `run`.
 `supervisor.py` decides whether another incarnation follows. An incarnation closes everything that it has opened, but
@@ -38,8 +38,8 @@ from raftkv.group.events import (
     StateDifference,
     WrongClock,
 )
-from raftkv.group.replica import Replica
 from raftkv.group.settings import group_settings
+from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.meter import DISK_SYNC, ELECTION, Meter
 from raftkv.net.event_loop import EventLoop
@@ -192,7 +192,7 @@ class Incarnation:
         self.applying = noted or Applying()
         """Which entry the replica is applying."""
 
-        self.replica = Replica(
+        self.replica = ShardedReplica(
             plan.identity.member_id,
             plan.identity.founders,
             machine=machine,

@@ -10,6 +10,7 @@ import pytest
 
 from raftkv.acl.rules import sha256
 from raftkv.commands.replies import OK, Error, Simple
+from raftkv.group.request import Request
 from tests.redis_machine.newer_servers import in_older_words
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
@@ -517,9 +518,9 @@ def test_long_rules_count_as_room_in_the_log(make_cluster: MakeCluster) -> None:
     sizes = []
     submit = cluster.replicas[1].submit
 
-    def noted(kind: Any, commands: Any, databases: Any, size_bytes: int, *more: Any, **other: Any) -> None:
-        sizes.append((size_bytes, sum(len(arg) for argv in commands for arg in argv)))
-        submit(kind, commands, databases, size_bytes, *more, **other)
+    def noted(request: Request) -> None:
+        sizes.append((request.size_bytes, sum(len(arg) for argv in request.commands for arg in argv)))
+        submit(request)
 
     cluster.replicas[1].submit = noted  # type: ignore[method-assign]
     assert client.pipeline(*["eval return(1) 0"] * 400) == [1] * 400

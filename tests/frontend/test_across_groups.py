@@ -14,8 +14,9 @@ from raftkv.commands.command import WRITE
 from raftkv.commands.failures import REPLY_TOO_LARGE
 from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import NULL_ARRAY, OK
-from raftkv.group.request import Request
+from raftkv.group.request import INTERNAL, Request
 from raftkv.group.sharding.coordinator import TOO_LARGE, Coordinator
+from raftkv.group.sharding.routing import Routing
 from raftkv.group.system.groups import groups_command, is_change
 from raftkv.group.system.transactions import Branch, Commit, Decide, Prepare
 from raftkv.machine.internal_commands import LAST_CHANGE, evict_command, exec_command
@@ -45,11 +46,11 @@ class Gate:
 
     def __init__(self, cluster: Cluster, monkeypatch) -> None:
         self.stops = lambda _: False
-        self._cluster, self._kept, self._send = cluster, [], Coordinator._send
-        monkeypatch.setattr(Coordinator, "_send", lambda *given: self._take(given))
+        self._cluster, self._kept, self._send = cluster, [], Routing.start
+        monkeypatch.setattr(Routing, "start", lambda *given: self._take(given))
 
     def _take(self, given) -> None:
-        self._kept.append(given) if self.stops(given[3]) else self._send(*given)
+        self._kept.append(given) if self.stops(given[1].commands[0]) else self._send(*given)
 
     def run_until(self, kind, client: Client, *lines: str) -> None:
         """Send commands, and let them go on until a change of this kind, or the second round of a read."""
@@ -290,7 +291,7 @@ def test_a_lock_in_flight_counts_also_behind_an_entry_of_deletions(three, monkey
     leader, used = three.replicas[1], KeySet(0, [b"b"])
     locking, proposer = leader.groups.routing.locking, leader._proposer
     prepare = Prepare(1, Branch(used, exec_command([], {}, []), [], True, False), 1, 3, 0, True)
-    locking.hold_back_writes([Request(WRITE, [groups_command(prepare)], {}, 1, Catch(), 0, system=True)])
+    locking.hold_back_writes([Request(WRITE, [groups_command(prepare)], {}, 1, Catch(), INTERNAL, system=True)])
     deletions, _ = proposer.propose_system([]), proposer.propose_system([groups_command(prepare)])
     monkeypatch.setattr(leader.state, "applied", deletions)
     assert locking.is_locked(used)

@@ -22,7 +22,7 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Push
 from raftkv.frontend.parts.tracking import Tracking
-from raftkv.group.request import ErrorResponder
+from raftkv.group.request import INTERNAL, ErrorResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.wire.peer import PeerMessage
 from tests.support.cluster import Client, Cluster
@@ -156,7 +156,9 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
             random.choice(clients).read(random)
         elif chance < 0.35:
             replica = random.choice(list(cluster.replicas.values()))
-            replica.submit(Kind.WRITE, [write(random, step)], IN_DATABASE_0, 50, ErrorResponder(lambda _: None))
+            replica.submit(
+                Request(Kind.WRITE, [write(random, step)], IN_DATABASE_0, 50, ErrorResponder(lambda _: None), INTERNAL)
+            )
         elif chance < 0.75:
             cluster.deliver_some(random.randrange(1, 4))
         elif chance < 0.76:

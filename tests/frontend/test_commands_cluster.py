@@ -11,6 +11,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import OK, Error, Simple, Verbatim
 from raftkv.frontend.handlers import cluster_keys
+from raftkv.group.request import INTERNAL, Request
 from raftkv.redis.machine import RedisMachine
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
@@ -250,7 +251,7 @@ def test_reads_of_a_read_only_connection_are_not_stale(make_cluster: Callable[..
     client.ask("readonly")
     behind = cluster.replicas[2].applied
     cluster.cut_off = {2}
-    cluster.replicas[1].submit(Kind.WRITE, [[b"set", b"a", b"1"]], {}, 20, Nobody())
+    cluster.replicas[1].submit(Request(Kind.WRITE, [[b"set", b"a", b"1"]], {}, 20, Nobody(), INTERNAL))
     cluster.run()
     cluster.cut_off = set()
     assert cluster.replicas[2].applied == behind < cluster.replicas[3].node.log.last_index

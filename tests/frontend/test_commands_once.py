@@ -8,6 +8,7 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error, Simple
+from raftkv.group.request import INTERNAL, Request
 from tests.support.cluster import Client, Cluster
 
 MakeCluster = Callable[..., Cluster]
@@ -96,8 +97,8 @@ def test_clients_cannot_send_internal_commands(cluster: Cluster, client: Client)
     replica = cluster.replicas[1]
     for system in (True, False):
         commands = [[b"RAFT.VERSION", b"99"], [b"SET", b"a", b"1"], [b"raft.session", b"open"], []]
-        replica.submit(Kind.WRITE, commands, {}, 10, IgnoringResponder(), system)  # type: ignore[arg-type]
-    replica.submit(Kind.WRITE, [[b"RAFT.SESSION", b"OPEN"]], {}, 10, IgnoringResponder(), True)  # type: ignore[arg-type]
+        replica.submit(Request(Kind.WRITE, commands, {}, 10, IgnoringResponder(), INTERNAL, system))  # type: ignore[arg-type]
+    replica.submit(Request(Kind.WRITE, [[b"RAFT.SESSION", b"OPEN"]], {}, 10, IgnoringResponder(), INTERNAL, True))  # type: ignore[arg-type]
     cluster.run()
     unknown = [isinstance(reply, Error) and reply.text.startswith("ERR unknown command") for reply in heard]
     assert unknown == [True, False, False, True, True, False, True, True, False]

@@ -16,7 +16,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.failures import OUTCOME_UNKNOWN
 from raftkv.commands.replies import Error, LazyItems, Reply, SetReply, Simple
 from raftkv.frontend.huge_replies import HugeReplySender
-from raftkv.group.request import Responder
+from raftkv.group.request import Request, Responder
 from raftkv.net.event_loop import HOLD_MS
 from raftkv.wire import resp_encode
 from tests.support.cluster import Client, Cluster
@@ -43,18 +43,10 @@ class Desk:
         monkeypatch.setattr(cluster.frontend.replica, "submit", self._submit)
         monkeypatch.setattr(cluster.frontend.replica.keys, "read_dirty", self._read_dirty)
 
-    def _submit(
-        self,
-        kind: Kind,
-        commands: list[list[bytes]],
-        databases: Mapping[int, int],
-        size_bytes: int,
-        responder: Responder,
-        system: bool = False,
-        clients: int = 1,
-        cost: int = 0,
-    ) -> None:
-        self.submitted.append(Submitted(kind, _lines(commands), dict(databases), responder))
+    def _submit(self, request: Request) -> None:
+        self.submitted.append(
+            Submitted(request.kind, _lines(request.commands), dict(request.databases), request.responder)
+        )
 
     def _read_dirty(self, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int) -> list[Reply]:
         self.dirty.append(_lines(commands))

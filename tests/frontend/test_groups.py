@@ -7,8 +7,7 @@ import pytest
 from raftkv.commands.command import WRITE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push, Simple
 from raftkv.group.events import MembersChanged
-from raftkv.group.replica import Replica
-from raftkv.group.request import ErrorResponder
+from raftkv.group.request import INTERNAL, ErrorResponder, Request
 from tests.support.cluster import Client, Cluster
 
 QUEUED = Simple("QUEUED")
@@ -153,7 +152,7 @@ def test_flushall_reaches_all_groups_from_a_member_that_has_not_heard_of_them(gr
     """After a restart, a member of group 1 knows of no other group until it has applied enough of its log."""
     assert pipeline(connect(groups, 3), "SET a 1", "SELECT 0", "SET b 1") == [OK] * 3
     ends = []
-    Replica.submit(groups.replicas[at], WRITE, [[b"FLUSHALL"]], {}, 8, ErrorResponder(ends.append))
+    groups.replicas[at].submit(Request(WRITE, [[b"FLUSHALL"]], {}, 8, ErrorResponder(ends.append), INTERNAL))
     groups.advance(100)
     assert (ends, keys_at(groups, 1, 0), keys_at(groups, 4, 1)) == ([None], [], [])
 

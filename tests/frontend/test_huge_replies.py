@@ -16,7 +16,7 @@ from raftkv.errors import ProtocolError
 from raftkv.frontend import transaction
 from raftkv.frontend.transaction import QUEUED
 from raftkv.group.forwarding.forwarder import Forwarder
-from raftkv.group.request import Request
+from raftkv.group.request import INTERNAL, Request
 from raftkv.settings import FRAME_SLACK_BYTES
 from raftkv.wire import resp_encode, resp_interleave
 from raftkv.wire.peer import ForwardReply, LeaderSync
@@ -174,7 +174,7 @@ def asked() -> RecordingResponder:
 def forwarder(asked: RecordingResponder) -> Forwarder:
     """A follower that has forwarded two commands to member 1, as request number 1."""
     forwarder = Forwarder(Random(1), reply_bytes_max=10)
-    request = Request(Kind.READ, [[b"get", b"a"], [b"get", b"b"]], {}, 10, asked, 0)
+    request = Request(Kind.READ, [[b"get", b"a"], [b"get", b"b"]], {}, 10, asked, INTERNAL)
     forwarder.forward([request], 1, LeaderSync(1, 1, 1), 0, 1000, wants_replies=True)
     return forwarder
 

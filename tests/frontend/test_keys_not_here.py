@@ -11,6 +11,7 @@ import trio.testing
 
 from raftkv.commands.command import Kind
 from raftkv.frontend.calls import Calls
+from raftkv.group.request import Request
 from raftkv.group.views import KeyView
 from tests.support.cluster import Cluster
 
@@ -41,9 +42,9 @@ def submitted(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> list[tuple[K
     replica, found = cluster.frontend.replica, []
     submit = replica.submit
 
-    def noted(kind: Kind, commands: list[list[bytes]], *more: Any, **named: Any) -> None:
-        found.extend((kind, argv[0]) for argv in commands)
-        submit(kind, commands, *more, **named)
+    def noted(request: Request) -> None:
+        found.extend((request.kind, argv[0]) for argv in request.commands)
+        submit(request)
 
     monkeypatch.setattr(replica, "keys", Elsewhere())
     monkeypatch.setattr(replica, "submit", noted)

@@ -385,8 +385,8 @@ def held_up(whole, monkeypatch):
 @EVERYWHERE
 def test_pauses_grow_and_end_when_the_keys_have_arrived(whole, held_up, at) -> None:
     client, popper, other = (connect(whole, at, 0) for _ in range(3))
-    attempts, users = [], whole.replicas[at].users
-    again, users.requeue = users.requeue, lambda request: (attempts.append(whole.now_ms), again(request))
+    attempts, groups = [], whole.replicas[at].groups
+    again, groups.requeue = groups.requeue, lambda request: (attempts.append(whole.now_ms), again(request))
     client.send([b"INCR", b"b"], [b"RPUSH", b"a", b"job"], [b"INCR", b"b"])
     popper.send([b"BLPOP", b"a", b"0"])
     whole.advance(400, step_ms=1)

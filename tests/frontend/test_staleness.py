@@ -11,6 +11,7 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.errors import ProtocolError
+from raftkv.group.request import INTERNAL, Request
 from raftkv.raft.state import Role
 from raftkv.wire.peer import ForwardReply
 from tests.support.cluster import Client, Cluster
@@ -47,7 +48,7 @@ class Writer:
             if replica.node.role is Role.LEADER:
                 self._tried += 1
                 key = b"n%d" % self._tried
-                replica.submit(Kind.WRITE, [[b"set", key, b"x"]], {}, 30, Attempt(self, key))
+                replica.submit(Request(Kind.WRITE, [[b"set", key, b"x"]], {}, 30, Attempt(self, key), INTERNAL))
 
     def note(self, key: bytes) -> None:
         self.acknowledged[key] = self._cluster.now_ms

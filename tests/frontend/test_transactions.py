@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import ADDRESS_UNKNOWN, OUTCOME_UNKNOWN, REPLY_TOO_LARGE
@@ -22,6 +23,7 @@ from raftkv.frontend.access import NOT_ALLOWED_IN_TRANSACTION as NOT_ALLOWED
 from raftkv.frontend.frontend import MUST_NOT_WAIT
 from raftkv.frontend.handlers import transactions as specs
 from raftkv.frontend.transaction import TOO_MANY
+from raftkv.group.request import Request
 from raftkv.machine import internal_commands
 from tests.frontend.test_connection import Desk, replies, send
 from tests.redis_machine.differential import families
@@ -242,19 +244,9 @@ def unpacked(argv: list[bytes]) -> internal_commands.WatchedTransaction:
 class Packed(Desk):
     """Keeps all words of the first command, and the names of the others."""
 
-    def _submit(
-        self,
-        kind: Any,
-        commands: Any,
-        databases: Any,
-        size_bytes: Any,
-        responder: Any,
-        system: Any = False,
-        clients: Any = 1,
-        cost: Any = 0,
-    ) -> None:
-        super()._submit(kind, [argv[:1] for argv in commands], databases, size_bytes, responder, system, clients, cost)
-        self.argv = commands[0]
+    def _submit(self, request: Request) -> None:
+        super()._submit(replace(request, commands=[argv[:1] for argv in request.commands]))
+        self.argv = request.commands[0]
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ from random import Random
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.replica import Replica
+from raftkv.group.request import INTERNAL, Request
 from raftkv.group.settings import GroupSettings
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.machine.interface import IN_DATABASE_0, StateMachine
@@ -137,7 +138,7 @@ class Alone:
 
     def send(self, kind: Kind, *commands: list[bytes], system: bool = False) -> Catch:
         responder = Catch()
-        self.replica.submit(kind, list(commands), IN_DATABASE_0, 1, responder, system=system)
+        self.replica.submit(Request(kind, list(commands), IN_DATABASE_0, 1, responder, INTERNAL, system=system))
         self.replica.on_quiet()
         self.run()
         return responder

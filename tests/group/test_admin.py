@@ -11,6 +11,7 @@ from raftkv.commands.failures import CHANGE_UNKNOWN, LEADERSHIP_LOST, REMOVED
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.group.parts.members import BAD_ADDRESS, BAD_ID
 from raftkv.group.replica import Replica
+from raftkv.group.request import INTERNAL, Request
 from raftkv.group.system.commands import SYNTAX
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.membership import Membership
@@ -38,7 +39,7 @@ class Asker(Catch):
 
 def ask(cluster: Cluster, line: str, at: int = 1) -> Asker:
     responder = Asker()
-    cluster.replicas[at].submit(Kind.ADMIN, [line.encode().split()], IN_DATABASE_0, 10, responder)
+    cluster.replicas[at].submit(Request(Kind.ADMIN, [line.encode().split()], IN_DATABASE_0, 10, responder, INTERNAL))
     cluster.run()
     return responder
 
@@ -237,7 +238,7 @@ def test_requests_that_arrive_together_are_executed_one_by_one(cluster: Cluster)
     responders = [ask(cluster, line) for line in ("RAFT.NODE DEMOTE 3", "RAFT.NODE ADD 2 127.0.0.1:9002")]
     promoted, moved = Catch(), Catch()
     for responder, line in ((promoted, b"RAFT.NODE PROMOTE 3"), (moved, b"RAFT.NODE ADD 3 127.0.0.1:9003")):
-        cluster.replicas[1].submit(Kind.ADMIN, [line.split()], IN_DATABASE_0, 10, responder)
+        cluster.replicas[1].submit(Request(Kind.ADMIN, [line.split()], IN_DATABASE_0, 10, responder, INTERNAL))
     cluster.advance(2000)
     assert [responder.replies for responder in (*responders, promoted, moved)] == [[OK]] * 4
     assert membership(cluster).voters == (1, 2, 3)
@@ -275,7 +276,7 @@ def test_clients_of_a_removed_member_get_an_error_at_once(cluster: Cluster) -> N
     assert cluster.replicas[1].node.is_removed
     for kind, line in ((Kind.WRITE, b"SET a 1"), (Kind.READ, b"GET a")):
         responder = Catch()
-        cluster.replicas[1].submit(kind, [line.split()], IN_DATABASE_0, 10, responder)
+        cluster.replicas[1].submit(Request(kind, [line.split()], IN_DATABASE_0, 10, responder, INTERNAL))
         cluster.run()
         assert responder.replies == [REMOVED]
 
@@ -376,7 +377,7 @@ def test_leadership_does_not_go_to_a_member_that_is_down(cluster: Cluster) -> No
     cluster.cut_off.add(3)
     client = ask(cluster, "RAFT.TRANSFER_LEADER 3")
     write = Catch()
-    cluster.replicas[1].submit(Kind.WRITE, [[b"SET", b"a", b"1"]], IN_DATABASE_0, 10, write)
+    cluster.replicas[1].submit(Request(Kind.WRITE, [[b"SET", b"a", b"1"]], IN_DATABASE_0, 10, write, INTERNAL))
     cluster.run()
     assert write.replies is None, "the leader proposes nothing during a transfer"
     cluster.advance(3000)
@@ -389,7 +390,7 @@ def test_leadership_does_not_go_to_a_member_that_is_down(cluster: Cluster) -> No
 def test_an_overdue_key_does_not_stop_a_new_leader_that_hands_over(cluster: Cluster) -> None:
     """A new leader tells the machine the time at once, by an entry. But during a transfer, no entry may be proposed."""
     replica = cluster.replicas[1]
-    replica.submit(Kind.WRITE, [[b"SET", b"a", b"1", b"PX", b"100"]], IN_DATABASE_0, 10, Catch())
+    replica.submit(Request(Kind.WRITE, [[b"SET", b"a", b"1", b"PX", b"100"]], IN_DATABASE_0, 10, Catch(), INTERNAL))
     cluster.run()
     replica._leads_in_term = 0  # as if it had just been elected
     replica.node.transferring = 2

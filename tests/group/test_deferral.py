@@ -6,7 +6,7 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error
-from raftkv.group.request import LONG_WEIGHT
+from raftkv.group.request import INTERNAL, LONG_WEIGHT, Request
 from raftkv.machine.eviction import Deletion
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import exec_command
@@ -76,7 +76,9 @@ def lone() -> Alone:
 
 def test_other_clients_come_between_the_commands_of_a_pipeline(lone: Alone) -> None:
     both = Together(3, 1)
-    lone.replica.submit(Kind.WRITE, [list(each) for each in (LONG, LONG, LONG, INCR)], {}, 100, both, clients=2)
+    lone.replica.submit(
+        Request(Kind.WRITE, [list(each) for each in (LONG, LONG, LONG, INCR)], {}, 100, both, INTERNAL, clients=2)
+    )
     for _ in range(4):
         lone.replica.on_quiet()
         lone.run()
@@ -85,11 +87,11 @@ def test_other_clients_come_between_the_commands_of_a_pipeline(lone: Alone) -> N
 
 def test_if_the_rest_fails_the_client_still_gets_the_first_replies(lone: Alone) -> None:
     responder = Catch()
-    lone.replica.submit(Kind.WRITE, [list(LONG), list(INCR)], {}, 100, responder)
+    lone.replica.submit(Request(Kind.WRITE, [list(LONG), list(INCR)], {}, 100, responder, [responder]))
     lone.replica.on_synced(lone.replica.turn().sequence)
     lone.replica.apply()
-    lone.replica.users.is_still_allowed = lambda request: request.responder.clients != [responder]
-    lone.replica.users.reconsider()
+    lone.replica.retries.is_still_allowed = lambda request: request.senders != [responder]
+    lone.replica.retries.reconsider()
     first, second = responder.replies
     assert first == 1
     assert isinstance(second, Error)
@@ -102,7 +104,7 @@ def test_a_member_that_was_busy_leaves_time_to_short_requests(lone: Alone, kind:
     if has_others:
         lone.read(b"GET", b"n")
     long = Catch()
-    lone.replica.submit(kind, [[b"GET", b"n"]], IN_DATABASE_0, LONG_WEIGHT + 1, long)
+    lone.replica.submit(Request(kind, [[b"GET", b"n"]], IN_DATABASE_0, LONG_WEIGHT + 1, long, INTERNAL))
     lone.now_ms += 90
     lone.replica.meter.longest_ns = 90_000_000
     lone.replica.on_clock(lone.now_ms)
@@ -122,7 +124,7 @@ def test_commands_that_are_deferred_are_estimated_anew(lone: Alone) -> None:
     """The second pipeline has looked short, because its script had never been long."""
     endless = [b"EVAL", SCRIPT, b"0", b"200000"]
     three = Together(1, 1, 1)
-    lone.replica.submit(Kind.WRITE, [endless, endless, list(INCR)], {}, 100, three, clients=3)
+    lone.replica.submit(Request(Kind.WRITE, [endless, endless, list(INCR)], {}, 100, three, INTERNAL, clients=3))
     for _ in range(3):
         lone.replica.on_quiet()
         lone.run()
@@ -146,7 +148,7 @@ def test_a_transaction_that_was_deferred_is_not_called_discarded_if_its_outcome_
 def test_followers_execute_a_long_entry_at_the_same_time_as_their_leader(make_cluster) -> None:
     cluster, long = make_cluster(voters=3), Catch()
     cluster.advance(100)
-    cluster.replicas[1].submit(Kind.WRITE, [list(INCR)], IN_DATABASE_0, LONG_WEIGHT + 1, long)
+    cluster.replicas[1].submit(Request(Kind.WRITE, [list(INCR)], IN_DATABASE_0, LONG_WEIGHT + 1, long, INTERNAL))
     for _ in range(10):
         if long.replies is None:
             cluster.step()
@@ -158,7 +160,7 @@ def test_a_tick_at_the_moment_of_the_commit_does_not_leave_the_slower_follower_b
     cluster = make_cluster(voters=3)
     cluster.advance(100)
     leader = cluster.replicas[1]
-    leader.submit(Kind.WRITE, [list(INCR)], IN_DATABASE_0, LONG_WEIGHT + 1, Catch())
+    leader.submit(Request(Kind.WRITE, [list(INCR)], IN_DATABASE_0, LONG_WEIGHT + 1, Catch(), INTERNAL))
     leader.on_synced(leader.turn().sequence)
     index = leader.node.log.last_index
     leader.on_message(2, AppendReply(leader.node.term, True, index - 1, index, 0, 0))
@@ -173,7 +175,7 @@ def test_requests_that_have_waited_behind_a_long_script_are_estimated_anew(lone:
     assert lone.write(*endless) == 1
     both = Together(1, 1)
     waiting = exec_command([endless], {}, []) if in_transaction else endless
-    lone.replica.submit(Kind.WRITE, [waiting, list(INCR)], {}, 100, both, clients=2)
+    lone.replica.submit(Request(Kind.WRITE, [waiting, list(INCR)], {}, 100, both, INTERNAL, clients=2))
     lone.replica.meter.longest_ns = 90_000_000
     lone.advance(10)
     assert [responder.replies for responder in both.responders] == [None, [2]]

@@ -12,6 +12,7 @@ import pytest
 from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.replies import NO_ANSWER, OK, Error, Reply
 from raftkv.errors import Fatal, MemberFailed, NonDeterministic
+from raftkv.group.request import INTERNAL, Request
 from raftkv.group.settings import SnapshotSettings
 from raftkv.machine.interface import IN_DATABASE_0, Context, Effect, ReadContext, StateMachine
 from raftkv.raft.membership import Membership
@@ -368,7 +369,7 @@ def test_a_reply_that_waits_is_sent_when_the_effect_has_ended() -> None:
 def test_in_a_batch_only_the_client_with_the_effect_waits() -> None:
     member, responder = Alone(WithEffects()), Together(1, 1, 1)
     commands = [[b"PUT", b"a"], [b"LATE", b"b"], [b"PUT", b"c"]]
-    member.replica.submit(Kind.WRITE, commands, IN_DATABASE_0, 1, responder, clients=3)
+    member.replica.submit(Request(Kind.WRITE, commands, IN_DATABASE_0, 1, responder, INTERNAL, clients=3))
     member.run()
     assert [each.replies for each in responder.responders] == [[OK], None, [OK]]
     member.replica.effects.on_ended("3.1", True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from raftkv.commands.command import Kind
 from raftkv.group.reads import ROUND_WEIGHT_MAX
+from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.machine import RedisMachine
 from tests.group.alone import Alone, Catch
@@ -23,7 +24,7 @@ def let_go(lone: Alone) -> None:
 
 def send(lone: Alone, *argv: bytes, size_bytes: int = 1) -> Catch:
     responder = Catch()
-    lone.replica.submit(Kind.READ, [list(argv)], IN_DATABASE_0, size_bytes, responder)
+    lone.replica.submit(Request(Kind.READ, [list(argv)], IN_DATABASE_0, size_bytes, responder, INTERNAL))
     return responder
 
 

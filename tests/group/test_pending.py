@@ -10,7 +10,7 @@ import msgspec
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.group.forwarding.forwarder import Forwarder
-from raftkv.group.request import Request, RequestBatch, apart, split_weight
+from raftkv.group.request import INTERNAL, Request, RequestBatch, apart, split_weight
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.machine import RedisMachine
 from raftkv.wire.peer import LeaderSync
@@ -18,7 +18,16 @@ from tests.group.alone import Alone, Catch, Together
 
 
 def request(clients: int, since_ms: int = 0, size_bytes: int = 10) -> Request:
-    return Request(Kind.READ, [[b"GET"]] * clients, IN_DATABASE_0, size_bytes, Catch(), since_ms, clients=clients)
+    return Request(
+        Kind.READ,
+        [[b"GET"]] * clients,
+        IN_DATABASE_0,
+        size_bytes,
+        Catch(),
+        INTERNAL,
+        clients=clients,
+        since_ms=since_ms,
+    )
 
 
 def is_ripe(batch: RequestBatch) -> bool:
@@ -94,7 +103,9 @@ def test_a_short_write_is_executed_before_long_ones() -> None:
     lone = Alone(RedisMachine())
     writes = [Catch() for _ in range(4)]
     for responder, size_bytes in zip(writes, (5_000_000, 5_000_000, 5_000_000, 10), strict=True):
-        lone.replica.submit(Kind.WRITE, [[b"INCR", b"counter"]], IN_DATABASE_0, size_bytes, responder)
+        lone.replica.submit(
+            Request(Kind.WRITE, [[b"INCR", b"counter"]], IN_DATABASE_0, size_bytes, responder, INTERNAL)
+        )
     for _ in writes:
         lone.run()
         lone.replica.on_quiet()
@@ -110,7 +121,7 @@ def test_long_requests_go_to_the_leader_apart_from_short_ones() -> None:
 
 def test_the_leader_gives_forwarded_commands_the_weight_that_their_sender_gave_them() -> None:
     """`Forward` has one number for size and cost, in the same place as in all released versions."""
-    costly = Request(Kind.READ, [[b"KEYS", b"*"]], IN_DATABASE_0, 23, Catch(), 0, cost=1000)
+    costly = Request(Kind.READ, [[b"KEYS", b"*"]], IN_DATABASE_0, 23, Catch(), INTERNAL, cost=1000)
     [message] = Forwarder(Random(1), 1000).forward([costly], 2, LeaderSync(1, 1, 1), 0, 1000, wants_replies=True)
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(message))[7] == costly.weight == 40_023
     assert split_weight(message.weight, 5) == (23, 1000)
@@ -134,7 +145,15 @@ def test_a_request_of_several_clients_can_be_split_into_one_for_each_client() ->
     responder = Together(1, 2, 1)
     no = Error("no")
     whole = Request(
-        Kind.WRITE, [[b"a"], [b"b"], [b"c"], [b"d"]], {2: 7, 3: 8}, 30, responder, 5, refusals={1: no}, clients=3
+        Kind.WRITE,
+        [[b"a"], [b"b"], [b"c"], [b"d"]],
+        {2: 7, 3: 8},
+        30,
+        responder,
+        INTERNAL,
+        refusals={1: no},
+        clients=3,
+        since_ms=5,
     )
     parts = apart(whole)
     assert [part.commands for part in parts] == [[[b"a"]], [[b"b"], [b"c"]], [[b"d"]]]

@@ -26,10 +26,11 @@ import pytest
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Error
 from raftkv.group.system.commands import SPECS as SYSTEM_SPECS
-from raftkv.group.system.groups import GROUPS, AddGroup, GroupMembers, groups_command
+from raftkv.group.system.groups import AddGroup, GroupMembers, groups_command
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine import internal_commands
 from raftkv.machine.interface import Batch, Context
+from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis.engine import limits
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.redis.handlers.costs import Cost

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.group.request import LONG_WEIGHT
+from raftkv.group.request import INTERNAL, LONG_WEIGHT, Request
 from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import Role
@@ -297,7 +297,7 @@ def test_a_short_write_waits_for_no_second_script_when_the_followers_have_run_th
         member.compute(5_000_000)
     simulation.run_for(100)
     long = Catch()
-    leader.replica.submit(Kind.WRITE, GET, {}, LONG_WEIGHT + 1, long)
+    leader.replica.submit(Request(Kind.WRITE, GET, {}, LONG_WEIGHT + 1, long, INTERNAL))
     short = ask(simulation, followers[0], Kind.WRITE, APPEND)
     wait(simulation, short)
     assert (short.outcome, long.replies) == (Outcome.OK, None)

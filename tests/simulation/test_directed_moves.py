@@ -17,7 +17,6 @@ from raftkv.group.sharding import moves
 from raftkv.group.state import commands_of
 from raftkv.group.system.group_changes import keyspace_of, shared_of
 from raftkv.group.system.groups import (
-    GROUPS,
     Arrive,
     BeginMove,
     Change,
@@ -27,7 +26,7 @@ from raftkv.group.system.groups import (
     StopMove,
     groups_command,
 )
-from raftkv.machine.internal_commands import exec_command, watch_command
+from raftkv.machine.internal_commands import GROUPS, exec_command, watch_command
 from raftkv.redis.engine import database
 from raftkv.testing.simulator.scenario import TINY_MOVES
 from raftkv.testing.simulator.simulation import Simulation

@@ -3,8 +3,6 @@ test_move_mutants.py has most of those for moves."""
 
 from __future__ import annotations
 
-from functools import partial
-
 import pytest
 from msgspec.structs import replace
 
@@ -15,13 +13,13 @@ from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.proposer import Proposer
-from raftkv.group.request import part_of
 from raftkv.group.settings import GroupSettings
-from raftkv.group.sharding import responders
+from raftkv.group.sharding import broadcast, pipelines, routing
 from raftkv.group.sharding.outcomes import Outcomes
+from raftkv.group.sharding.ownership import Ownership
 from raftkv.group.sharding.remote_group import RemoteGroup
-from raftkv.group.sharding.responders import InParts, Step, ToAllGroups
 from raftkv.group.sharding.routing import Routing
+from raftkv.group.sharding.scatter import Step, step_of
 from raftkv.group.sharding.sharing import Sharing
 from raftkv.group.system import group_changes
 from raftkv.group.system.sessions import Sessions
@@ -31,6 +29,7 @@ from raftkv.testing.simulator.scenario import TINY_MOVES, Scenario
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation import test_directed_groups as directed
 from tests.simulation.directing import IMPATIENT
+from tests.simulation.text_mutants import put_back
 
 pytestmark = [pytest.mark.long, pytest.mark.deep]
 
@@ -77,7 +76,7 @@ def syncs_before_its_newest_entry_is_applied(patch) -> None:
 
 
 def sends_no_kept_outcomes(patch) -> None:
-    patch.setattr(Outcomes, "_send_kept", lambda self, member: self._kept_after)
+    patch.setattr(Outcomes, "send_kept", lambda self, member: self._kept_after)
 
 
 def ignores_kept_after(patch) -> None:
@@ -111,7 +110,7 @@ def serves_a_silent_foreign_member(patch) -> None:
 
 
 def _checks_no(kind: Kind, patch) -> None:
-    wrap(patch, Routing, "send_back", lambda f, self, all_: all_ and all_[0].kind is not kind and f(self, all_))
+    wrap(patch, Ownership, "send_back", lambda f, self, all_: all_ and all_[0].kind is not kind and f(self, all_))
 
 
 def checks_no_writes(patch) -> None:
@@ -181,34 +180,28 @@ def closes_no_sessions_that_the_source_lacks(patch) -> None:
 
 
 def tells_a_session_that_may_be_opened_later(patch) -> None:
-    patch.setattr(ToAllGroups, "_is_in_doubt", property(lambda self: False, lambda self, _: None), raising=False)
+    patch.setattr(broadcast, "is_unknown", lambda reply: False)
 
 
 # ---- pipelines, and what groups share
 
 
 def sends_all_parts_at_once(patch) -> None:
-    def go_on(self, _):
-        request, stops, replies = self._request, list(self._stops), {}
+    def at_once(request, stops):
+        replies = yield {
+            stop: step_of(request, Step(), start, stop) for start, stop in zip([0, *stops], stops, strict=False)
+        }
+        give_replies(request.responder, [reply for stop in stops for reply in replies[stop]])
 
-        def on_replies(start, own):
-            replies.update(enumerate(own, start))
-            if len(replies) == len(request.commands):
-                give_replies(request.responder, [reply for _, reply in sorted(replies.items())])
-
-        for start, stop in zip([0, *stops], stops, strict=False):
-            step = Step(request.responder, stop - start, partial(on_replies, start))
-            self._routing.route_later_part(part_of(request, start, stop, step))
-
-    patch.setattr(InParts, "go_on", go_on)
+    patch.setattr(routing, "in_order", at_once)
 
 
 def goes_on_after_a_part_has_failed(patch) -> None:
-    patch.setattr(responders, "unavailability_in", lambda reply: None)
+    patch.setattr(pipelines, "unavailability_in", lambda reply: None)
 
 
 def checks_no_rights_for_later_parts(patch) -> None:
-    patch.setattr(Routing, "route_later_part", Routing.route_soon)
+    put_back(patch, Routing.start, "self.retries.is_allowed(step)", "True")
 
 
 def lets_old_users_through(patch) -> None:

@@ -6,11 +6,11 @@ from __future__ import annotations
 import pytest
 
 from raftkv.group.admission import Admission
-from raftkv.group.sharding import gathering
+from raftkv.group.sharding import merging
 from raftkv.group.sharding.moves import Mover
+from raftkv.group.sharding.ownership import Ownership
 from raftkv.group.sharding.placement import Placement
 from raftkv.group.sharding.portions import Portions
-from raftkv.group.sharding.routing import Routing
 from raftkv.group.sharding.sent_sessions import SentSessions
 from raftkv.group.system import group_changes
 from raftkv.group.system.move_changes import arrive, at_source, at_target
@@ -174,7 +174,7 @@ MUTANTS = {
         UNAWARE,
     ),
     "clients wait for any slot of its databases": (
-        Routing.is_here,
+        Ownership.is_here,
         "own.group_of(argv, database) == self.number == hinted.group_of(argv, database)",
         "True",
         UNAWARE,
@@ -198,7 +198,7 @@ MUTANTS = {
         "sha256()",
         moves.test_flushall_misses_no_key,
     ),
-    "SCAN goes on with the highest cursor": (gathering._joined_pages, "cursor = min(", "cursor = max(", ALL_KEYS),
+    "SCAN goes on with the highest cursor": (merging._joined_pages, "cursor = min(", "cursor = max(", ALL_KEYS),
 }
 
 RANDOM = {

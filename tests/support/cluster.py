@@ -28,8 +28,8 @@ from raftkv.frontend.command_table import commands_of
 from raftkv.frontend.connection import ClientConnection
 from raftkv.frontend.frontend import Frontend
 from raftkv.group.events import ConsistencyVerdict, Event, StateDifference, WrongClock
-from raftkv.group.replica import Replica
 from raftkv.group.settings import group_settings
+from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.net.event_loop import EventLoop, Traffic
 from raftkv.raft.membership import Membership
@@ -51,7 +51,7 @@ KEPT_EVENTS = (ConsistencyVerdict, StateDifference, WrongClock)
 CLUSTER_ID = "00c0ffee00c0ffee"
 
 
-def has_work(replica: Replica) -> bool:
+def has_work(replica: ShardedReplica) -> bool:
     return replica.needs_turn or replica.can_answer
 
 
@@ -225,8 +225,8 @@ class Cluster:
 
     def _make_replica(
         self, number: int, settings: Settings, store: MemoryLogStore, snapshots: MemorySnapshotStore | None = None
-    ) -> Replica:
-        return Replica(
+    ) -> ShardedReplica:
+        return ShardedReplica(
             number,
             Membership.founding(self.groups[number][1] if number in self.groups else settings.cluster.members),
             machine=make_machine(settings),
@@ -237,7 +237,7 @@ class Cluster:
             now_ms=self.now_ms,
         )
 
-    def replayed(self, number: int) -> Replica:
+    def replayed(self, number: int) -> ShardedReplica:
         """Return a new replica that has applied the whole log of this member."""
         replica = self._make_replica(number, self.frontend.settings, MemoryLogStore())
         for entry in self.stores[number].read(1, self.replicas[number].applied, bytes_max=1 << 40):
@@ -283,7 +283,7 @@ class Cluster:
         self.replicas[receiver].on_message = note  # type: ignore[method-assign]
         return seen
 
-    def _turn(self, number: int, replica: Replica) -> bool:
+    def _turn(self, number: int, replica: ShardedReplica) -> bool:
         if not has_work(replica):
             return False
         replica.on_clock(self.now_ms)

@@ -18,7 +18,7 @@ from raftkv.frontend.cluster_view import own_view, peers
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.group.request import OwnResponder
+from raftkv.group.request import INTERNAL, OwnResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.membership import Membership
 
@@ -55,7 +55,9 @@ class Asked(OwnResponder):
 def ask_leader(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     """Have the leader execute a command of kind ADMIN."""
     asked = Asked(client, argv)
-    client.frontend.replica.submit(Kind.ADMIN, [argv], IN_DATABASE_0, sum(map(len, argv)), asked)
+    client.frontend.replica.router.submit(
+        Request(Kind.ADMIN, [argv], IN_DATABASE_0, sum(map(len, argv)), asked, INTERNAL)
+    )
     return client.answer_when(lambda: asked.reply)
 
 

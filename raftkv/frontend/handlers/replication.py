@@ -17,7 +17,7 @@ from raftkv.frontend.cluster_view import connected_replicas, host_and_port, lead
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs, timeout_ms_in
-from raftkv.group.request import MATCHES, OwnResponder
+from raftkv.group.request import INTERNAL, MATCHES, OwnResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.handlers.arguments import at_least, integer
 from raftkv.wire.resp_encode import encode
@@ -110,7 +110,9 @@ class Copies(OwnResponder):
             and (self._index is None or not frontend.replica.leads)
         ):
             self._ask_ms = None
-            frontend.replica.submit(Kind.ADMIN, [[MATCHES]], IN_DATABASE_0, len(MATCHES), self)
+            frontend.replica.router.submit(
+                Request(Kind.ADMIN, [[MATCHES]], IN_DATABASE_0, len(MATCHES), self, INTERNAL)
+            )
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
         self.on_encoded([encode(replies[start], False)])

@@ -17,7 +17,7 @@ from typing import Final, Protocol
 from raftkv.commands.command import WRITE, Kind
 from raftkv.commands.keys import hash_slot
 from raftkv.frontend.part import FrontendPart
-from raftkv.group.request import ErrorResponder
+from raftkv.group.request import INTERNAL, NOBODY, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import WatchStamp, exec_command
 from raftkv.redis.engine.versions import KEPT_WATCHES_SINCE
@@ -73,4 +73,4 @@ class EndedWatches(FrontendPart[WatchingClient]):
         self._batch_bytes = 0
         for watched in by_owner.values():
             argv = exec_command([], {}, watched)
-            replica.submit(WRITE, [argv], IN_DATABASE_0, len(argv[1]), ErrorResponder(lambda _: None))
+            replica.router.submit(Request(WRITE, [argv], IN_DATABASE_0, len(argv[1]), NOBODY, INTERNAL))

@@ -27,7 +27,7 @@ from raftkv.commands.failures import TOO_STALE, Failure
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.part import FrontendPart, PartClient
-from raftkv.group.request import OwnResponder
+from raftkv.group.request import INTERNAL, OwnResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.runtime.member import Member
 
@@ -100,7 +100,7 @@ class Staleness(FrontendPart[PartClient], OwnResponder):
         if not self._is_asking and self._is_applied():
             self._asked_ms = now_ms
             self._is_asking = True
-            self.member.replica.submit(Kind.READ, [], IN_DATABASE_0, 0, self)
+            self.member.replica.router.submit(Request(Kind.READ, [], IN_DATABASE_0, 0, self, INTERNAL))
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
         """This member leads. Everything that it has applied by now is at or above the read index."""

@@ -27,7 +27,7 @@ from raftkv.frontend.part import FrontendPart
 from raftkv.frontend.parts.blocking.clients import WaitingClient
 from raftkv.frontend.parts.pubsub.subscriptions import PATTERN
 from raftkv.frontend.parts.tracking import TrackingClient
-from raftkv.group.request import Request, innermost
+from raftkv.group.request import Request
 from raftkv.machine.internal_commands import as_sent, limited_command, prepared_in
 from raftkv.runtime import users_file
 from raftkv.runtime.member import Member
@@ -236,13 +236,11 @@ class Accounts(FrontendPart[AccountHolder]):
     def _is_still_allowed(self, request: Request) -> bool:
         """Whether a request that has waited fits the newest rules. For the request of several clients, False may also
         mean that one of them may not send a command of another one. Ask again for each client then."""
-        request = getattr(innermost(request.responder), "stands_for", None) or request
-        clients = getattr(request.responder, "clients", None) or [request.responder]
-        accounts: set[Account | None] = {getattr(client, "account", None) for client in clients}
+        accounts: set[Account] = {sender.account for sender in request.senders}
         return all(
             account.still_allows(argv, request.databases.get(position, 0))
             for account in accounts
-            if account is not None and account.rights is not None
+            if account.rights is not None
             for position, argv in enumerate(request.commands)
         )
 

@@ -47,9 +47,9 @@ from raftkv.commands.failures import CHANGE_UNKNOWN, OUTCOME_UNKNOWN, OVERLOADED
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Reply
 from raftkv.errors import ProtocolError
-from raftkv.group.deferral import Submit, continued
+from raftkv.group.deferral import continued
 from raftkv.group.reads import Question
-from raftkv.group.request import Request, answer, join, share_in, with_errors
+from raftkv.group.request import Request, Submit, answer, join, with_errors
 from raftkv.machine.interface import Origin
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, ForwardUnknown, LeaderSync
 from raftkv.wire.resp_encode import encode
@@ -174,7 +174,7 @@ class Forwarder:
                 bool(request.commands),
                 is_long,
             )
-            if request.goes_alone or share_in(request):
+            if request.goes_alone or request.share:
                 key = (len(parts),)
             at = filling.get(key)
             if at is None or weights[at] + weight > weight_max or request.kind is Kind.ADMIN:
@@ -190,7 +190,7 @@ class Forwarder:
             incarnation = self.incarnation if first.kind is Kind.WRITE else 0
             head = (self._last_id, int(first.kind), first.responder.resp3, *join(part), first.system, weight)
             skips = has_data and not first.commands and all(map(_may_skip_round, part))
-            share, is_alone = share_in(first), len(part) == 1 and first.clients == 1
+            share, is_alone = first.share, len(part) == 1 and first.clients == 1
             messages.append(Forward(*head, incarnation, *follows, wants_replies, skips, received, share, is_alone))
             is_certain = leader_sync.names_forwards or first.kind is not Kind.WRITE
             forwarded = _Forwarded(messages[-1], part, leader_id, leader_sync, now_ms, is_certain)

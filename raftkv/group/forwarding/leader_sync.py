@@ -63,10 +63,6 @@ class LeaderSyncSender(Part):
         self.forgetting: list[Callable[[int], None]] = []
         """Each of these forgets what a member has asked for, unless it is in the log."""
 
-        self.introduce: Callable[[int], None]
-        self.send_kept: Callable[[int], int]
-        """Both send a foreign member what it needs before a leader sync. The second returns `LeaderSync.kept_after`."""
-
         self._delayed: deque[tuple[int, int, Callable[[], None]]] = deque()
         """(entry, foreign member, what to do when the entry is applied)"""
 
@@ -107,9 +103,8 @@ class LeaderSyncSender(Part):
 
     def _send_sync(self, member: int) -> None:
         kept_after = 0
-        if member in self.group.links.foreign:
-            self.introduce(member)
-            kept_after = self.send_kept(member)
+        if self.group.other_groups is not None and member in self.group.links.foreign:
+            kept_after = self.group.other_groups.before_leader_sync(member)
         self._last += 1
         self._numbers[member] = self._last
         self.group.send(member, LeaderSync(self._term, self._last, self._node.log.last_index, True, kept_after))

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from raftkv.commands.command import KINDS, Kind
 from raftkv.errors import ProtocolError
-from raftkv.group.deferral import Submit
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.reads import ROUND_WEIGHT_MAX, LeaderReads
-from raftkv.group.request import BYTES_PER_COST, Request, between, names_of, split_weight
+from raftkv.group.request import BYTES_PER_COST, INTERNAL, Request, Route, Submit, between, names_of, split_weight
 from raftkv.raft.state import Role
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
 
@@ -90,4 +89,9 @@ class ForwardReceiver(Part):
         size_bytes, cost = split_weight(weight, sum(map(len, map(b"".join, commands))))
         databases = message.databases if commands is message.commands else between(0, len(commands), message.databases)
         responder = RemoteResponder(self.group, origin, message)
-        self._submit(KINDS[message.kind], commands, databases, size_bytes, responder, message.system, cost=cost)
+        request = Request(
+            KINDS[message.kind], commands, databases, size_bytes, responder, INTERNAL, message.system, cost=cost
+        )
+        if message.share:
+            request.route = Route(share=message.share)
+        self._submit(request)

@@ -27,7 +27,7 @@ class RemoteResponder:
     def __init__(self, group: ReplicaContext, member: int, forward: Forward) -> None:
         self.member = member
         self.forward = forward
-        self.resp3, self.share = forward.resp3, forward.share
+        self.resp3 = forward.resp3
         self.is_foreign = member in group.links.foreign
         self.needs_replies = True
         """Whether to send the replies. False once an entry names these writes, and their sender finds the replies

@@ -14,16 +14,15 @@ from functools import partial
 
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import REMOVED
-from raftkv.group.deferral import Submit
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.reads import FollowerReads
-from raftkv.group.request import Request
-from raftkv.group.system.groups import GROUPS
+from raftkv.group.request import Request, Submit
+from raftkv.group.retries import Retries
 from raftkv.machine.interface import StateMachine
-from raftkv.machine.internal_commands import SETTINGS, USERS
+from raftkv.machine.internal_commands import GROUPS, SETTINGS, USERS
 from raftkv.raft.state import Role
 from raftkv.wire.peer import ForwardRefused, ForwardReply, ForwardUnknown
 
@@ -35,6 +34,7 @@ class Router(Part):
         follower_reads: FollowerReads,
         sync_receiver: LeaderSyncReceiver,
         users: UserChanges,
+        retries: Retries,
         submit: Submit,
     ) -> None:
         super().__init__(group)
@@ -49,6 +49,7 @@ class Router(Part):
         self._follower_reads = follower_reads
         self._sync_receiver = sync_receiver
         self._users = users
+        self._retries = retries
         self._submit = submit
 
     def messages(self) -> Handlers:
@@ -60,11 +61,11 @@ class Router(Part):
 
     def _on_settled(self) -> None:
         synced, connected = self._sync_receiver, self.group.links.connected
-        self._users.try_again(self.forwarder.settle(synced.leader_id, synced.leader_sync, connected))
+        self._retries.retry(self.forwarder.settle(synced.leader_id, synced.leader_sync, connected))
 
     def _on_refused(self, sender: int, message: ForwardRefused) -> None:
         self._users_needed = max(self._users_needed, message.users_index)
-        self._users.try_again(self.forwarder.on_refused(sender, message))
+        self._retries.retry(self.forwarder.on_refused(sender, message))
 
     def on_role(self, entered: Sequence[Role]) -> None:
         self._users_needed = 0  # a faulty leader may have asked for an entry that never comes
@@ -127,7 +128,7 @@ class Router(Part):
 
 def _redirect(requests: list[Request], leader_id: int) -> list[Request]:
     """Tell clients who leads. Returns the requests that go to the leader all the same: reads of READONLY connections,
-    commands of operators, and the steps of a command for several groups (`sharding/responders.py`)."""
+    commands of operators, and the steps of a command for several groups (`Route`)."""
     carried = []
     for request in requests:
         is_for_operators = request.kind is Kind.ADMIN or (
@@ -135,7 +136,7 @@ def _redirect(requests: list[Request], leader_id: int) -> list[Request]:
         )
         if (
             is_for_operators
-            or hasattr(request.responder, "group")
+            or request.route is not None
             or (request.responder.readonly and request.kind is not Kind.WRITE)
         ):
             carried.append(request)

@@ -16,7 +16,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Reply
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
-from raftkv.group.request import OwnResponder, Request
+from raftkv.group.request import INTERNAL, OwnResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
 
 CHECK_INTERVAL_MS: Final = 60_000
@@ -40,7 +40,7 @@ class ContainedExceptions(Part, OwnResponder):
     def on_tick(self, tick: Tick) -> None:
         if self._is_wanted and tick.now_ms >= self._not_before_ms:
             self._is_wanted, self._not_before_ms = False, tick.now_ms + CHECK_INTERVAL_MS
-            request = Request(Kind.ADMIN, [[b"RAFT.VERIFY"]], IN_DATABASE_0, 0, self, tick.now_ms)
+            request = Request(Kind.ADMIN, [[b"RAFT.VERIFY"]], IN_DATABASE_0, 0, self, INTERNAL, since_ms=tick.now_ms)
             self.group.pending.admin.append(request)
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:

@@ -35,7 +35,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Reply
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
-from raftkv.group.request import OwnResponder, Request
+from raftkv.group.request import INTERNAL, OwnResponder, Request
 from raftkv.group.snapshots.taker import SnapshotTaker
 from raftkv.machine.eviction import Deletion, EvictionSettings, Evictor
 from raftkv.machine.interface import IN_DATABASE_0
@@ -248,7 +248,9 @@ class Eviction(Part, OwnResponder):
         self._owed_bytes = max(0, self._owed_bytes - deletion.freed_bytes)
         self.next_deletion = None
         size_bytes = sum(map(len, deletion.argv))
-        return Request(Kind.WRITE, [deletion.argv], IN_DATABASE_0, size_bytes, self, now_ms, clients=0)
+        return Request(
+            Kind.WRITE, [deletion.argv], IN_DATABASE_0, size_bytes, self, INTERNAL, clients=0, since_ms=now_ms
+        )
 
     def _choose(self) -> None:
         """Choose the next deletions if memory is still too full."""

@@ -30,7 +30,6 @@ class Announcements(Part):
     def __init__(self, group: ReplicaContext, sync_sender: LeaderSyncSender) -> None:
         super().__init__(group)
         sync_sender.forgetting.append(self._forget)
-        sync_sender.introduce = self._introduce
         self._sync_sender = sync_sender
         self._told: GroupTable | None = None
         self._introduced: set[int] = set()
@@ -43,7 +42,7 @@ class Announcements(Part):
         table = self.group.state.system_machine.groups
         return GroupState(True) if table is None else GroupState(True, table.owners, table.shared_index)
 
-    def _introduce(self, member: int) -> None:
+    def introduce(self, member: int) -> None:
         self._introduced.add(member)
         self.group.links.send(member, self._state())
 

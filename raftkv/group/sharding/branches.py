@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from operator import itemgetter
+from random import Random
 
 import msgspec
 
-from raftkv.commands.keys import hash_slot, hash_slots, split_step
+from raftkv.commands.keys import hash_slot, hash_slots
 from raftkv.commands.replies import Reply
+from raftkv.group.sharding.merging import merge
 from raftkv.machine.internal_commands import WatchStamp, as_sent
 from raftkv.redis.engine.locks import KeySet
-from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, single_keys
-from raftkv.wire.resp_values import elements_of, error_in, value_of
+from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, single_keys, split_step
+from raftkv.wire.resp_values import elements_of, error_in
 
 
 class GroupCommands(msgspec.Struct):
@@ -33,8 +35,8 @@ class Branches:
         self.of_group: defaultdict[int, GroupCommands] = defaultdict(lambda: GroupCommands(KeySet(database)))
         self._by_slot = by_slot
         self._database = database
-        self._places: list[int | tuple[bytes, list[int]]] = []
-        """For each command its group. If it is split: its name, and the group of each key."""
+        self._places: list[int | tuple[list[bytes], list[int]]] = []
+        """For each command its group. If it is split: the command, and the group of each key."""
 
         for stamp in watched:
             own = self.of_group[by_slot[hash_slot(stamp[1])]]
@@ -78,12 +80,14 @@ class Branches:
         for group, piece in split(argv, groups).items():
             self.of_group[group].commands.append(piece)
             self.of_group[group].used.keys += piece[1::step]
-        self._places.append((argv[0].lower(), groups))
+        self._places.append((argv, groups))
 
-    def joined(self, replies: Mapping[int, Reply]) -> list[Reply]:
+    def joined(self, replies: Mapping[int, Reply], chance: Random) -> list[Reply]:
         """Return one reply for each command. `replies`: group -> the array with the replies to its commands."""
         left = {group: iter(elements_of(reply)) for group, reply in replies.items()}
-        return [next(left[place]) if isinstance(place, int) else _joined(*place, left) for place in self._places]
+        return [
+            next(left[place]) if isinstance(place, int) else _joined(*place, left, chance) for place in self._places
+        ]
 
 
 def split(argv: list[bytes], groups: Sequence[int]) -> dict[int, list[bytes]]:
@@ -95,14 +99,9 @@ def split(argv: list[bytes], groups: Sequence[int]) -> dict[int, list[bytes]]:
     return pieces
 
 
-def _joined(name: bytes, groups: list[int], left: Mapping[int, Iterator[Reply]]) -> Reply:
+def _joined(argv: list[bytes], groups: list[int], left: Mapping[int, Iterator[Reply]], chance: Random) -> Reply:
     replies = {group: next(left[group]) for group in dict.fromkeys(groups)}
     for reply in replies.values():
         if (error := error_in(reply)) is not None:
             return error
-    if name == b"mset":
-        return replies[groups[0]]
-    if name != b"mget":
-        return sum(value_of(reply) for reply in replies.values())
-    values = {group: iter(value_of(reply)) for group, reply in replies.items()}
-    return [next(values[group]) for group in groups]
+    return merge(argv, replies, chance, groups)

@@ -11,10 +11,11 @@ If a slot moves meanwhile, everything is aborted, and the request is routed anew
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Mapping
-from functools import partial
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import repeat
-from typing import Any, Final
+from typing import Final
+
+from msgspec.structs import replace
 
 from raftkv.commands.command import READ, WRITE, Kind
 from raftkv.commands.failures import (
@@ -32,10 +33,9 @@ from raftkv.commands.keys import hash_slot
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.group.deferral import give_replies
-from raftkv.group.part import ReplicaContext
-from raftkv.group.request import Request, part_of
+from raftkv.group.request import INTERNAL, Request
 from raftkv.group.sharding.branches import Branches, split
-from raftkv.group.sharding.responders import Routes, Step
+from raftkv.group.sharding.scatter import Plan, Routes, Step, run_plan, step_of
 from raftkv.group.system.groups import groups_command, is_change
 from raftkv.group.system.transactions import Abort, Branch, Commit, Decide, Prepare
 from raftkv.machine.internal_commands import (
@@ -57,9 +57,9 @@ TOO_LARGE: Final = Error(
 )
 
 _Replies = dict[int, Reply]
-_Rounds = Generator[tuple[Kind, Mapping[int, list[bytes]]], _Replies, _Replies | None]
-"""Yields one command for each of some groups, and gets their replies. Returns the replies to the branches, or None if
-nothing was done and another attempt may follow. Raises Refused, or one of the following."""
+_Rounds = Plan[_Replies | None]
+"""Returns the replies to the branches, or None if nothing was done and another attempt may follow. Raises Refused, or
+one of the following."""
 
 
 class _WatchFailed(Exception):
@@ -73,13 +73,11 @@ class _MayBeDone(Exception):
 class Coordinator:
     """One transaction, one command that is split, or several commands of a pipeline.
 
-    one_by_one: only for a pipeline. It is called if the commands are refused as a whole, since some of them may not be.
+    one_by_one: only for a pipeline. It runs if the commands are refused as a whole, since some of them may not be.
     """
 
-    def __init__(
-        self, routing: Routes, group: ReplicaContext, request: Request, one_by_one: Callable[[], None] | None = None
-    ) -> None:
-        self._routing, self._group, self._request, self._one_by_one = routing, group, request, one_by_one
+    def __init__(self, routing: Routes, request: Request, one_by_one: Plan[None] | None = None) -> None:
+        self._routing, self._group, self._request, self._one_by_one = routing, routing.group, request, one_by_one
         self._placement = routing.placement
         commands, database, watched = request.commands, request.databases.get(0, 0), list[WatchStamp]()
         self._wrapper: list[bytes] = []
@@ -94,8 +92,6 @@ class Coordinator:
         self._database = database
         self._branches = Branches(commands, watched, database, self._placement.spread[database])
         self._of_group = dict(sorted(self._branches.of_group.items()))
-        self._rounds = self._all_rounds()
-        self._replies: _Replies = {}
 
     def _all_rounds(self) -> _Rounds:
         for number in filter(self._routing.is_down, self._of_group):
@@ -119,7 +115,7 @@ class Coordinator:
         of_group = self._of_group.items()
         reads = {n: last_change_command(own.used.keys, self._exec(n, own.watched)) for n, own in of_group}
         self._check_size(reads.values())
-        first = yield READ, reads
+        first = yield from self._round(READ, reads)
         if not _are_answers(first.values()):
             return None
         pairs = {number: elements_of(reply) for number, reply in first.items()}
@@ -127,7 +123,7 @@ class Coordinator:
             raise _WatchFailed
         if not _are_answers(reply for _, reply in pairs.values()):
             return None
-        second = yield READ, {number: last_change_command(own.used.keys) for number, own in of_group}
+        second = yield from self._round(READ, {number: last_change_command(own.used.keys) for number, own in of_group})
         if not _are_answers(second.values()) or any(value_of(second[n]) > value_of(pairs[n][0]) for n in pairs):
             return None
         return {number: reply for number, (_, reply) in pairs.items()}
@@ -148,8 +144,9 @@ class Coordinator:
         try:
             for groups in [[number] for number in others] if may_wait else [others]:
                 asked += groups
-                _check_votes((yield WRITE, {number: prepares[number] for number in groups}).values())
-            decided = yield WRITE, {decider: decision}
+                votes = yield from self._round(WRITE, {number: prepares[number] for number in groups})
+                _check_votes(votes.values())
+            decided = yield from self._round(WRITE, {decider: decision})
             self._check_decision(decider, decided[decider])
         except (Refused, _WatchFailed) as failure:
             for number in asked:
@@ -157,7 +154,7 @@ class Coordinator:
             if isinstance(failure, Refused) and failure.reply == LOCKED:
                 return None
             raise
-        replies = (yield WRITE, dict.fromkeys(others, groups_command(Commit(id_)))) | decided
+        replies = (yield from self._round(WRITE, dict.fromkeys(others, groups_command(Commit(id_))))) | decided
         if REPLY_TOO_LARGE in map(error_in, replies.values()):
             raise Refused(TOO_LARGE) if self._request.kind is READ else _MayBeDone(REPLY_TOO_LARGE)
         for number in (number for number, reply in replies.items() if error_in(reply) is not None):
@@ -181,51 +178,45 @@ class Coordinator:
 
     # ---- sending and answering
 
-    def go_on(self) -> None:
-        request, replies, self._replies = self._request, self._replies, {}
+    def plan(self) -> Plan[None]:
         try:
-            kind, commands = self._rounds.send(replies) if replies else next(self._rounds)
-        except StopIteration as stop:
-            self._answer(stop.value)
+            replies = yield from self._all_rounds()
         except _WatchFailed:
-            give_replies(request.responder, [NULL_ARRAY])
+            give_replies(self._request.responder, [NULL_ARRAY])
         except Refused as refused:
             self._refuse(refused.reply)
         except _MayBeDone as doubt:
             self._tell_doubt(doubt.args[0])
         else:
-            for number, argv in commands.items():
-                self._send(kind, number, argv, len(commands))
+            self._answer(replies)
 
-    def _send(self, kind: Kind, number: int, argv: list[bytes], count: int) -> None:
+    def _round(self, kind: Kind, commands: Mapping[int, list[bytes]]) -> Plan[_Replies]:
+        replies = yield {number: self._step(kind, number, argv) for number, argv in commands.items()}
+        return {number: reply for number, [reply] in replies.items()}
+
+    def _step(self, kind: Kind, number: int, argv: list[bytes]) -> Request:
         request, is_write = self._request, kind is WRITE
-        step = Step(request.responder, 1, partial(self._on_reply, number, count), number)
-        if is_change(argv, Commit):
-            step.account = None  # nothing may refuse it
-        else:
-            step.placement, step.stands_for = self._placement, request
         databases = {0: self._database} if self._database and not is_write else {}
-        sent = Request(kind, [argv], databases, command_bytes(argv), step, 0, is_write, cost=request.cost)
-        sent.goes_alone = is_change(argv, Prepare)
-        self._routing.route_later_part(sent)
-
-    def _on_reply(self, number: int, count: int, replies: list[Reply]) -> None:
-        self._replies[number] = replies[0]
-        if len(self._replies) == count:
-            self.go_on()
+        step = Request(kind, [argv], databases, command_bytes(argv), request.responder, INTERNAL, is_write)
+        step.cost, step.goes_alone = request.cost, is_change(argv, Prepare)
+        if is_change(argv, Commit):
+            step.route = Step(group=number)  # nothing may refuse it
+        else:
+            step.route = Step(group=number, placement=self._placement, stands_for=request)
+        return step
 
     def _answer(self, of_groups: _Replies | None) -> None:
         if of_groups is None:
             return self._refuse(OUTDATED)
-        replies = self._branches.joined(of_groups)
+        replies = self._branches.joined(of_groups, self._group.random)
         return give_replies(self._request.responder, [replies] if self._is_exec else replies)
 
     def _refuse(self, error: Error) -> None:
         request = self._request
         if error == OUTDATED:
-            self._routing.try_again(request)
+            self._routing.retries.retry([request])
         elif self._one_by_one is not None:
-            self._one_by_one()
+            run_plan(self._routing, self._one_by_one)
         elif (failure := unavailability_in(error)) is not None:
             request.responder.on_not_done(_without_effect(failure))
         else:
@@ -266,26 +257,19 @@ def _check_votes(replies: Iterable[Reply]) -> None:
             raise _WatchFailed
 
 
-def watch_in_groups(routing: Routes, request: Request) -> None:
+def watch_in_groups(routing: Routes, request: Request) -> Plan[None]:
     """WATCH needs no common moment. Each group counts for itself, so the reply has a stamp for each key."""
     argv, by_slot = as_sent(request.commands[0]), routing.placement.spread[request.databases.get(0, 0)]
     groups = [by_slot[hash_slot(key)] for key in argv[1:]]
-    pieces, stamps = split(argv, groups), dict[int, Any]()
-
-    def on_reply(number: int, replies: list[Reply]) -> None:
-        stamp = error_in(replies[0]) or value_of(replies[0])  # a list, if these keys have moved apart
+    steps = {
+        number: replace(step_of(request, Step()), commands=[piece]) for number, piece in split(argv, groups).items()
+    }
+    stamps: dict[int, Iterator[Reply]] = {}
+    for number, [reply] in (yield steps).items():
+        if (failure := unavailability_in(reply)) is not None:
+            return request.responder.on_not_done(_without_effect(failure))
+        if error_in(reply) is not None:
+            return give_replies(request.responder, [reply])
+        stamp = value_of(reply)  # a list, if these keys have moved apart
         stamps[number] = iter(stamp) if isinstance(stamp, list) else repeat(stamp)
-        if len(stamps) == len(pieces):
-            found = [next(stamps[each]) for each in groups]
-            error = next((each for each in found if isinstance(each, Error)), None)
-            if error is None:
-                give_replies(request.responder, [found])
-            elif isinstance(error, Failure):
-                request.responder.on_not_done(_without_effect(error))
-            else:
-                give_replies(request.responder, [error])
-
-    for number, piece in pieces.items():
-        part = part_of(request, 0, 1, Step(request.responder, 1, partial(on_reply, number)))
-        part.commands = [piece]
-        routing.route_later_part(part)
+    return give_replies(request.responder, [[next(stamps[number]) for number in groups]])

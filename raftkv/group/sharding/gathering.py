@@ -13,100 +13,51 @@ newest placement. These shares have each slot once, so no key is missed or count
 
 from __future__ import annotations
 
-from functools import partial
-from random import Random
-from typing import Any
-from zlib import crc32
-
 from raftkv.commands.failures import NO_LEADER, OUTDATED, PARTLY_EXECUTED
-from raftkv.commands.keys import ALL_KEYS_COMMANDS
-from raftkv.commands.replies import Encoded, Reply
+from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
-from raftkv.group.part import ReplicaContext
-from raftkv.group.request import Request, innermost, part_of
-from raftkv.group.sharding.responders import Routes, Step
-from raftkv.redis.used_keys import unwrapped
+from raftkv.group.request import Request
+from raftkv.group.sharding.merging import merge
+from raftkv.group.sharding.scatter import Plan, Routes, Step, step_of
+from raftkv.redis.used_keys import scope_of, unwrapped, writes_all_keys
 from raftkv.settings import OWN_CLIENT_NAME
-from raftkv.wire.resp_encode import NULLS, encode
-from raftkv.wire.resp_values import is_unknown, value_of
+from raftkv.wire.resp_values import error_in, is_unknown
 
 
-class Gathering:
-    """One such command. `request` has no other."""
-
-    def __init__(self, routing: Routes, group: ReplicaContext, request: Request) -> None:
-        self._routing = routing
-        self._random = group.random
-        self._request = request
-        self._name = unwrapped(request.commands[0])[0].lower()
-        self._is_flush = self._name in (b"flushall", b"flushdb")
-        knows_slots = getattr(innermost(request.responder), "name", b"") != OWN_CLIENT_NAME
-        is_cluster = knows_slots and not group.settings.forwards and not request.databases.get(0)
-        self._only_here = is_cluster and self._name in ALL_KEYS_COMMANDS
-        """With `client.routing = "redirect"`, database 0 is a Redis Cluster. Its clients ask each group themselves."""
-
-        self._awaited = 0
-        self._replies: dict[tuple[int, bytes], bytes] = {}
-        """(group, its share) -> its encoded reply."""
-
-    def go_on(self) -> None:
-        """Ask for the shares that are missing, or answer the client."""
-        routing, request, placement = self._routing, self._request, self._routing.placement
-        groups = [routing.number] if self._only_here else placement.owners_for(request)
-        shares = [(group, placement.share_of(group, request)) for group in groups]
-        missing = [each for each in shares if each not in self._replies]
-        errors = [reply for reply in self._replies.values() if reply.startswith(b"-")]
-        down = [NO_LEADER.in_group(group) for group, _ in missing if routing.is_down(group)]
-        if down and not self._replies:
-            request.responder.on_not_done(down[0])
-        elif errors or down:
-            request.responder.on_encoded([self._failure([*errors, *(encode(each, resp3=False) for each in down)])])
-        elif not missing:
-            reply = _joined(self._name, [self._replies[each] for each in shares], self._random)
-            give_replies(request.responder, [reply])
-        else:
-            self._awaited = len(missing)
-            for group, share in missing:
-                step = Step(request.responder, 1, partial(self._on_reply, group, share), group, share)
-                routing.route_share(part_of(request, 0, 1, step))
-
-    def _on_reply(self, group: int, share: bytes, replies: list[Reply]) -> None:
-        if replies[0] is not OUTDATED:
-            self._replies[group, share] = encode(replies[0], self._request.responder.resp3)
-        self._awaited -= 1
-        if not self._awaited:
-            self.go_on()
-
-    def _failure(self, errors: list[bytes]) -> bytes:
-        if self._is_flush and not all(reply.startswith(b"-") for reply in self._replies.values()):
-            cause = errors[0][1:-2].decode(errors="replace")
-            return encode(PARTLY_EXECUTED.format(name=self._name.upper().decode(), cause=cause), resp3=False)
-        return next((error for error in errors if is_unknown(Encoded(error))), errors[0])
+def gather(routes: Routes, request: Request) -> Plan[None]:
+    """`request` has one such command, and no other."""
+    argv = unwrapped(request.commands[0])
+    replies: dict[tuple[int, bytes], Reply] = {}  # by group and share
+    while True:
+        shares = {group: routes.placement.share_of(group, request) for group in _groups_to_ask(routes, request)}
+        missing = {group: share for group, share in shares.items() if (group, share) not in replies}
+        down = [NO_LEADER.in_group(group) for group in missing if routes.is_down(group)]
+        if down and not replies:
+            return request.responder.on_not_done(down[0])
+        if down or any(map(error_in, replies.values())):
+            return give_replies(request.responder, [_error_for(argv, [*replies.values(), *down])])
+        if not missing:
+            current = {group: replies[group, share] for group, share in shares.items()}
+            return give_replies(request.responder, [merge(argv, current, routes.group.random)])
+        steps = {group: step_of(request, Step(group=group, share=share)) for group, share in missing.items()}
+        for step in steps.values():
+            step.since_ms = request.since_ms  # one deadline for all rounds: slots may move again and again
+        for group, [reply] in (yield steps).items():
+            if reply is not OUTDATED:
+                replies[group, missing[group]] = reply
 
 
-def _joined(name: bytes, replies: list[bytes], chance: Random) -> Reply:
-    """Return the reply for the client. `replies`: those of the groups, encoded."""
-    match name:
-        case b"dbsize":
-            return sum(int(reply[1:]) for reply in replies)
-        case b"keys":
-            counts, _, keys = zip(*(reply.partition(b"\r\n") for reply in replies), strict=True)
-            return Encoded(b"".join([b"*%d\r\n" % sum(int(count[1:]) for count in counts), *keys]))
-        case b"randomkey":
-            return Encoded(chance.choice([reply for reply in replies if reply not in NULLS] or replies))
-        case b"scan":
-            return _joined_pages([(int(cursor), keys) for cursor, keys in map(_decoded, replies)])
-        case b"script" if replies[0].startswith(b"*"):  # EVALSHA may go to any of the groups
-            return [min(found) for found in zip(*map(_decoded, replies), strict=True)]
-    return Encoded(replies[0])
+def _groups_to_ask(routes: Routes, request: Request) -> list[int]:
+    """With `client.routing = "redirect"`, database 0 is a Redis Cluster, whose clients ask each group themselves."""
+    is_own_client = any(sender.name == OWN_CLIENT_NAME for sender in request.senders)
+    is_cluster = not routes.group.settings.forwards and not request.databases.get(0)
+    if is_cluster and not is_own_client and scope_of(unwrapped(request.commands[0])) == "database":
+        return [routes.number]
+    return routes.placement.owners_for(request)
 
 
-def _joined_pages(pages: list[tuple[int, list[bytes]]]) -> Reply:
-    """A cursor is a hash of keys, and means the same in all groups (`redis/engine/key_index.py`). The lowest next one
-    counts. The keys from there on come with a later page, whichever group has them by then."""
-    cursor = min((each for each, _ in pages if each), default=0)
-    return [b"%d" % cursor, [key for _, keys in pages for key in keys if not cursor or crc32(key) < cursor]]
-
-
-def _decoded(reply: bytes) -> Any:
-    return value_of(Encoded(reply))
+def _error_for(argv: list[bytes], replies: list[Reply]) -> Error:
+    errors = [error for error in map(error_in, replies) if error is not None]
+    if writes_all_keys(argv) and len(errors) < len(replies):
+        return PARTLY_EXECUTED.format(name=argv[0].upper().decode(), cause=errors[0].text)
+    return next(filter(is_unknown, errors), errors[0])

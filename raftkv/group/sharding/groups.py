@@ -1,4 +1,4 @@
-"""`Replica.groups`: what a member knows of the other groups, and its links to their members.
+"""`ShardedReplica.groups`: what a member knows of the other groups, and its links to their members.
 
 It also makes the parts of this folder when the cluster gets its second group, and puts them into the way of commands.
 Until then, a command meets none of them.
@@ -9,29 +9,27 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Mapping
 from typing import Final
 
-from raftkv.commands.command import Kind
 from raftkv.commands.replies import Reply
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.errors import ProtocolError
-from raftkv.group.deferral import Submit
 from raftkv.group.events import MembersChanged
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
-from raftkv.group.part import Applied, Part, ReplicaContext
-from raftkv.group.parts.blocking.clients import WaitingClients
+from raftkv.group.part import Applied, Part
 from raftkv.group.parts.blocking.queue import WaitingQueue
-from raftkv.group.parts.users import UserChanges
 from raftkv.group.proposer import Proposer
-from raftkv.group.request import Responder
+from raftkv.group.replica import Replica
+from raftkv.group.request import Request, Responder
 from raftkv.group.sharding.announcements import Announcements
 from raftkv.group.sharding.locking import Locking
 from raftkv.group.sharding.moves import Moves
 from raftkv.group.sharding.outcomes import Outcomes
 from raftkv.group.sharding.resolver import Resolver
 from raftkv.group.sharding.routing import Routing
+from raftkv.group.sharding.scatter import system_request
 from raftkv.group.sharding.sharing import Sharing
 from raftkv.group.status import GroupSummary, LockStatus
 from raftkv.group.system.groups import NEVER_MOVED, Change, GroupTable, groups_command
-from raftkv.machine.interface import IN_DATABASE_0, Batch, Context, changes_of
+from raftkv.machine.interface import Batch, Context, changes_of
 from raftkv.settings import FIRST_GROUP
 from raftkv.wire.peer import (
     ChangesWanted,
@@ -53,25 +51,24 @@ _FOR_OWN_GROUP: Final = frozenset(
 
 
 class Groups(Part):
+    """It is the hook `OtherGroups`."""
+
     def __init__(
         self,
-        group: ReplicaContext,
+        replica: Replica,
         proposer: Proposer,
         sync_sender: LeaderSyncSender,
         queue: WaitingQueue,
-        users: UserChanges,
-        waiting: WaitingClients,
-        submit: Submit,
         on_routing: Callable[[Routing], None],
     ) -> None:
         """`on_routing`: is called once, when commands have to be routed from now on."""
-        super().__init__(group)
-        self.number = group.settings.group
+        super().__init__(replica.group)
+        self.number = replica.group.settings.group
         self.routing: Routing | None = None
         """None: the cluster has never had a second group."""
 
-        self._proposer, self._sync_sender, self._users, self._waiting = proposer, sync_sender, users, waiting
-        self._queue, self._submit, self._on_routing = queue, submit, on_routing
+        self._proposer, self._sync_sender, self._users = proposer, sync_sender, replica.users
+        self._queue, self._replica, self._on_routing = queue, replica, on_routing
         self._parts: tuple[Part, ...] = ()
         self._seen: GroupTable | None = None
         self._reported: Container[bytes] | None = None
@@ -150,9 +147,7 @@ class Groups(Part):
 
     def change(self, change: Change, responder: Responder) -> None:
         """Submit a change to group 1. It is answered when all members have it."""
-        command = groups_command(change)
-        submit = self._submit if self.routing is None else self.routing.submit
-        submit(Kind.WRITE, [command], IN_DATABASE_0, len(command[1]), responder, system=True)
+        (self.routing or self._replica).submit(system_request(groups_command(change), responder))
 
     def report_changes(self, keys: Container[bytes] | None) -> None:
         """See `Changes.report_changes`. The event `KeysChanged` tells of them, whichever group has the keys."""
@@ -186,14 +181,14 @@ class Groups(Part):
         if seen is None and self.number != FIRST_GROUP:
             self.routing.on_first_copy()
         if seen is not None and table.owners != seen.owners:
-            self._queue.send_back(self.routing)
+            self._queue.send_back(self.routing.ownership)
         if seen is None or table.groups != seen.groups:
             self.group.events.append(MembersChanged())
 
     def _begin(self) -> None:
         group = self.group
         locking = Locking(group, self._proposer, self._sync_sender)
-        self.routing = routing = Routing(group, self._submit, self._waiting, self._users, locking)
+        self.routing = routing = Routing(self._replica, locking)
         self._announcements = Announcements(group, self._sync_sender)
         self._outcomes = Outcomes(group, self._sync_sender)
         self._sharing = Sharing(group, self._proposer, routing)
@@ -207,14 +202,29 @@ class Groups(Part):
             locking,
             routing,
         )
-        for part in self._parts:
-            group.handlers.update(part.messages())
-        group.parts = [*group.parts, *self._parts]
-        group.named_group, group.owner_check, group.on_entry = self.number, routing, self._on_entry
+        self._replica.attach(routing.ownership, self, self._parts)
         self._on_routing(routing)
         self.report_changes(self._reported)
 
-    def _on_entry(self, batch: Batch, context: Context, replies: list[Reply]) -> None:
+    # ---- the hook
+
+    def requeue(self, request: Request) -> None:
+        assert self.routing is not None
+        self.routing.back_off(request)
+
+    def wait_again(self, ticket: int, database: int, command: list[bytes]) -> None:
+        assert self.routing is not None
+        self.routing.waiting.back_off(ticket, database, command)
+
+    def take_older_than(self, since_ms: int) -> list[Request]:
+        assert self.routing is not None
+        return self.routing.take_older_than(since_ms) + self.routing.locking.take_older_than(since_ms)
+
+    def before_leader_sync(self, member: int) -> int:
+        self._announcements.introduce(member)
+        return self._outcomes.send_kept(member)
+
+    def on_entry(self, batch: Batch, context: Context, replies: list[Reply]) -> None:
         if self.table is not self._seen:
             self.follow_state()
         self._announcements.on_entry(context)
@@ -235,6 +245,7 @@ class Groups(Part):
 
     def on_link_down(self, peer: int) -> None:
         assert self.routing is not None
+        self.group.ask_turn()
         self.routing.remote[self.group.links.foreign[peer]].on_link_down(peer)
         self.group.links.on_down(peer)
         self._sync_sender.on_link(peer, is_up=False)

@@ -65,7 +65,6 @@ class _Kept(msgspec.Struct, eq=False):
 class Outcomes(Part):
     def __init__(self, group: ReplicaContext, sync_sender: LeaderSyncSender) -> None:
         super().__init__(group)
-        sync_sender.send_kept = self._send_kept
         self._sync_sender = sync_sender
         self._due_ms = 0
         self.on_restored()
@@ -124,7 +123,7 @@ class Outcomes(Part):
         while kept is not None and kept.outcomes and kept.outcomes[0][0] <= index:
             kept.drop_oldest()
 
-    def _send_kept(self, member: int) -> int:
+    def send_kept(self, member: int) -> int:
         kept = self._kept.get(member) or _Kept()
         for *_, messages in kept.outcomes:
             self._send(member, messages)

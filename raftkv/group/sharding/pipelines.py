@@ -8,14 +8,18 @@ changes with nearly every command. Such a run of commands goes as one transactio
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import compress, count, groupby
-from operator import itemgetter, ne, or_
+from itertools import chain, groupby
+from operator import itemgetter
 from typing import Final
 
-from raftkv.commands.replies import Error
+from raftkv.commands.failures import EARLIER_FAILED
+from raftkv.commands.replies import Error, Reply
+from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request
 from raftkv.group.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
+from raftkv.group.sharding.scatter import Plan, Step, step_of
 from raftkv.redis.registry import COMMANDS
+from raftkv.wire.resp_values import unavailability_in
 
 PARTS_MAX: Final = 3
 """A transaction across groups takes as many commits as this many parts."""
@@ -30,9 +34,13 @@ _MAY_JOIN: Final = frozenset(
 
 def stops_of(groups: Sequence[int | Error]) -> list[int]:
     """Return the position behind each part. `groups`: see `Placement.groups_of`."""
-    alone = {each for each in {*groups} if each in (ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS) or isinstance(each, Error)}
-    is_last = map(or_, map(ne, groups, groups[1:]), map(alone.__contains__, groups))
-    return [*compress(count(1), is_last), len(groups)]
+    alone = {group for group in set(groups) if _goes_alone(group)}
+    stops = [stop for stop in range(1, len(groups)) if groups[stop - 1] != groups[stop] or groups[stop] in alone]
+    return [*stops, len(groups)]
+
+
+def _goes_alone(group: int | Error) -> bool:
+    return isinstance(group, Error) or group in (ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS)
 
 
 def joining(stops: list[int], request: Request, groups: Sequence[int | Error], placement: Placement) -> list[int]:
@@ -55,3 +63,17 @@ def joining(stops: list[int], request: Request, groups: Sequence[int | Error], p
             left.update((start or stop, stop))
         start = stop
     return sorted(left)
+
+
+def in_order(request: Request, stops: list[int]) -> Plan[None]:
+    """Send each part when the one before is answered, and not at all if that one may not have been executed. So nobody
+    sees a later command without the earlier ones. The error of an executed command ends nothing, as in Redis."""
+    replies: list[Reply] = []
+    for stop in stops:
+        part = step_of(request, Step(), len(replies), stop)
+        part.size_bytes = max(part.size_bytes, sum(map(len, chain(*part.commands))))  # it may have the long value
+        replies += (yield {stop: part})[stop]
+        if unavailability_in(replies[-1]):
+            break
+    unsent = len(request.commands) - len(replies)
+    give_replies(request.responder, replies + [EARLIER_FAILED] * unsent)

@@ -10,23 +10,26 @@ has them all, so that a move breaks no application.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from hashlib import sha256
 from itertools import chain
 from typing import Final
 
 import msgspec
 
-from raftkv.commands.keys import ALL_KEYS_COMMANDS, hash_slot, hash_slots, slots_of_keys
+from raftkv.commands.command import Scope
+from raftkv.commands.keys import hash_slot, hash_slots, slots_of_keys
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import CROSS_SLOT, across_groups, needs_whole
 from raftkv.commands.replies import Error
 from raftkv.commands.slots import SPREAD, DatabaseOwner
-from raftkv.group.request import Request, databases_of, names_of, share_in
+from raftkv.group.request import Request, databases_of, names_of
+from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.group.system.groups import NEVER_MOVED, change_with_branch
-from raftkv.machine.internal_commands import EXEC, LAST_CHANGE, as_sent, decode_transaction
+from raftkv.machine.internal_commands import EXEC, INTERNAL_SCOPES, LAST_CHANGE, ON_BEHALF, as_sent, decode_transaction
 from raftkv.redis.engine.locks import KeySet
-from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, single_keys, unwrapped
+from raftkv.redis.registry import COMMANDS
+from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, scope_of, single_keys, unwrapped
 from raftkv.settings import FIRST_GROUP
 
 ALL_GROUPS: Final = -1
@@ -42,25 +45,33 @@ SEVERAL_GROUPS: Final = -3
 _FEW: Final = 8
 """So many commands are quicker one by one than all at once."""
 
-_FIXED: Final = {
-    **dict.fromkeys((b"raft.settings", b"raft.users", b"configure", b"addlibraries"), FIRST_GROUP),
-    b"raft.groups": ALL_GROUPS,
-    b"flushall": ALL_OWNERS,
+_FIXED_GROUPS: Final[Mapping[Scope, int]] = {
+    "first group": FIRST_GROUP,
+    "all groups": ALL_GROUPS,
+    "all databases": ALL_OWNERS,
 }
-_FIXED_SUBCOMMANDS: Final = {
-    b"function": dict.fromkeys((b"load", b"delete", b"flush", b"restore"), FIRST_GROUP),
-    b"script": dict.fromkeys((b"load", b"flush"), ALL_GROUPS),
-    b"raft.session": dict.fromkeys((b"open", b"keepalive", b"close"), ALL_GROUPS),
-}
-_SPECIAL: Final = frozenset({*_FIXED, *_FIXED_SUBCOMMANDS, b"exec", b"swapdb", b"onbehalf", b"raft.once"})
+
+
+def _special_names() -> Iterator[bytes]:
+    """Yield the commands whose group may not be that of their client's database, even if the database is whole."""
+    yield from (EXEC, ON_BEHALF, b"raft.once")  # they contain other commands
+    yield from (name for name, scope in INTERNAL_SCOPES.items() if scope in _FIXED_GROUPS)
+    for name, spec in chain(COMMANDS.items(), SYSTEM_COMMANDS.items()):
+        if any(each.scope in (*_FIXED_GROUPS, "named database") for each in (spec, *spec.subcommands)):
+            yield name
+
+
+_SPECIAL: Final = frozenset(map(bytes.lower, _special_names()))
 
 
 def fixed_group(argv: list[bytes]) -> int | None:
     """Return FIRST_GROUP, ALL_GROUPS or ALL_OWNERS if the group of a command depends on no database."""
-    name = argv[0].lower()
-    if name in _FIXED_SUBCOMMANDS and len(argv) > 1:
-        return _FIXED_SUBCOMMANDS[name].get(argv[1].lower())
-    return _FIXED.get(name)
+    return _FIXED_GROUPS.get(_scope_of(argv))
+
+
+def _scope_of(argv: list[bytes]) -> Scope:
+    system_spec = SYSTEM_COMMANDS.get(argv[0].lower())
+    return scope_of(argv) if system_spec is None else system_spec.meant(argv).scope
 
 
 class Placement:
@@ -117,8 +128,9 @@ class Placement:
     def group_of(self, command: list[bytes], database: int) -> int | Error:
         """Return the group of a command, one of the constants above, or the error if no group can execute it."""
         argv = unwrapped(command)
-        name, group = argv[0].lower(), fixed_group(argv)
-        if name == b"swapdb" and len(argv) > 1 and (first := parse_integer(argv[1])) in self.groups:
+        scope = _scope_of(argv)
+        group = _FIXED_GROUPS.get(scope)
+        if scope == "named database" and len(argv) > 1 and (first := parse_integer(argv[1])) in self.groups:
             return self._group_of_keys(KeySet(first or 0))
         if argv[0] == EXEC and len(argv) == 2:
             return self._group_of_transaction(argv[1], database)
@@ -126,20 +138,19 @@ class Placement:
             used = change.branch.used
             return self._group_of_keys(used) if used.database in self.spread else needs_whole(used.database)
         if group is None and database in self.spread:
-            is_question = name == b"script" and len(argv) > 1 and argv[1].lower() == b"exists"
-            if not is_question and name not in ALL_KEYS_COMMANDS:
+            if scope not in ("database", "database groups"):
                 return self._group_in_spread(command, argv, database)
             group = ALL_OWNERS
         if group == ALL_OWNERS and command[0].lower() == b"raft.once":
             # A move brings the source's numbers to the target, which would then take its own share for done.
-            return _one_of(self.with_databases) if name == b"flushall" else needs_whole(database)
+            return _one_of(self.with_databases) if scope == "all databases" else needs_whole(database)
         return self.groups.get(database, FIRST_GROUP) if group is None else group
 
     def is_for(self, group: int, request: Request) -> bool:
         """Whether `group` may execute all commands of a request. A command for all groups has the flag `system` if its
         member sends it to each of them. A member that is behind in its log may not know of the others."""
         commands, databases = request.commands, request.databases
-        if share := share_in(request):
+        if share := request.share:
             return share == self.share_of(group, request)
         if not commands or self.group_of_plain(commands, databases) == group:
             return True
@@ -193,7 +204,7 @@ class Placement:
                 continue
             own = used.get(database) or used.setdefault(database, KeySet(database))
             if argv and database in self.spread:
-                if argv[0].lower() in ALL_KEYS_COMMANDS:
+                if scope_of(argv) == "database":
                     return needs_whole(database)
                 if not add_keys_of(argv, own):
                     return CROSS_SLOT
@@ -210,4 +221,4 @@ def _one_of(groups: list[int]) -> int | Error:
 
 def _database_of(request: Request) -> int | None:
     """None: all of them."""
-    return None if unwrapped(request.commands[0])[0].lower() == b"flushall" else request.databases.get(0, 0)
+    return None if scope_of(unwrapped(request.commands[0])) == "all databases" else request.databases.get(0, 0)

@@ -17,14 +17,14 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.failures import NO_LEADER
-from raftkv.group.deferral import Submit
 from raftkv.group.events import KeysChanged
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
 from raftkv.group.part import ReplicaContext, Tick
 from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.group.parts.users import UserChanges
-from raftkv.group.request import PendingRequests
+from raftkv.group.request import PendingRequests, Submit
+from raftkv.group.retries import Retries
 from raftkv.group.sharding.outcomes import INTERVAL_MS
 from raftkv.group.system.stored_replies import unpack
 from raftkv.wire.peer import (
@@ -47,7 +47,13 @@ class RemoteGroup:
     """It is the `KnownLeader` and the `AppliedIndex` of this group."""
 
     def __init__(
-        self, number: int, own: ReplicaContext, users: UserChanges, submit: Submit, wake: Callable[[], None]
+        self,
+        number: int,
+        own: ReplicaContext,
+        users: UserChanges,
+        retries: Retries,
+        submit: Submit,
+        wake: Callable[[], None],
     ) -> None:
         """`submit`: takes commands that were deferred. `wake`: makes sure that `poll` is called."""
         self.number = number
@@ -64,6 +70,7 @@ class RemoteGroup:
         self._has_asked_changes = False
         self._links = own.links
         self._users = users
+        self._retries = retries
         self._submit = submit
         self._syncer: int | None = None
         """The sender of the leader sync, while its link lasts and it leads."""
@@ -107,7 +114,7 @@ class RemoteGroup:
                 self.forwarder.on_reply(sender, message, self._submit)
             case ForwardRefused():
                 self._users_needed = max(self._users_needed, message.users_index)
-                self._users.try_again(self.forwarder.on_refused(sender, message), self.context)
+                self._retries.retry(self.forwarder.on_refused(sender, message), self.context)
             case ForwardUnknown():
                 self.forwarder.on_unknown(sender, message)
             case WaitsForgotten():
@@ -152,7 +159,7 @@ class RemoteGroup:
     def _on_settled(self) -> None:
         synced = self._sync_receiver
         again = self.forwarder.settle(synced.leader_id, synced.leader_sync, {*self._links.foreign})
-        self._users.try_again(again, self.context)
+        self._retries.retry(again, self.context)
 
     def on_link_down(self, peer: int) -> None:
         self._told.pop(peer, None)

@@ -20,7 +20,7 @@ from raftkv.commands.replies import Reply
 from raftkv.errors import NotDone, ProtocolError
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
-from raftkv.group.request import OwnResponder, Request
+from raftkv.group.request import INTERNAL, OwnResponder, Request
 from raftkv.group.sharding.routing import Routing
 from raftkv.group.system.group_changes import shared_of
 from raftkv.group.system.groups import CopyShared, GroupReport, GroupTable, Shared, groups_command
@@ -90,7 +90,9 @@ class Sharing(Part):
         group = self.group
         if group.node.role is Role.LEADER and group.settings.group == FIRST_GROUP:
             responder = _Confirmation(lambda: self._answer(member, wanted))
-            group.pending.reads.add(Request(Kind.READ, [], IN_DATABASE_0, 0, responder, group.node.now_ms))
+            group.pending.reads.add(
+                Request(Kind.READ, [], IN_DATABASE_0, 0, responder, INTERNAL, since_ms=group.node.now_ms)
+            )
 
     def _answer(self, member: int, wanted: SharedWanted) -> None:
         if (table := self._system_machine.groups) is None:

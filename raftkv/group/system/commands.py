@@ -126,18 +126,18 @@ def close_command(session_id: int) -> list[bytes]:
     return [b"RAFT.SESSION", b"CLOSE", b"%d" % session_id]
 
 
-@command("raft.session|open", -2, "write fast")
+@command("raft.session|open", -2, "write fast", scope="all groups")
 def _open(system: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return system.sessions.open(context.time_ms, int(argv[3]) if len(argv) == 4 else None)
 
 
-@command("raft.session|keepalive", 3, "write fast")
+@command("raft.session|keepalive", 3, "write fast", scope="all groups")
 def _keepalive(system: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG001
     session_id = int(argv[2])
     return OK if system.sessions.renew(session_id, context.time_ms) is not None else no_session(session_id)
 
 
-@command("raft.session|close", 3, "write fast")
+@command("raft.session|close", 3, "write fast", scope="all groups")
 def _close(system: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:  # noqa: ARG001
     session_id = int(argv[2])
     return OK if system.sessions.close(session_id) else no_session(session_id)

@@ -33,11 +33,11 @@ import msgspec
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner, SlotRanges
 from raftkv.group.system.sessions import SessionsPart
 from raftkv.group.system.transactions import Decide, Prepare, TransactionChange
+from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis import sharing
 from raftkv.redis.parcels import Parcel
 from raftkv.settings import FIRST_GROUP
 
-GROUPS: Final = b"RAFT.GROUPS"
 NEVER_MOVED: Final = DatabaseOwner(FIRST_GROUP, 0)
 
 _Number = Annotated[int, msgspec.Meta(ge=0, le=2**62)]

@@ -40,14 +40,14 @@ import msgspec
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
-from raftkv.group.system import group_changes, groups
+from raftkv.group.system import group_changes
 from raftkv.group.system.commands import SYSTEM_COMMANDS, inner_of, once_refusal, session_refusal
 from raftkv.group.system.machine_record import SET_VERSION, record_in
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.group.system.users import users_refusal
 from raftkv.machine.interface import DEFERRED, Context, StateMachine, Waiter, waiting_of
-from raftkv.machine.internal_commands import SETTINGS, USERS
+from raftkv.machine.internal_commands import GROUPS, SETTINGS, USERS
 
 Handler = Callable[[Context, int, list[bytes]], Reply]
 """(context of the entry, position of the command in it, argv) -> reply"""
@@ -79,7 +79,7 @@ class SystemMachine(SystemState):
         self._handlers[SET_SESSION_KEY.lower()] = self._set_session_key
         self._handlers[SETTINGS.lower()] = self._change_settings
         self._handlers[USERS.lower()] = self._change_users
-        self._handlers[groups.GROUPS.lower()] = partial(group_changes.execute, self)
+        self._handlers[GROUPS.lower()] = partial(group_changes.execute, self)
         self._handlers[EFFECTS_DONE.lower()] = self._effects_done
         self._handlers[MARK.lower()] = self._mark
         self.is_marked = False

@@ -77,7 +77,7 @@ def _call(db: Database, argv: list[bytes], *, is_read: bool) -> Reply:
     return _libraries(db, db.keyspace.version).call(db, argv[1], keys, arguments, is_read=is_read)
 
 
-@command("function|load", -3, "write denyoom noscript")
+@command("function|load", -3, "write denyoom noscript", scope="first group")
 def load(db: Database, argv: list[bytes]) -> Reply:
     *options, text = argv[2:]
     for option in options:
@@ -103,7 +103,7 @@ def _translated(db: Database, text: bytes, budget: Budget, version: int) -> NewL
     return NewLibrary(library.name, text, [each.name for each in library.functions.values()])
 
 
-@command("function|delete", 3, "write noscript")
+@command("function|delete", 3, "write noscript", scope="first group")
 def delete(db: Database, argv: list[bytes]) -> Reply:
     store = db.keyspace.scripts
     if argv[2] not in store.libraries:
@@ -115,7 +115,7 @@ def delete(db: Database, argv: list[bytes]) -> Reply:
     return OK
 
 
-@command("function|flush", -2, "write noscript")
+@command("function|flush", -2, "write noscript", scope="first group")
 def flush(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
         return wrong_words("FUNCTION", argv[1])
@@ -174,7 +174,7 @@ def dump(db: Database, _argv: list[bytes]) -> Reply:
     return libraries_payload(db.keyspace.scripts.libraries.values())
 
 
-@command("function|restore", -3, "write denyoom noscript")
+@command("function|restore", -3, "write denyoom noscript", scope="first group")
 def restore(db: Database, argv: list[bytes]) -> Reply:
     policy = _policy_of(argv)
     return _add(db, policy, [*_each_translated(db, argv[2], db.keyspace.budget, db.keyspace.version)])

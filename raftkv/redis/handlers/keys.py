@@ -24,8 +24,8 @@ _INVALID_SECOND_DATABASE: Final = Error("ERR invalid second DB index")
 # Keys: read
 
 
-@command("exists", -2, "readonly fast", keys="RO at 1 to -1")
-@command("touch", -2, "readonly fast", keys="RO at 1 to -1")
+@command("exists", -2, "readonly fast", keys="RO at 1 to -1", scope="each key", merge="sum")
+@command("touch", -2, "readonly fast", keys="RO at 1 to -1", scope="each key", merge="sum")
 def exists(db: Database, argv: list[bytes]) -> Reply:
     """Counts a key as often as the client names it."""
     return sum(db.peek_stored(name) is not None for name in argv[1:])
@@ -39,8 +39,10 @@ def type_(db: Database, argv: list[bytes]) -> Reply:
 # Keys: write
 
 
-@command("del", -2, "write", keys="RM delete at 1 to -1", replaces=True)
-@command("unlink", -2, "write fast", keys="RM delete at 1 to -1", event="del", replaces=True)
+@command("del", -2, "write", keys="RM delete at 1 to -1", replaces=True, scope="each key", merge="sum")
+@command(
+    "unlink", -2, "write fast", keys="RM delete at 1 to -1", event="del", replaces=True, scope="each key", merge="sum"
+)
 def del_(db: Database, argv: list[bytes]) -> Reply:
     removed = 0
     for name in argv[1:]:
@@ -141,20 +143,22 @@ def place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, r
 # Databases
 
 
-@command("dbsize", 1, "readonly fast", group="server")
+@command("dbsize", 1, "readonly fast", group="server", scope="database", merge="sum")
 def dbsize(db: Database, argv: list[bytes]) -> Reply:  # noqa: ARG001
     """Counts also the keys whose deadline has passed but that are not removed yet, as Redis does."""
     return len(db.values)
 
 
-@command("flushdb", -1, "write", group="server", acl="keyspace dangerous", cost=costs.watched_keys)
+@command("flushdb", -1, "write", group="server", acl="keyspace dangerous", cost=costs.watched_keys, scope="database")
 def flushdb(db: Database, argv: list[bytes]) -> Reply:
     _check_mode(argv)
     db.clear()
     return OK
 
 
-@command("flushall", -1, "write", group="server", acl="keyspace dangerous", cost=costs.all_databases)
+@command(
+    "flushall", -1, "write", group="server", acl="keyspace dangerous", cost=costs.all_databases, scope="all databases"
+)
 def flushall(db: Database, argv: list[bytes]) -> Reply:
     """With several groups, the client's member sends it to each of them. A script cannot do that."""
     _check_mode(argv)
@@ -173,7 +177,9 @@ def _check_mode(argv: list[bytes]) -> None:
         raise Refused(SYNTAX)
 
 
-@command("swapdb", 3, "write fast", group="server", acl="keyspace dangerous", cost=costs.watched_keys)
+@command(
+    "swapdb", 3, "write fast", group="server", acl="keyspace dangerous", cost=costs.watched_keys, scope="named database"
+)
 def swapdb(db: Database, argv: list[bytes]) -> Reply:
     first, second = integer32(argv[1], _INVALID_FIRST_DATABASE), integer32(argv[2], _INVALID_SECOND_DATABASE)
     databases = db.keyspace.databases

@@ -39,7 +39,7 @@ _CURSOR_DIGITS_MAX: Final = 4000
 _CURSOR_MAX: Final = 2**64 - 1
 
 
-@command("keys", 2, "readonly", acl="keyspace dangerous", cost=costs.match_keys)
+@command("keys", 2, "readonly", acl="keyspace dangerous", cost=costs.match_keys, scope="database", merge="concatenate")
 def keys(db: Database, argv: list[bytes]) -> Reply:
     """For ``KEYS *`` on a large database, the reply is made a slice at a time."""
     pattern = argv[1]
@@ -61,7 +61,7 @@ def _matching(db: Database, pattern: bytes, names: Collection[bytes]) -> list[by
     return matching(pattern, names)
 
 
-@command("scan", -2, "readonly", cost=costs.scan_keys)
+@command("scan", -2, "readonly", cost=costs.scan_keys, scope="database", merge="pages")
 def scan(db: Database, argv: list[bytes]) -> Reply:
     cursor = _read_cursor(db, argv[1])
     options = _read_options(db, argv, 2)
@@ -151,7 +151,7 @@ def _read_cursor(db: Database, text: bytes) -> int:
     return number & _CURSOR_MAX
 
 
-@command("randomkey", 1, "readonly", cost=costs.random_key, cost_use="upper limit")
+@command("randomkey", 1, "readonly", cost=costs.random_key, cost_use="upper limit", scope="database", merge="random")
 def randomkey(db: Database, argv: list[bytes]) -> Reply:
     if not db.values:
         return None

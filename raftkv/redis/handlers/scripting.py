@@ -132,7 +132,7 @@ def _take_translation(db: Database, text: bytes) -> None:
     db.keyspace.budget.spend(translation_steps(text))
 
 
-@command("script|load", 3, "noscript stale")
+@command("script|load", 3, "noscript stale", scope="all groups")
 def script_load(db: Database, argv: list[bytes]) -> Reply:
     text = argv[2]
     sha = sha_of(text)
@@ -143,7 +143,7 @@ def script_load(db: Database, argv: list[bytes]) -> Reply:
     return sha
 
 
-@command("script|exists", -3, "noscript")
+@command("script|exists", -3, "noscript", scope="database groups", merge="minimum")
 def script_exists(db: Database, argv: list[bytes]) -> Reply:
     return [int(db.keyspace.scripts.find(sha.lower()) is not None) for sha in argv[2:]]
 
@@ -154,7 +154,7 @@ def script_show(db: Database, argv: list[bytes]) -> Reply:
     return Error("NOSCRIPT No matching script.") if text is None else text
 
 
-@command("script|flush", -2, "noscript")
+@command("script|flush", -2, "noscript", scope="all groups")
 def script_flush(db: Database, argv: list[bytes]) -> Reply:
     if not is_flush_mode(argv):
         return Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")

@@ -84,7 +84,7 @@ def dirtyget(db: Database, argv: list[bytes]) -> Reply:
     return get(db, argv)
 
 
-@command("mget", -2, "readonly fast", keys="RO access at 1 to -1")
+@command("mget", -2, "readonly fast", keys="RO access at 1 to -1", scope="each key", merge="by key")
 def mget(db: Database, argv: list[bytes]) -> Reply:
     """Keys that do not exist or hold another type have a null in the reply."""
     return [_string_reply(db.peek_stored(name)) for name in argv[1:]]
@@ -197,7 +197,7 @@ def setnx(db: Database, argv: list[bytes]) -> Reply:
     return 1
 
 
-@command("mset", -3, "write denyoom", keys="OW update at 1 to -1 by 2")
+@command("mset", -3, "write denyoom", keys="OW update at 1 to -1 by 2", scope="each key")
 def mset(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) % 2 == 0:
         return wrong_arity("mset")

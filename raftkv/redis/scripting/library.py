@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from raftkv.acl.rights import Denial, Rights
 from raftkv.commands.command import fits
-from raftkv.commands.keys import ALL_KEYS_COMMANDS, SlotFinder
+from raftkv.commands.keys import SlotFinder
 from raftkv.commands.numbers import parse_integer, shortest_text
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER, OUT_OF_MEMORY, needs_whole
 from raftkv.commands.replies import OK, Error, Reply
@@ -89,6 +89,7 @@ class Caller:
     """
 
     __slots__ = (
+        "about_all_keys",
         "allowed",
         "commands",
         "commands_of",
@@ -107,6 +108,7 @@ class Caller:
     def __init__(self, runtime: Runtime, commands: Mapping[bytes, ScriptCommand]) -> None:
         self.slots: set[int] | None = None
         self.specs = {name: each.spec for name, each in commands.items() if each.spec is not None}
+        self.about_all_keys = {name for name, each in commands.items() if each.scope == "database"}
         self.slot_finder = SlotFinder(self.specs)
         self.runtime = runtime
         self.database: Any = None
@@ -140,7 +142,7 @@ class Caller:
             if denial is not None:
                 raise _refused(NO_RIGHTS.get(denial.reason, denial.error))
         if self.slots is not None:
-            if argv[0].lower() in ALL_KEYS_COMMANDS:
+            if argv[0].lower() in self.about_all_keys:
                 raise _refused(needs_whole(self.database.number))
             if not self.slot_finder.slots_of(argv) <= self.slots:
                 raise _refused(OTHER_SLOT)

@@ -26,8 +26,9 @@ from raftkv.commands.command import Kind
 from raftkv.errors import LeaseInForce, ProtocolError
 from raftkv.group.events import ConsistencyVerdict, Event, MembersChanged, SettingsChanged
 from raftkv.group.parts.effects import Due
-from raftkv.group.replica import Replica, Turn
-from raftkv.group.request import Request, Responder, innermost
+from raftkv.group.replica import Turn
+from raftkv.group.request import INTERNAL, Request, Responder
+from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.membership import Membership
@@ -91,7 +92,7 @@ _Given = ParamSpec("_Given")
 
 
 def _input(
-    handle: Callable[Concatenate[SimulatedMember, Replica, _Given], None],
+    handle: Callable[Concatenate[SimulatedMember, ShardedReplica, _Given], None],
 ) -> Callable[Concatenate[SimulatedMember, _Given], None]:
     """Make a method an input. A call puts it into the inbox, and the next step runs it with the replica."""
 
@@ -127,7 +128,7 @@ class SimulatedMember:
         """The snapshots on disk. A finished snapshot survives a crash."""
         self.clock = clock
         self.disk = Disk(schedule, random, scenario.sync_us, committed, self._on_synced, self._disk_failed)
-        self.replica: Replica | None = None
+        self.replica: ShardedReplica | None = None
         self.log: list[Entry] = []
         """All entries that this member has now, in memory, on disk or as part of its snapshot."""
         self.paused = self.is_gone = False
@@ -219,7 +220,7 @@ class SimulatedMember:
         self._jobs: deque[Job] = deque()
         self._ticked_ms = self.clock.now_ms()
         self.awake_ms = 0
-        self.replica = Replica(
+        self.replica = ShardedReplica(
             self.id,
             self.founders,
             machine=self._new_machine(),
@@ -233,7 +234,7 @@ class SimulatedMember:
         )
         self.replica.on_wall_clock(self._ticked_ms, self.clock.wall_ms())
         self.replica.on_disk_measured(has_room=self.has_room)
-        self._users_index, self.replica.users.is_still_allowed = self.replica.users.index, self._is_still_allowed
+        self._users_index, self.replica.retries.is_still_allowed = self.replica.users.index, self._is_still_allowed
         for observer in self._observers:
             observer.on_start(self)
         self._tick(self.incarnation)
@@ -335,7 +336,7 @@ class SimulatedMember:
                 self._network.send_liveness(self.id, peer, link, liveness)
         self._schedule.after(self._scenario.replica.raft.heartbeat_interval_ms * 1000, self._send_liveness, incarnation)
 
-    def _hear_liveness(self, replica: Replica) -> None:
+    def _hear_liveness(self, replica: ShardedReplica) -> None:
         for peer, (link, liveness, heard_ms) in list(self._liveness.items()):
             if self._links.get(peer) is not link:
                 continue
@@ -370,7 +371,7 @@ class SimulatedMember:
         for observer in self._observers:
             observer.after_step(self)
 
-    def _actions(self, replica: Replica) -> Iterator[bool]:
+    def _actions(self, replica: ShardedReplica) -> Iterator[bool]:
         """Take one step. Yields after each action whether the observers have seen all its writes and messages."""
         now_ms = self.clock.now_ms()
         self._hear_liveness(replica)
@@ -396,13 +397,13 @@ class SimulatedMember:
         if self._inbox or self._submitted:
             self._wake()
 
-    def _follow(self, replica: Replica, event: Event) -> None:
+    def _follow(self, replica: ShardedReplica, event: Event) -> None:
         """Do what the rest of a real member does."""
         if isinstance(event, ConsistencyVerdict):
             _require_equal_states(event)
         elif isinstance(event, SettingsChanged) and self._users_index != replica.users.index:
             self._users_index = replica.users.index
-            replica.users.reconsider()
+            replica.retries.reconsider()
         elif isinstance(event, MembersChanged):
             for peer, group in replica.groups.foreign.items():
                 if not self.lets_in(group):
@@ -413,7 +414,7 @@ class SimulatedMember:
             observer.on_allowed(commands, self._users_index)
 
     def _is_still_allowed(self, request: Request) -> bool:
-        self._allow((getattr(innermost(request.responder), "stands_for", None) or request).commands)
+        self._allow(request.commands)
         return True
 
     def _send(self, sends: Sequence[tuple[int, PeerMessage]]) -> None:
@@ -423,7 +424,7 @@ class SimulatedMember:
                 observer.on_send(self, peer, message)
             self._network.send(self.id, peer, message, self._links.get(peer))
 
-    def _turns(self, replica: Replica) -> Iterator[bool]:
+    def _turns(self, replica: ShardedReplica) -> Iterator[bool]:
         for _ in range(TURNS_MAX):
             if not replica.needs_turn and not replica.can_answer:
                 return
@@ -473,10 +474,10 @@ class SimulatedMember:
             self._begin_job()
 
     @_input
-    def _job_done(self, replica: Replica, job: Job, result: object, error: Exception | None) -> None:
+    def _job_done(self, replica: ShardedReplica, job: Job, result: object, error: Exception | None) -> None:
         replica.snapshots.on_job_done(job, result, error)
 
-    def _begin_effects(self, replica: Replica) -> None:
+    def _begin_effects(self, replica: ShardedReplica) -> None:
         for due in replica.effects.take_due():
             delay_us = self._random.choice((100, 5000, 200_000))
             self._schedule.after(delay_us, self._execute_effect, self.incarnation, due)
@@ -490,13 +491,13 @@ class SimulatedMember:
             self._schedule.after(50_000, self._execute_effect, incarnation, due)
 
     @_input
-    def _effect_ended(self, replica: Replica, effect_id: str, well: bool) -> None:
+    def _effect_ended(self, replica: ShardedReplica, effect_id: str, well: bool) -> None:
         replica.effects.on_ended(effect_id, well)
 
     # ---- inputs from the network, the clients and the disk
 
     @_input
-    def on_link_up(self, replica: Replica, peer: int, group: int, link: SimulatedLink) -> None:
+    def on_link_up(self, replica: ShardedReplica, peer: int, group: int, link: SimulatedLink) -> None:
         if peer in self._links:
             replica.on_link_down(peer)
         self._links[peer] = link
@@ -507,7 +508,7 @@ class SimulatedMember:
             is_newest = self._scenario.waiting_clients or self._scenario.groups > 1
             replica.on_link_up(peer, replica.machine.version if is_newest else 1)
 
-    def _link_down(self, replica: Replica, peer: int, link: SimulatedLink) -> None:
+    def _link_down(self, replica: ShardedReplica, peer: int, link: SimulatedLink) -> None:
         if self._links.get(peer) is link:
             del self._links[peer]
             self._events.record("down", self.id, peer, link.number)
@@ -516,7 +517,7 @@ class SimulatedMember:
     on_link_down = _input(_link_down)
 
     @_input
-    def on_arrival(self, replica: Replica, peer: int, link: SimulatedLink, what: PeerMessage | bytes) -> None:
+    def on_arrival(self, replica: ShardedReplica, peer: int, link: SimulatedLink, what: PeerMessage | bytes) -> None:
         if self._links.get(peer) is not link:
             return
         on_message = replica.groups.on_message if peer in replica.groups.foreign else replica.on_message
@@ -535,7 +536,7 @@ class SimulatedMember:
             self._link_down(replica, peer, link)
 
     @_input
-    def on_datagram(self, replica: Replica, peer: int, what: PeerMessage | bytes) -> None:
+    def on_datagram(self, replica: ShardedReplica, peer: int, what: PeerMessage | bytes) -> None:
         if isinstance(what, bytes):
             (what,) = FrameParser().feed(what)
         replica.on_message(peer, what)
@@ -546,16 +547,16 @@ class SimulatedMember:
         self._measure_room()
 
     @_input
-    def _measure_room(self, replica: Replica) -> None:
+    def _measure_room(self, replica: ShardedReplica) -> None:
         replica.on_disk_measured(has_room=self.has_room)
 
     @_input
-    def set_memory(self, replica: Replica, is_full: bool) -> None:
+    def set_memory(self, replica: ShardedReplica, is_full: bool) -> None:
         """Say whether the memory is full. A restart frees it."""
         replica.admission.memory_is_full = is_full
 
     @_input
-    def request_snapshot(self, replica: Replica) -> None:
+    def request_snapshot(self, replica: ShardedReplica) -> None:
         """Make the member take a snapshot, as BGSAVE does."""
         replica.snapshots.request(replica.applied)
 
@@ -567,35 +568,40 @@ class SimulatedMember:
 
     @_input
     def _submit(
-        self, replica: Replica, kind: Kind, commands: list[list[bytes]], selected: list[int], responder: Responder
+        self,
+        replica: ShardedReplica,
+        kind: Kind,
+        commands: list[list[bytes]],
+        selected: list[int],
+        responder: Responder,
     ) -> None:
         size_bytes = sum(len(argument) for argv in commands for argument in argv)
         databases = {position: database for position, database in enumerate(selected) if database}
         self._allow(commands)
         system = any(map(replica.system_machine.is_system, commands))
-        replica.submit(kind, commands, databases, size_bytes, responder, system)
+        replica.router.submit(Request(kind, commands, databases, size_bytes, responder, INTERNAL, system))
 
     @_input
-    def wait(self, replica: Replica, ticket: int, command: list[bytes], database: int = 0) -> None:
+    def wait(self, replica: ShardedReplica, ticket: int, command: list[bytes], database: int = 0) -> None:
         """Let a client wait until `command` can be executed."""
-        replica.waiting.begin(ticket, database, command)
+        replica.router.waiting.begin(ticket, database, command)
 
     @_input
-    def stop_waiting(self, replica: Replica, ticket: int) -> None:
-        replica.waiting.stop(ticket)
+    def stop_waiting(self, replica: ShardedReplica, ticket: int) -> None:
+        replica.router.waiting.stop(ticket)
 
     @_input
-    def _synced(self, replica: Replica, sequence: int) -> None:
+    def _synced(self, replica: ShardedReplica, sequence: int) -> None:
         self._keep_promises()  # some may have waited while this process was stopped
         replica.on_synced(sequence)
 
     @_input
-    def campaign(self, replica: Replica) -> None:
+    def campaign(self, replica: ShardedReplica) -> None:
         """Make the member start an election, as if it had not heard from a leader for too long."""
         replica.node.campaign()
 
     @_input
-    def trigger_election(self, replica: Replica) -> None:
+    def trigger_election(self, replica: ShardedReplica) -> None:
         """Make the member start an election although there may be a leader, as an operator can."""
         with suppress(LeaseInForce):
             replica.trigger_election()

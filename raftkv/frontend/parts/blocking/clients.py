@@ -30,7 +30,7 @@ from raftkv.frontend.no_reply import NoReply
 from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.blocking.repeated_reads import RepeatedReads
 from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
-from raftkv.group.request import ErrorResponder
+from raftkv.group.request import INTERNAL, ErrorResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.rate_limit import RateLimit
 from raftkv.runtime import clock
@@ -156,7 +156,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
         if only_reads:
             self.reads.begin(waiting.ticket, waiting.database, argv, resp3=client.resp3)
         else:
-            member.replica.waiting.begin(waiting.ticket, waiting.database, argv)
+            member.replica.router.waiting.begin(waiting.ticket, waiting.database, argv)
         # As in Redis, a client that has closed its sending side does not wait.
         if client.ending and client.waiting is waiting:
             client.close("closed by client")
@@ -172,7 +172,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
                 self.reads.stop(waiting.ticket)
                 self.on_event(WaitEnded(waiting.ticket))
             else:
-                self.member.replica.waiting.stop(waiting.ticket)
+                self.member.replica.router.waiting.stop(waiting.ticket)
 
     def deny(self, waiting: WaitingClient, error: Error) -> None:
         """The client's user may no longer send the command."""
@@ -270,8 +270,15 @@ class BlockedClients(FrontendPart[BlockedClient]):
         command = replica.machine_view.give_back(argv, reply)
         if command is not None:
             databases = {0: database} if database else IN_DATABASE_0
-            replica.submit(
-                Kind.WRITE, [command], databases, sum(map(len, command)), ErrorResponder(self._report_return)
+            replica.router.submit(
+                Request(
+                    Kind.WRITE,
+                    [command],
+                    databases,
+                    sum(map(len, command)),
+                    ErrorResponder(self._report_return),
+                    INTERNAL,
+                )
             )
 
     def _report_return(self, error: Error | None) -> None:

@@ -27,7 +27,7 @@ from raftkv.commands.command import READ
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Encoded, Error, NullArray, Reply
 from raftkv.group.events import KeysChanged
-from raftkv.group.request import OwnResponder, refusal_to_wait, waiting_bytes
+from raftkv.group.request import INTERNAL, OwnResponder, Request, refusal_to_wait, waiting_bytes
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import LATER_READS, decode_later_reads
 from raftkv.runtime.member import Member
@@ -191,7 +191,9 @@ class RepeatedReads:
         read.is_asking = True
         databases = dict.fromkeys(range(len(commands)), read.database) if read.database else IN_DATABASE_0
         responder = _Asking(read.resp3, partial(self._on_answered, read, then))
-        self._member.replica.submit(READ, commands, databases, sum(map(len, map(b"".join, commands))), responder)
+        self._member.replica.router.submit(
+            Request(READ, commands, databases, sum(map(len, map(b"".join, commands))), responder, INTERNAL)
+        )
 
     def _on_answered(
         self, read: _Read, then: Callable[[_Read, Sequence[bytes]], None], replies: Sequence[bytes] | Error

@@ -24,7 +24,7 @@ the client was served.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from typing import Final
 
 import msgspec
@@ -85,8 +85,6 @@ class WaitingClients(Part):
         """News for the leader: clients that have begun to wait, and tickets of clients that have stopped."""
 
         self._leader_seen_ms = group.node.now_ms
-        self.on_sent_back: Callable[[int, int, list[bytes]], None] = self.begin
-        """Is called like `begin` for a client that was not served, because another group has its keys."""
 
     @property
     def tickets(self) -> Collection[int]:
@@ -188,7 +186,9 @@ class WaitingClients(Part):
         for ticket in tickets:
             if (client := self._clients.get(ticket)) is not None:
                 self._forget(ticket)
-                self.on_sent_back(ticket, client.waiter.database, client.command)
+                others = self.group.other_groups
+                wait_again = self.begin if others is None else others.wait_again
+                wait_again(ticket, client.waiter.database, client.command)
 
     def poll(self) -> bool:
         """Tell the leader who has begun to wait, and who has stopped, as soon as its leader sync is settled."""

@@ -31,7 +31,8 @@ import msgspec
 
 from raftkv.errors import Fatal, ProtocolError
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
-from raftkv.group.part import Applied, Handlers, OwnerCheck, Part, ReplicaContext, Tick
+from raftkv.group.hooks import OwnerCheck
+from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX
 from raftkv.group.parts.blocking.written_keys import KeyFinder
 from raftkv.group.request import WAITER_BYTES_MAX, waiting_bytes

@@ -16,12 +16,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from raftkv.commands.keys import hash_slot
-from raftkv.group.replica import Replica
+from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.group.state import commands_of
 from raftkv.group.system.group_changes import keyspace_of
-from raftkv.group.system.groups import GROUPS, Change, decode_change
+from raftkv.group.system.groups import Change, decode_change
 from raftkv.group.system.transactions import Abort, Branch, Commit
 from raftkv.machine.interface import ReadContext
+from raftkv.machine.internal_commands import GROUPS
 from raftkv.raft.messages import Entry
 from raftkv.redis.types.expiring_hash import ExpiringHash
 from raftkv.settings import FIRST_GROUP
@@ -68,7 +69,7 @@ class AcrossGroups(Observer):
             if not listed.addresses and (self._locked[number] or self._notes[number]):
                 raise RuleBroken("nothing left", f"group {number} is removed, but has locks or notes")
 
-    def _follow_locks(self, replica: Replica, group: int, entry: Entry) -> None:
+    def _follow_locks(self, replica: ShardedReplica, group: int, entry: Entry) -> None:
         prepared, before = replica.system_machine.transactions.prepared, self._locked[group]
         self._locked[group] = {id_: _contents_of(replica, each.prepare.branch) for id_, each in prepared.items()}
         for id_, contents in self._locked[group].items():
@@ -86,7 +87,7 @@ class AcrossGroups(Observer):
             else:
                 self.aborted += 1
 
-    def _follow_notes(self, replica: Replica, group: int, entry: Entry) -> None:
+    def _follow_notes(self, replica: ShardedReplica, group: int, entry: Entry) -> None:
         notes, before = dict(replica.system_machine.transactions.committed), self._notes[group]
         self._notes[group] = notes
         for id_ in sorted(notes.keys() - before.keys()):
@@ -98,7 +99,7 @@ class AcrossGroups(Observer):
             self._on_step(replica, "Forget", id_, group, "Commit", before[id_])
 
     def _on_step(
-        self, replica: Replica, step: str, id_: int, group: int, earlier: str = "", others: Iterable[int] = ()
+        self, replica: ShardedReplica, step: str, id_: int, group: int, earlier: str = "", others: Iterable[int] = ()
     ) -> None:
         """`earlier`: the step that the `others` must have taken."""
         moment_us = self._moments[step, id_, group] = replica.state.time.applied_moment_us
@@ -116,14 +117,14 @@ class AcrossGroups(Observer):
         return not any(keyspace.locks or keyspace.write_locks for keyspace in keyspaces)
 
 
-def _require_own(replica: Replica, group: int, branch: Branch) -> None:
+def _require_own(replica: ShardedReplica, group: int, branch: Branch) -> None:
     used = branch.used
     owner = keyspace_of(replica.system_machine).spread.get(used.database)
     if owner is None or any(owner.by_slot[slot] != group for slot in (*used.slots, *map(hash_slot, used.keys))):
         raise RuleBroken("own locks", f"group {group} has locked {used}, and the database has {owner}")
 
 
-def _contents_of(replica: Replica, branch: Branch) -> _Contents:
+def _contents_of(replica: ShardedReplica, branch: Branch) -> _Contents:
     """Return the value of each key that exists, and that may not expire."""
     keyspace, used = keyspace_of(replica.system_machine), branch.used
     database = keyspace.databases[used.database]

@@ -16,7 +16,7 @@ import msgspec
 
 from raftkv.commands.keys import hash_slot
 from raftkv.group.log_time import ROUNDING_MS
-from raftkv.group.replica import Replica
+from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.group.system.group_changes import keyspace_of
 from raftkv.machine.interface import ReadContext
 from raftkv.storage.interface import Write
@@ -86,7 +86,7 @@ class MovedKeys(Observer):
             if b"take" in entry.data:
                 self._taken_ms.setdefault((member.group, entry.index, entry.term), self._schedule.now_us / 1000)
 
-    def before_give(self, replica: Replica, database: int) -> None:
+    def before_give(self, replica: ShardedReplica, database: int) -> None:
         self._before = _items_of(replica, database)
 
     def on_given(self, slots: set[int]) -> None:
@@ -118,7 +118,7 @@ class MovedKeys(Observer):
             raise RuleBroken("moved times", f"{item} had {ttl_ms} ms, only {now_ms - sent_ms:.0f} ms before")
 
 
-def _items_of(replica: Replica, database: int) -> _Items:
+def _items_of(replica: ShardedReplica, database: int) -> _Items:
     keyspace = keyspace_of(replica.system_machine)
     context = ReadContext(keyspace.log_time_ms, {0: database}, keyspace.date_ahead_ms)
 

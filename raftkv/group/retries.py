@@ -1,0 +1,58 @@
+"""The one way back for a request that was certainly not executed: after a failover, a refusal or a slot move.
+
+It is queued again unless its deadline has passed, or its user has lost a permission that it needs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from raftkv.commands.failures import LEADERSHIP_LOST, NO_QUORUM, RIGHTS_CHANGED
+from raftkv.group.part import ReplicaContext
+from raftkv.group.request import Request, apart, by_age
+from raftkv.group.timeouts import Timeouts
+
+
+class Retries:
+    def __init__(self, group: ReplicaContext, timeouts: Timeouts) -> None:
+        self.is_still_allowed: Callable[[Request], bool] = lambda _: True
+        """Whether the senders of a request may still send its commands. The front end provides it."""
+
+        self._group = group
+        self._timeouts = timeouts
+
+    def is_allowed(self, request: Request) -> bool:
+        original = None if request.route is None else request.route.stands_for
+        return self.is_still_allowed(original or request)
+
+    def retry(self, requests: list[Request], refused_by: ReplicaContext | None = None) -> None:
+        """`refused_by`: the group that an error names, if it is not this member's."""
+        group = self._group
+        group.ask_turn()
+        late, requests = by_age(requests, group.node.now_ms - self._timeouts.patience_ms)
+        for request in late:
+            request.responder.on_not_done((refused_by or group).named(NO_QUORUM))
+        for request in requests:
+            if request.responder.remote:
+                request.responder.on_not_done(LEADERSHIP_LOST)  # its own member retries
+            elif self.is_allowed(request):
+                self._requeue(request)
+            elif request.clients > 1:
+                self.retry(apart(request))
+            else:
+                request.responder.on_not_done(RIGHTS_CHANGED)
+
+    def _requeue(self, request: Request) -> None:
+        if self._group.other_groups is None:
+            self._group.pending.requeue([request])
+        else:
+            self._group.other_groups.requeue(request)
+
+    def reconsider(self) -> None:
+        """Check all queued requests again, because users have changed. A member that was behind has accepted them by
+        older rules."""
+        all_ms = self._group.node.now_ms + 1
+        queued = self._timeouts.take_older_than(all_ms)
+        if self._group.other_groups is not None:
+            queued += self._group.other_groups.take_older_than(all_ms)
+        self.retry(queued)

@@ -1,0 +1,47 @@
+"""Makes one reply of the replies that several groups have given to one command, as `Command.merge` says."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from random import Random
+from zlib import crc32
+
+from raftkv.commands.replies import Encoded, Reply
+from raftkv.redis.used_keys import spec_of
+from raftkv.wire.resp_encode import encode
+from raftkv.wire.resp_values import is_null, value_of
+
+
+def merge(argv: list[bytes], replies: Mapping[int, Reply], chance: Random, groups_of_keys: Sequence[int] = ()) -> Reply:
+    """`replies`: group -> its reply, which is no error. `groups_of_keys`: for a command that was split."""
+    spec, parts = spec_of(argv), list(replies.values())
+    match "first" if spec is None else spec.merge:
+        case "first":
+            return parts[0]
+        case "sum":
+            return sum(value_of(part) for part in parts)
+        case "by key":
+            values = {group: iter(value_of(reply)) for group, reply in replies.items()}
+            return [next(values[group]) for group in groups_of_keys]
+        case "concatenate":
+            return _concatenated(parts)
+        case "random":
+            return chance.choice([part for part in parts if not is_null(part)] or parts)
+        case "pages":
+            return _joined_pages([(int(cursor), keys) for cursor, keys in map(value_of, parts)])
+        case "minimum":
+            return [min(column) for column in zip(*map(value_of, parts), strict=True)]
+
+
+def _concatenated(arrays: list[Reply]) -> Reply:
+    """The elements are bulk strings. There may be millions, so they are not decoded."""
+    headers, _, bodies = zip(*(encode(array, resp3=False).partition(b"\r\n") for array in arrays), strict=True)
+    length = sum(int(header[1:]) for header in headers)
+    return Encoded(b"".join([b"*%d\r\n" % length, *bodies]))
+
+
+def _joined_pages(pages: list[tuple[int, list[bytes]]]) -> Reply:
+    """A cursor is a hash of keys, and means the same in all groups (`redis/engine/key_index.py`). The lowest next one
+    counts. The keys from there on come with a later page, whichever group has them by then."""
+    cursor = min((each for each, _ in pages if each), default=0)
+    return [b"%d" % cursor, [key for _, keys in pages for key in keys if not cursor or crc32(key) < cursor]]

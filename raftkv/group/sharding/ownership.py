@@ -1,0 +1,112 @@
+"""Which group owns which keys, as far as this member knows.
+
+The member knows the owners from its own log, and from what the other leaders announce. This is only a hint: **the owner
+checks**, by its own state. It does so for writes before they enter the log, for reads when they are answered, and for
+waiting clients when they are reported. What is not for this group is sent back, as a whole and not executed. Its member
+tries again when it hears of other owners, or a moment later. So clients see a pause.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from raftkv.commands.replies import Error
+from raftkv.commands.slots import DatabaseOwner
+from raftkv.group.events import KeysChanged
+from raftkv.group.part import ReplicaContext
+from raftkv.group.request import Request
+from raftkv.group.retries import Retries
+from raftkv.group.sharding.locking import Locking
+from raftkv.group.sharding.placement import Placement
+from raftkv.group.system.group_changes import keyspace_of
+from raftkv.group.system.groups import GroupTable
+
+PAUSE_MS_MIN: Final = 5
+PAUSE_MS_MAX: Final = 50
+"""How long a request that has come back waits before its next attempt. The pause grows while nothing changes."""
+
+
+class Ownership:
+    """It is the hook `OwnerCheck`."""
+
+    def __init__(self, group: ReplicaContext, locking: Locking, retries: Retries) -> None:
+        self.number = group.settings.group
+        self._group = group
+        self._locking = locking
+        self._retries = retries
+        self._system_machine = group.state.system_machine
+        self._databases = len(keyspace_of(self._system_machine).databases)
+        self.placement = self._own_placement = Placement({}, self._databases)
+        """The hints, and what this group's own state says."""
+
+        self._told: Sequence[Mapping[int, DatabaseOwner]] = []
+        """The owners in this group's state, and in those of the other leaders."""
+
+        self._told_ms = 0
+        """When they have changed last."""
+
+    @property
+    def table(self) -> GroupTable | None:
+        """None: this is a new group, which has not copied the users and the password yet. So it serves nobody."""
+        return self._system_machine.groups
+
+    def follow(self, announced: list[dict[int, DatabaseOwner]]) -> bool:
+        """Take in the owners that the other leaders have announced. Return whether there is news from any group."""
+        own = {} if self.table is None else self.table.owners
+        if own != self._own_placement.owners:
+            self._own_placement = Placement(own, self._databases)
+            self._group.events.append(KeysChanged([(None, 0)]))  # reads that wait here may have to wait elsewhere
+        told = [own, *announced]
+        if told == self._told:
+            return False
+        self._told, self._told_ms = told, self._group.node.now_ms
+        owners: dict[int, DatabaseOwner] = {}
+        for each in told:
+            for number, owner in each.items():
+                if number not in owners or owner.version > owners[number].version:
+                    owners[number] = owner
+        if owners != self.placement.owners:
+            self.placement = Placement(owners, self._databases)
+            self._group.events.append(KeysChanged([(None, 0)]))
+        return True
+
+    def next_attempt_ms(self, since_ms: int = 0) -> int:
+        now_ms = self._group.node.now_ms
+        return now_ms + min(max(PAUSE_MS_MIN, (now_ms - max(since_ms, self._told_ms)) // 2), PAUSE_MS_MAX)
+
+    # ---- the hook
+
+    def check_writes(self, requests: list[Request]) -> None:
+        self._locking.hold_back_writes(requests)
+        self.send_back(requests)
+
+    def check_reads(self, requests: list[Request]) -> None:
+        self.send_back(requests)
+        self._locking.hold_back_reads(requests)
+
+    def send_back(self, requests: list[Request]) -> None:
+        """The owner's check: take out of `requests` what this group must not execute."""
+        placement, number = self._own_placement, self.number
+        is_ready = self.table is not None
+        wrong = [each for each in requests if each.commands and not (is_ready and placement.is_for(number, each))]
+        if wrong:
+            gone = set(wrong)
+            requests[:] = [each for each in requests if each not in gone]
+            self._retries.retry(wrong)
+
+    def is_here(self, argv: list[bytes], database: int) -> bool:
+        """The same check for one command. A follower may hear from another leader that its state is outdated."""
+        own, hinted = self._own_placement, self.placement
+        if not self.has_part_of(database) or not argv:
+            return False
+        if own.groups[database] == self.number == hinted.groups[database]:
+            return True
+        return own.group_of(argv, database) == self.number == hinted.group_of(argv, database)
+
+    def has_part_of(self, database: int) -> bool:
+        return self.table is not None and self.number in self._own_placement.holders.get(database, ())
+
+    def refusal_of(self, argv: list[bytes], database: int) -> Error | None:
+        group = self.placement.group_of(argv, database) if database in self.placement.spread else None
+        return group if isinstance(group, Error) else None

@@ -1,0 +1,37 @@
+"""The replica that a member runs: that of its own group, and the way to all others."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from raftkv.group.forwarding.leader_sync import LeaderSyncSender
+from raftkv.group.part import Part
+from raftkv.group.replica import Replica
+from raftkv.group.sharding.groups import Groups
+from raftkv.group.sharding.routing import Routing
+from raftkv.raft.membership import Membership
+
+
+class ShardedReplica(Replica):
+    """`submit` and `waiting` reach only this group. Clients' commands go to `router`, which has both for any key."""
+
+    def __init__(self, member_id: int, members: Membership, **arguments: Any) -> None:
+        self.router: Replica | Routing = self
+        """With one group this is the replica itself, so sharding costs a command nothing."""
+
+        super().__init__(member_id, members, **arguments)
+        self.groups.follow_state()
+
+    def _parts_of_subclass(self, sync_sender: LeaderSyncSender) -> Sequence[Part]:
+        self.groups: Groups = Groups(self, self._proposer, sync_sender, self._queue, on_routing=self._use_router)
+        return [self.groups]
+
+    def _use_router(self, routing: Routing) -> None:
+        self.router = routing
+
+    def on_link_down(self, peer: int) -> None:
+        if peer in self.groups.foreign:
+            self.groups.on_link_down(peer)
+        else:
+            super().on_link_down(peer)

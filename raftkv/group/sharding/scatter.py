@@ -1,0 +1,110 @@
+"""Scatter-gather: sends several requests at once, and waits for all their replies.
+
+Whatever needs more than one request is a *plan*: a generator that yields the *steps* of each round::
+
+    replies = yield {group: step_of(request, Step(group=group)) for group in groups}
+
+It gets the replies under the same keys. A step that has failed has its `Failure` as the reply to each command. The plan
+answers its client itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Mapping, Sequence
+from functools import partial
+from typing import Protocol, TypeVar
+
+from msgspec.structs import replace
+
+from raftkv.commands.command import WRITE
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import Encoded, Reply
+from raftkv.group.part import ReplicaContext
+from raftkv.group.request import INTERNAL, NOBODY, OwnResponder, Request, Responder, Route, part_of
+from raftkv.group.retries import Retries
+from raftkv.group.sharding.placement import Placement
+from raftkv.group.system.groups import Change
+from raftkv.machine.interface import IN_DATABASE_0
+
+_T = TypeVar("_T")
+
+Plan = Generator[Mapping[int, Request], dict[int, list[Reply]], _T]
+
+
+class Step(Route, frozen=True, kw_only=True, eq=False):
+    """Where a request of a plan goes.
+
+    group: this group, whatever the commands are. 0: their keys decide.
+    placement: the one by which `group` was chosen. If the keys or the `share` have moved since, the reply is OUTDATED.
+    awaits_sharing: whether its plan already waits until all members have the change.
+    """
+
+    group: int = 0
+    placement: Placement | None = None
+    awaits_sharing: bool = False
+
+
+class Routes(Protocol):
+    """What plans use of `Routing`."""
+
+    group: ReplicaContext
+    retries: Retries
+    number: int
+    fences: dict[int, int]
+
+    @property
+    def placement(self) -> Placement: ...
+
+    def start(self, step: Request) -> None: ...
+
+    def ask(self, group: int, change: Change, then: Callable[[Reply], None]) -> None: ...
+
+    def is_down(self, number: int) -> bool: ...
+
+    def groups_that_are_up(self) -> list[int]: ...
+
+
+def step_of(request: Request, route: Step, start: int = 0, stop: int | None = None) -> Request:
+    """Return a step with the commands of `request`, or with some of them. It gets a deadline of its own."""
+    step = part_of(request, start, len(request.commands) if stop is None else stop)
+    step.route, step.since_ms = route, 0
+    return step
+
+
+def system_request(argv: list[bytes], responder: Responder = NOBODY) -> Request:
+    """Return a request of this member that changes raftkv's own state."""
+    return Request(WRITE, [argv], IN_DATABASE_0, sum(map(len, argv)), responder, INTERNAL, system=True)
+
+
+def run_plan(routes: Routes, plan: Plan[None], replies: dict[int, list[Reply]] | None = None) -> None:
+    """Start the next round of a plan. `replies`: those of the round before."""
+    try:
+        steps = next(plan) if replies is None else plan.send(replies)
+    except StopIteration:
+        return
+    gathered: dict[int, list[Reply]] = {}
+    expected = len(steps)
+
+    def on_replies(key: int, own: list[Reply]) -> None:
+        gathered[key] = own
+        if len(gathered) == expected:
+            run_plan(routes, plan, gathered)
+
+    for key, step in steps.items():
+        routes.start(replace(step, responder=_StepResponder(step, partial(on_replies, key))))
+
+
+class _StepResponder(OwnResponder):
+    def __init__(self, step: Request, then: Callable[[list[Reply]], None]) -> None:
+        self.resp3, self.readonly = step.responder.resp3, step.responder.readonly
+        self._count = len(step.commands)
+        self._then = then
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self._then(replies[start:stop])
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self._then([Encoded(reply) for reply in replies])
+
+    def on_failed(self, error: Failure) -> None:
+        self._then([error] * self._count)
