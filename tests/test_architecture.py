@@ -40,29 +40,29 @@ LAYERS = {
     "group": 4,
     "datadir": 4,
     "client": 4,
-    "runtime": 5,
-    "migration": 5,
-    "testing": 5,
-    "frontend": 6,
-    "archive": 6,
-    "web": 7,
-    "server": 8,
-    "cli": 9,
+    "sharding": 5,
+    "runtime": 6,
+    "migration": 6,
+    "testing": 6,
+    "frontend": 7,
+    "archive": 7,
+    "web": 8,
+    "server": 9,
+    "cli": 10,
 }
 INTERFACE = "replica request status events views"
 GROUP_MODULES = {
-    "frontend": f"{INTERFACE} system.groups",
+    "frontend": INTERFACE,
     "web": "",
     "server": "replica events settings",
-    "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state sharding.groups",
-    "cli": "machine_start snapshots.slices system.machine_record system.commands system.groups",
+    "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state",
+    "cli": "machine_start snapshots.slices system.machine_record system.commands",
     "migration": "snapshots.slices",
-    "archive": "machine_start log_time moments state snapshots.slices system.commands system.groups system.machine"
-    " system.state system.group_changes system.transactions system.transaction_changes",
+    "archive": "machine_start log_time moments state snapshots.slices system.commands system.machine system.state",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
-    " system.machine_record system.sessions timeouts system.groups system.group_changes system.transactions",
+    " system.machine_record system.sessions timeouts",
 }
-"""Folder -> the modules of group/ that it may import. Other folders import none."""
+"""Folder -> the modules of group/ that it may import. sharding/ may import any, and other folders none."""
 
 DRIVING = (
     "needs_turn can_answer turn apply take_events on_clock on_wall_clock on_tick on_disk_measured effects snapshots"
@@ -158,7 +158,7 @@ def one_interface(path: str, tree: ast.Module) -> Iterator[Finding]:
     `Replica` in REPLICA_NAMES. The inside of a group can then change without a change to any command. Before you make a
     list longer, see whether a method of `Replica` or an event would do."""
     part = part_of(path)
-    if part in ("", "group"):
+    if part in ("", "group", "sharding"):
         return
     modules = {f"raftkv.group.{module}" for module in GROUP_MODULES.get(part, "").split()}
     for line, name in imports(tree):
@@ -175,6 +175,15 @@ def one_interface(path: str, tree: ast.Module) -> Iterator[Finding]:
                 yield node.lineno, ast.unparse(node)
         elif re.search(r"replica\.\w+$", owner) and (node.attr == "group" or node.attr.startswith("_")):
             yield node.lineno, ast.unparse(node)
+
+
+def group_for_any_machine(path: str, tree: ast.Module) -> Iterator[Finding]:
+    """group/ is one Raft group for any state machine, so it imports neither redis/ nor sharding/. Ask a part of the
+    machine (machine/inspection.py), or a hook (group/hooks.py)."""
+    if part_of(path) == "group":
+        yield from (
+            (line, name) for line, name in imports(tree) if name.startswith(("raftkv.redis", "raftkv.sharding"))
+        )
 
 
 def no_machine_in_front(path: str, tree: ast.Module) -> Iterator[Finding]:
@@ -203,7 +212,7 @@ def trio_above(path: str, tree: ast.Module) -> Iterator[Finding]:
 def sans_io(path: str, tree: ast.Module) -> Iterator[Finding]:
     """The core does no I/O, and knows no threads or processes: it takes inputs and returns work. The same inputs give
     the same outputs. Let runtime/ do the work that it returns."""
-    if part_of(path) in ("raft", "commands", "acl", "lua", "machine", "redis", "group"):
+    if part_of(path) in ("raft", "commands", "acl", "lua", "machine", "redis", "group", "sharding"):
         yield from ((line, name) for line, name in imports(tree) if name.split(".")[0] in IO_MODULES)
 
 
@@ -313,6 +322,7 @@ def told(path: str, tree: ast.Module) -> Iterator[Finding]:
 PRODUCT_RULES: list[Rule] = [
     layers,
     one_interface,
+    group_for_any_machine,
     no_machine_in_front,
     trio_above,
     sans_io,
@@ -341,6 +351,8 @@ BREAKING = [
     (one_interface, "raftkv/archive/x.py", "replica.status()"),
     (no_machine_in_front, "raftkv/frontend/x.py", "from raftkv.redis.machine import RedisMachine"),
     (no_machine_in_front, "raftkv/web/x.py", "frontend.effects._machine"),
+    (group_for_any_machine, "raftkv/group/x.py", "from raftkv.redis.machine import RedisMachine"),
+    (group_for_any_machine, "raftkv/group/parts/x.py", "from raftkv import sharding"),
     (trio_above, "raftkv/group/x.py", "def f():\n    import trio.lowlevel"),
     (sans_io, "raftkv/raft/x.py", "import threading"),
     (sans_io, "raftkv/redis/x.py", "from os import environ"),

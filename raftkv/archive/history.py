@@ -18,10 +18,11 @@ from raftkv.archive.replay import ArchivedEntry, Replay
 from raftkv.archive.search import Sent, moves_keys, writes_in
 from raftkv.archive.transactions import changes_in
 from raftkv.group.moments import US_PER_MS
-from raftkv.group.system.transactions import Commit, Decide
 from raftkv.machine.interface import Context, StateMachine, changes_of
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.transactions.entries import Commit, Decide
 from raftkv.wording import counted
 
 MANY_KEYS: Final = 100
@@ -78,7 +79,7 @@ def changes_of_keys(
 
 def _apply(replay: Replay, archived: ArchivedEntry) -> tuple[Context, Iterator[Sent]]:
     """Apply an entry. Also return its writes, with those of the branches that it has executed."""
-    table, waiting, decided = replay.state.system_machine.transactions, {}, {}
+    table, waiting, decided = shard_state(replay.state.system_machine).transactions, {}, {}
     for position, change in changes_in(archived):
         if isinstance(change, Commit) and change.id in table.prepared:
             waiting[change.id] = position, table.prepared[change.id].prepare.branch

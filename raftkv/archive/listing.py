@@ -13,9 +13,9 @@ from raftkv.archive.moments import described, entry_name, shown_date
 from raftkv.archive.reader import ArchiveReader, files_to
 from raftkv.archive.replay import NEVER, ArchivedEntry, Gap, Moment, Replay, entries_to
 from raftkv.errors import StorageCorrupt, YourFault
-from raftkv.group.system.groups import GroupTable
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.table import GroupTable
 from raftkv.storage.archive import Archive
 
 

@@ -27,9 +27,7 @@ from raftkv.commands.slots import DatabaseOwner, slots_in
 from raftkv.datadir.backup import TAKE_ANOTHER
 from raftkv.errors import YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
-from raftkv.group.system.groups import GroupMembers, GroupTable
-from raftkv.group.system.state import SystemState, groups_in, transactions_in
-from raftkv.group.system.transactions import TransactionTable
+from raftkv.group.system.state import SystemState
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.parcels import later, shift_fields, shift_stream
 from raftkv.redis.snapshot import (
@@ -44,6 +42,10 @@ from raftkv.redis.snapshot import (
 )
 from raftkv.redis.types.stream import Stream
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.extension import with_sharding
+from raftkv.sharding.state import groups_in, shard_state, transactions_in
+from raftkv.sharding.table import GroupMembers, GroupTable
+from raftkv.sharding.transactions.entries import TransactionTable
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
@@ -145,9 +147,9 @@ def _merged(
     table = first.table
     assert table is not None
     shares = _shares({group: each.table for group, each in found.items()}, owners)
-    system = SystemState(RedisMachine(1), only_copies=True)
+    system = with_sharding(SystemState(RedisMachine(1), only_copies=True))
     system.restore(data for _, data in takewhile(lambda each: each[0] == SYSTEM_MACHINE, first.slices()))
-    system.groups = None
+    shard_state(system).groups = None
     system.sessions.restore(system.sessions.limits, system.sessions.key, system.sessions.opened, {})
     date_ms = max(each.meta.taken_ms for each in found.values())
     meta = replace(

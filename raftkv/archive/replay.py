@@ -20,11 +20,13 @@ from raftkv.group.machine_start import record_of_snapshot, records_of, start_mac
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.snapshots.slices import Slices, all_slices
 from raftkv.group.state import ReplicatedState, commands_of, moment_of_batch
-from raftkv.group.system.groups import GroupTable
 from raftkv.machine.interface import Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
+from raftkv.sharding.extension import with_sharding
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.table import GroupTable
 from raftkv.storage.archive import Archive, ArchivedFile, LogPart, read_logs, unreadable
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
@@ -136,7 +138,7 @@ class Replay:
                 self.machine = machine = machine_for(files, path)
                 record = record_of_snapshot(file.slices())
                 later_records = records_of(each.batch for each in later)
-                system = start_machine(machine, chain([record] if record else [], later_records))
+                system = with_sharding(start_machine(machine, chain([record] if record else [], later_records)))
                 time = LogTime(machine, lambda _what, _error: None, 0)
                 self.state = ReplicatedState(machine, system, Membership.founding({}), time, Meter())
                 self.state.restore_slices(file.meta, _counted(file.slices(), on_bytes))
@@ -163,12 +165,12 @@ class Replay:
 
     @property
     def table(self) -> GroupTable | None:
-        return self.state.system_machine.groups
+        return shard_state(self.state.system_machine).groups
 
     def snapshot(self) -> GroupSnapshot:
         """The same in memory, where it takes less room than the state."""
         return GroupSnapshot(
-            self.meta, self.table, self.state.system_machine.transactions, list(self.slices()).__iter__
+            self.meta, self.table, shard_state(self.state.system_machine).transactions, list(self.slices()).__iter__
         )
 
     def replaced(self, meta: SnapshotMeta, slices: Slices) -> Self:

@@ -41,8 +41,9 @@ from raftkv.archive.replay import NEVER, Gap, Moment, Replay, entries_to
 from raftkv.archive.reporter import Reporter
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import Slices
-from raftkv.group.system.groups import GroupTable
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.table import GroupTable
 from raftkv.storage.archive import Archive
 from raftkv.storage.interface import SnapshotMeta
 
@@ -156,7 +157,7 @@ class _Restore:
             return table
         settled = replace(table, given=None)
         if is_taken:
-            replay.state.system_machine.groups = settled
+            shard_state(replay.state.system_machine).groups = settled
         return settled
 
     def _plan_for_end(self, table: GroupTable) -> RestorePlan:

@@ -15,10 +15,11 @@ from raftkv.commands.replies import printable
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.system.commands import inner_of
-from raftkv.group.system.groups import Give, Take, is_change
-from raftkv.group.system.transactions import Branch
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
+from raftkv.sharding.entries import is_change
+from raftkv.sharding.moves.entries import Give, Take
+from raftkv.sharding.transactions.entries import Branch
 from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
 

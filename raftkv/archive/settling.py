@@ -1,7 +1,7 @@
 """Finishes the transactions across groups that are open in the snapshot of one group.
 
 A branch is committed if its decider has the note at the same moment, and aborted otherwise. Leaders would do the same
-(`group/system/transactions.py`). No note is missing: it is forgotten at a later moment than the last `Commit`.
+(`sharding/transactions/entries.py`). No note is missing: it is forgotten at a later moment than the last `Commit`.
 """
 
 from __future__ import annotations
@@ -10,12 +10,14 @@ from collections.abc import Callable, Container
 from functools import partial
 
 from raftkv.group.snapshots.slices import MACHINE, Slices, all_slices, restore
-from raftkv.group.system import group_changes, transaction_changes
 from raftkv.group.system.machine import SystemMachine
-from raftkv.group.system.transactions import Abort, Commit
 from raftkv.machine.interface import Context
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.snapshot import SnapshotHead, records_in
+from raftkv.sharding.extension import with_sharding
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.transactions import apply as transaction_changes
+from raftkv.sharding.transactions.entries import Abort, Commit
 from raftkv.storage.interface import SnapshotMeta
 
 
@@ -24,12 +26,12 @@ def settled(meta: SnapshotMeta, slices: Callable[[], Slices], committed: Contain
     head = records_in(next(data for kind, data in slices() if kind == MACHINE))[0]
     assert isinstance(head, SnapshotHead)
     machine = RedisMachine(head.databases)
-    system = SystemMachine(machine, only_copies=True)
+    system = with_sharding(SystemMachine(machine, only_copies=True))
     restore(meta.index, slices(), system, machine)
-    group_changes.on_restored(system)
+    system.extension.on_machine_restored()
     context = partial(Context, term=meta.term, time_ms=meta.time_ms, date_ms=meta.taken_ms, version=system.version)
-    for index, id_ in enumerate(list(system.transactions.prepared), meta.index + 1):
+    for index, id_ in enumerate(list(shard_state(system).transactions.prepared), meta.index + 1):
         change = Commit(id_) if id_ in committed else Abort(id_)
-        transaction_changes.execute(system.transactions, machine, context(index=index, seed=id_), change)
+        transaction_changes.execute(shard_state(system).transactions, machine, context(index=index, seed=id_), change)
     yield from all_slices(system.snapshot(), machine.snapshot())
     machine.restore(RedisMachine(head.databases).snapshot())  # this frees the keys before the next group is loaded

@@ -1,4 +1,4 @@
-"""Finds transactions across groups in the archives (`group/system/transactions.py`). Nothing is executed here.
+"""Finds transactions across groups in the archives (`sharding/transactions/entries.py`). Nothing is executed here.
 
 All logs are read backwards, in the order of their moments. So a transaction shows its `Commit` or `Abort` first, then
 its `Decide`, and last the branches of the other groups. If the archives end before it is aborted, it counts.
@@ -18,11 +18,11 @@ from raftkv.archive.replay import NEVER, ArchivedEntry, entries_in
 from raftkv.archive.search import Matcher, Sent, writes_of
 from raftkv.errors import StorageCorrupt
 from raftkv.group.moments import US_PER_MS
-from raftkv.group.system.groups import decode_change
-from raftkv.group.system.transactions import Abort, Branch, Commit, Decide, Prepare, TransactionChange
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis.used_keys import split_step
+from raftkv.sharding.entries import decode_change
+from raftkv.sharding.transactions.entries import Abort, Branch, Commit, Decide, Prepare, TransactionChange
 from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
 

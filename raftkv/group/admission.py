@@ -23,7 +23,6 @@ from raftkv.commands.replies import Error, Reply, unknown_command
 from raftkv.group.request import Request, answer
 from raftkv.group.settings import GroupSettings
 from raftkv.group.state import ReplicatedState
-from raftkv.group.system.groups import Fill, change_with_branch, is_change
 from raftkv.group.system.versions import Check, Versions
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext, has_denyoom_commands
 
@@ -154,10 +153,11 @@ class Admission:
         # its neighbour.
         refusal = self._system_machine.refusal(argv) if request.system else unknown_command(argv)
         inner = self._system_machine.inner(argv)
-        if refusal is None and (self.memory_is_full or self.disks_are_full) and is_change(argv, Fill):
+        extension = self._system_machine.extension
+        if refusal is None and (self.memory_is_full or self.disks_are_full) and extension.adds_data(argv):
             return MEMORY_FULL if self.memory_is_full else DISKS_FULL
-        if refusal is None and self._may_refuse and (change := change_with_branch(argv)) is not None:
-            return self._branch_refusal(request.kind, change.branch.command)
+        if refusal is None and self._may_refuse and (branch := extension.machine_command_in(argv)) is not None:
+            return self._branch_refusal(request.kind, branch)
         if refusal is not None or inner is None:
             return refusal
         # The state may have changed since the command was applied, and a repeat must get its first reply nevertheless.

@@ -1,4 +1,4 @@
-"""The hooks by which `sharding/` joins a running group, with `Replica.attach`. A cluster with one group has none.
+"""The hooks by which `sharding/` joins a running group (`ReplicaContext.attach`). A single group has none.
 
 The third hook adds to the replicated state: `system/extension.py`.
 """

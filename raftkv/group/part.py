@@ -93,6 +93,13 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         """Whether this member knows a leader, and has applied all entries that it knows to be committed."""
         return self.node.leader_id is not None and self.state.applied >= self.node.log.commit
 
+    def attach(self, owner_check: OwnerCheck, other_groups: OtherGroups, parts: Sequence[Part]) -> None:
+        """The cluster has several groups from now on. The new `parts` get all calls but `on_applied`."""
+        self.named_group, self.owner_check, self.other_groups = self.settings.group, owner_check, other_groups
+        self.parts = [*self.parts, *parts]
+        for part in parts:
+            self.handlers.update(part.messages())
+
     def named(self, error: Failure) -> Failure:
         """Return an error about the leader or the quorum, with the number of the group if there are several."""
         return error.in_group(self.named_group) if self.named_group else error

@@ -33,7 +33,7 @@ from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.parts.eviction import Eviction
 from raftkv.group.request import LONG_WEIGHT, Request, apart, join
 from raftkv.group.state import Share
-from raftkv.group.system.commands import close_command, opens_session
+from raftkv.group.system.commands import close_command
 from raftkv.machine.interface import Batch, Origin, Waiter
 from raftkv.raft.node import Node
 
@@ -60,6 +60,7 @@ class Proposer(Part):
         self._time = group.state.time
         self._pending = group.pending
         self._admission = group.admission
+        self._opens_session = group.state.system_machine.opens_session
         self._eviction = eviction
         self._waiting = waiting
 
@@ -114,10 +115,10 @@ class Proposer(Part):
         commands = [argv for request in self._pending.writes if request.system for argv in request.commands]
         if commands and self._admission.concerns([]):
             return True
-        if not any(map(opens_session, commands)):
+        if not any(map(self._opens_session, commands)):
             return False
         commands += [argv for each in self.proposals.waiting if each.batch.system for argv in each.batch.commands]
-        return sum(map(opens_session, commands)) > self._state.system_machine.sessions.room
+        return sum(map(self._opens_session, commands)) > self._state.system_machine.sessions.room
 
     def propose(self) -> None:
         """Put the waiting writes into the log. They are one entry, unless that would be too large or too much work."""
@@ -174,7 +175,7 @@ class Proposer(Part):
     def _make_room_for_sessions(self, commands: list[list[bytes]]) -> None:
         """If these commands open more sessions than there may be, close others before, in an entry of its own."""
         sessions = self._state.system_machine.sessions
-        surplus = sum(map(opens_session, commands)) - sessions.room if len(commands) > sessions.room else 0
+        surplus = sum(map(self._opens_session, commands)) - sessions.room if len(commands) > sessions.room else 0
         if surplus > 0:
             waiting = {client.waiter.session for client in self._waiting.clients.values()}
             closed = sessions.giving_way(surplus, self._time.now_ms, waiting)

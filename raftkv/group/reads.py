@@ -54,8 +54,6 @@ from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.machine.meter import READ_ROUND
 from raftkv.raft.reads import ROUND_PATIENCE_MS
 from raftkv.raft.state import Role
-from raftkv.redis.machine import RedisMachine
-from raftkv.redis.read_deadlines import ReadDeadlines
 
 ROUND_WEIGHT_MAX: Final = 4 * 1024 * 1024
 """The weight of the reads of one round, if it has several (`Request.weight`). All reads of a round are answered
@@ -186,14 +184,15 @@ class ReadExecutor:
         self._time = group.state.time
         self._report = group.report
         self._meter = group.state.meter
-        self._deadlines = ReadDeadlines(self._machine) if type(self._machine) is RedisMachine else None
 
     def awaited_ms(self, requests: Sequence[Request], now_ms: int) -> int:
         """The running time that the machine must be told before it answers these reads, which have arrived by
         `now_ms`. 0: it knows enough."""
-        if self._deadlines is None or not all(request.commands for request in requests):
+        if not all(request.commands for request in requests):
             return now_ms
-        awaited_ms = self._deadlines.last_ms(*join(requests), now_ms)
+        awaited_ms = self._machine.inspection_part.last_deadline_ms(*join(requests), now_ms)
+        if awaited_ms is None:
+            return now_ms
         return awaited_ms if awaited_ms > self._time.applied_ms else 0
 
     def read_requests(self, requests: list[Request]) -> list[Reply]:

@@ -50,7 +50,6 @@ from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSe
 from raftkv.group.forwarding.receiver import ForwardReceiver
 from raftkv.group.forwarding.router import Router
 from raftkv.group.health import HealthExchange
-from raftkv.group.hooks import OtherGroups, OwnerCheck
 from raftkv.group.housekeeping import Housekeeping
 from raftkv.group.log_time import LogTime, Report
 from raftkv.group.machine_start import start_machine, stored_records
@@ -79,6 +78,8 @@ from raftkv.group.snapshots.file_jobs import Job
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.group.state import ReplicatedState, recover_node
 from raftkv.group.status import GroupStatus, PeerStatus
+from raftkv.group.system.extension import StateExtension
+from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.versions import Versions
 from raftkv.group.timeouts import BUSY_NS_MIN, Timeouts
 from raftkv.group.views import KeyView, MachineView
@@ -131,6 +132,8 @@ class Replica:
         skipped: Mapping[int, int] = NONE_SKIPPED,
         meter: Meter | None = None,
         read_clock: Callable[[], int] | None = None,
+        extension: Callable[[SystemMachine], StateExtension] | None = None,
+        more_parts: Callable[[LeaderSyncSender], Sequence[Part]] = lambda _: (),
     ) -> None:
         """members: the members that the cluster began with. Snapshot and log may have newer ones.
         report: called with exceptions that do not stop this member, of the machine and of work with snapshots.
@@ -140,12 +143,15 @@ class Replica:
         meter: measures the commands. Without one they are only counted.
         read_clock: reads the monotonic clock. The process may be paused at any moment, so the last `on_clock` may be
             long ago. Deadlines and leases must not depend on it.
+        extension, more_parts: make what a higher layer adds to the replicated state, and to the list of parts.
 
         Raises MemberFailed if the machine's `init` raises an exception, and StorageCorrupt if snapshot or log cannot be
         used.
         """
         self.machine = machine
         self.system_machine = system_machine = start_machine(machine, stored_records(store, snapshots, skipped))
+        if extension is not None:
+            system_machine.extension = extension(system_machine)
         self.meter = meter = Meter() if meter is None else meter
         meter.know(self.commands)
         meter.on_raised = report
@@ -230,7 +236,7 @@ class Replica:
             ContainedExceptions(group),
             self.consistency,
             self.members,
-            *self._parts_of_subclass(sync_sender),
+            *more_parts(sync_sender),
             waiting,  # before `_queue`, so that the leader's own clients are served in the same turn
             self._queue,  # before `sync_sender`: a new leader empties its queue, and then asks who waits
             sync_sender,
@@ -246,18 +252,6 @@ class Replica:
             group.handlers[Heartbeat] = self._grant_lease
         forwarder, applying = self._router.forwarder, applying or Applying()
         self.applier = Applier(group, proposer.proposals, forwarder, submit_again, applying, skipped)
-
-    def _parts_of_subclass(self, sync_sender: LeaderSyncSender) -> Sequence[Part]:
-        return ()
-
-    def attach(self, owner_check: OwnerCheck, other_groups: OtherGroups, parts: Sequence[Part]) -> None:
-        """The cluster has several groups from now on. The new `parts` get all calls but `on_applied`."""
-        group = self.group
-        group.named_group, group.owner_check, group.other_groups = group.settings.group, owner_check, other_groups
-        group.parts = [*group.parts, *parts]
-        for part in parts:
-            group.handlers.update(part.messages())
-        self.keys.limit_to(owner_check)
 
     # ---- the interface
 

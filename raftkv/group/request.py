@@ -157,7 +157,7 @@ class SharedResponder(Responder, Protocol):
         ...
 
 
-class Sender(Protocol):
+class Requester(Protocol):
     """A client connection."""
 
     @property
@@ -168,7 +168,7 @@ class Sender(Protocol):
         """Its user. Only `Retries.is_still_allowed` looks at it."""
 
 
-INTERNAL: Final[Sequence[Sender]] = ()
+INTERNAL: Final[Sequence[Requester]] = ()
 """The senders of a request that needs no permissions, or whose permissions another member checks."""
 
 
@@ -205,7 +205,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     databases: Mapping[int, int]
     size_bytes: int
     responder: Responder
-    senders: Sequence[Sender]
+    senders: Sequence[Requester]
     system: bool = False
     clients: int = 1
     cost: int = 0

@@ -27,7 +27,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True):
 
 
 class MoveLimits(msgspec.Struct, frozen=True):
-    """For `sharding/moves.py`. Users cannot change these.
+    """For `sharding/moves/mover.py`. Users cannot change these.
 
     parcel_pieces, parcel_bytes: what one entry takes to the target: about 5 ms of work at each end.
     portion_keys: `Give` and `Take` need about 5 microseconds for each key of a portion.

@@ -23,7 +23,6 @@ from raftkv.errors import StorageCorrupt
 from raftkv.group.log_time import LogTime
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.snapshots.slices import Slices, restore
-from raftkv.group.system import group_changes
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import DEFERRED, Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
@@ -32,7 +31,6 @@ from raftkv.raft.membership import Membership, decode_membership
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
-from raftkv.settings import FIRST_GROUP
 from raftkv.storage.interface import LogStore, SnapshotInfo, SnapshotMeta, SnapshotStore
 
 Share = tuple[int, int]
@@ -125,12 +123,10 @@ class ReplicatedState:
         self.time.on_applied(entry.term, context.time_ms, context.date_ms, batch.date_lag_ms)
         self.time.applied_moment_us = batch.moment_us
         execute = self.system_machine.handle_write if batch.system else self.machine.handle_write
-        table = self.system_machine.groups
-        shared = (
-            group_changes.versions_of(self.system_machine)
-            if table is not None and table.number == FIRST_GROUP
-            else None
-        )
+        extension = self.system_machine.extension
+        is_watched = extension.watches_entries
+        if is_watched:
+            extension.before_entry()
         if shares:
             mark = self.meter.begin()
             commands = batch.commands
@@ -142,8 +138,8 @@ class ReplicatedState:
                 self.meter.end(mark, [commands[at] for at in own], [replies[at] for at in own], among=len(commands))
         else:
             replies = execute(context, batch.commands)
-        if shared is not None:
-            group_changes.note_changes(self.system_machine, entry.index, shared)
+        if is_watched:
+            extension.after_entry(entry.index)
         if context.removed:
             self.time.on_keys_removed()
         if context.effects:
@@ -181,7 +177,7 @@ class ReplicatedState:
     def restore_slices(self, meta: SnapshotMeta, slices: Slices) -> None:
         """Like `restore`, for a snapshot that is in no store."""
         restore(meta.index, slices, self.system_machine, self.machine)
-        group_changes.on_restored(self.system_machine)
+        self.system_machine.extension.on_machine_restored()
         self.applied = meta.index
         self.membership = decode_membership(meta.membership)
         self.time.on_applied(meta.term, meta.time_ms, meta.taken_ms, meta.date_lag_ms, is_sample=False)

@@ -4,21 +4,18 @@
     Replica.machine_view   `MachineView`   what the machine can do, and figures about this member's share of the data
 
 An answer of `KeyView` may be None, which means *not here*: the keys belong to another group. The caller then takes the
-ordinary way, through `Replica.submit`. With one group, all keys are here.
+ordinary way, through the router. With one group, all keys are here.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.hooks import OwnerCheck
 from raftkv.group.reads import ReadExecutor
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import changes_of, waiting_of
-from raftkv.redis.handlers.functions import preparing_restore
-from raftkv.redis.machine import RedisMachine
-from raftkv.redis.scripting.growth import has_no_writes_flag
 
 
 class KeyView:
@@ -64,7 +61,7 @@ class KeyView:
 
 
 class MachineView:
-    """`StateMachine`, `Waiting` and `Changes` explain the attributes and methods that have the same names there."""
+    """`StateMachine`, `Waiting`, `Changes` and `Inspection` explain what has the same name there."""
 
     def __init__(self, state: ReplicatedState) -> None:
         self._machine = machine = state.machine
@@ -74,7 +71,11 @@ class MachineView:
         self.commands = machine.commands
         self.long_commands = machine.long_commands
         self.has_transactions = machine.has_transactions
-        self.can_have_groups = isinstance(machine, RedisMachine)
+        inspection = machine.inspection_part
+        self.can_have_groups = inspection.can_have_groups
+        self.has_no_writes_flag = inspection.has_no_writes_flag
+        self.list_keys = inspection.list_keys
+        self.existing_keys = inspection.existing_keys
 
     # ---- commands and settings
 
@@ -85,14 +86,7 @@ class MachineView:
         return waiting_of(self._machine).give_back(argv, reply)
 
     def preparing_restore(self, argv: list[bytes]) -> Iterator[list[bytes] | None]:
-        """See `redis/handlers/functions.py`. Only the Redis machine has anything to prepare."""
-        if not isinstance(self._machine, RedisMachine):
-            return iter([argv])
-        return preparing_restore(self._machine.keyspace.databases[0], argv, self._system_machine.version)
-
-    def has_no_writes_flag(self, argv: list[bytes]) -> bool:
-        """Whether a command runs a script that may not write. Only the Redis machine has scripts."""
-        return isinstance(self._machine, RedisMachine) and has_no_writes_flag(self._machine.keyspace, argv)
+        return self._machine.inspection_part.preparing_restore(argv, self._system_machine.version)
 
     def settings(self) -> Mapping[str, int | bytes]:
         return self._machine.settings()
@@ -126,16 +120,3 @@ class MachineView:
 
     def count_types(self, items_max: int) -> Mapping[str, int]:
         return self._machine.count_types(items_max)
-
-    def list_keys(self, database: int) -> Iterator[bytes]:
-        """All keys that a database has now, expired ones too. Only the Redis machine has any."""
-        if not isinstance(self._machine, RedisMachine):
-            return iter(())
-        return self._machine.keyspace.databases[database].key_names()
-
-    def existing_keys(self, database: int, keys: Iterable[bytes]) -> list[bytes]:
-        """Those keys from `list_keys` that are neither deleted nor expired."""
-        if not isinstance(self._machine, RedisMachine):
-            return []
-        peek = self._machine.keyspace.databases[database].peek_stored
-        return [key for key in keys if peek(key) is not None]

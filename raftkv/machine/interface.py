@@ -106,6 +106,7 @@ from raftkv.errors import ONE_MEMBER_ALONE, Unsupported
 from raftkv.machine.changes import Changes
 from raftkv.machine.construction import note_arguments
 from raftkv.machine.eviction import Evictor
+from raftkv.machine.inspection import Inspection
 from raftkv.machine.meter import Meter
 from raftkv.machine.waiting import Waiter as Waiter
 from raftkv.machine.waiting import Waiting
@@ -122,7 +123,7 @@ PUT_OFF: Final = DEFERRED
 
 
 class ForeignOrigin(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A member of another group applies no entry, so all members keep its replies (`group/sharding/outcomes.py`).
+    """A member of another group applies no entry, so all members keep its replies (`sharding/outcomes.py`).
 
     stop: the position behind its last command in the entry.
     received: it has the outcomes of all entries up to this one.
@@ -477,6 +478,9 @@ class StateMachine(ABC):
 
     changes_part: Changes | None = None
     """Tells clients which keys change. None: the machine does not."""
+
+    inspection_part: Inspection = Inspection()
+    """For the Redis machine only."""
 
     def __new__(cls, /, *arguments: Any, **options: Any) -> Self:
         machine = super().__new__(cls)

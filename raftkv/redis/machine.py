@@ -53,7 +53,9 @@ from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.blocking import wait_of
 from raftkv.redis.handlers.functions import add_prepared
 from raftkv.redis.handlers.stream_reading import later_reads
+from raftkv.redis.inspection import KeyspaceInspection
 from raftkv.redis.notifications import MISSING, notifying
+from raftkv.redis.read_deadlines import ReadDeadlines
 from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.calls import ScriptCommand, rights_reader, script_commands
 from raftkv.redis.scripting.growth import is_script_without_flags, script_growth
@@ -98,6 +100,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
             return  # the options of a subclass have changed (`machine/options.py`)
         self.waiting_part = WaitingForKeys(self)
         self.changes_part = KeyChanges(self)
+        deadlines = ReadDeadlines(self.commands) if type(self) is RedisMachine else None
+        self.inspection_part = KeyspaceInspection(lambda: self.keyspace, deadlines)
         self._meter = Meter()
         self._unsaved = 0
         """How many commands the entries have had since the last snapshot began."""

@@ -10,19 +10,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raftkv.commands.command import Command, Kind
-from raftkv.redis.machine import RedisMachine
+from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.types.expiring_hash import ExpiringHash
 
 
 class ReadDeadlines:
-    def __init__(self, machine: RedisMachine) -> None:
-        self._machine = machine
-        self._names = frozenset(name for name, spec in machine.commands.items() if _names_its_keys(spec))
+    def __init__(self, specs: Mapping[bytes, Command]) -> None:
+        self._names = frozenset(name for name, spec in specs.items() if _names_its_keys(spec))
 
-    def last_ms(self, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int) -> int:
+    def last_ms(
+        self, keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int
+    ) -> int:
         """The last deadline up to `now_ms` on which the replies to these reads may depend. 0: there is none. Each
         argument is taken for a key, which is quicker than to find the keys."""
-        last_ms, numbered = 0, self._machine.keyspace.databases
+        last_ms, numbered = 0, keyspace.databases
         for position, (name, *words) in enumerate(commands):
             if name not in self._names:
                 return now_ms

@@ -1,4 +1,4 @@
-"""What the Redis machine does when a cluster has several groups. `group/system/groups.py` calls these functions while
+"""What the Redis machine does when a cluster has several groups. `sharding/entries.py` calls these functions while
 it executes an entry, so they follow the rules of handlers."""
 
 from __future__ import annotations

@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 from raftkv.group.events import Event
-from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.raft.state import Role
 from raftkv.runtime.clock import now_ms, now_ns, wall_ms
 from raftkv.runtime.disk_thread import DiskThread
@@ -18,6 +17,7 @@ from raftkv.runtime.effect_runner import EffectRunner
 from raftkv.runtime.job_thread import JobThread
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
+from raftkv.sharding.replica import ShardedReplica
 from raftkv.wire.peer import LivenessHeartbeat
 
 TICK_INTERVAL_MS: Final = 10

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.machine.interface import obeys_maxmemory
 from raftkv.net.event_loop import EventLoop
 from raftkv.runtime import clock
@@ -20,6 +19,7 @@ from raftkv.runtime.memory import PROGRAM, MemoryGauge, resident_bytes
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.scrub import Scrub
 from raftkv.settings import Settings
+from raftkv.sharding.replica import ShardedReplica
 
 
 class Member:

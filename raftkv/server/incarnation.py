@@ -39,7 +39,6 @@ from raftkv.group.events import (
     WrongClock,
 )
 from raftkv.group.settings import group_settings
-from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.meter import DISK_SYNC, ELECTION, Meter
 from raftkv.net.event_loop import EventLoop
@@ -64,6 +63,7 @@ from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
 from raftkv.settings import Settings
+from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage import disk_space
 from raftkv.storage.applying import Applying, check_log_end, open_applying
 from raftkv.storage.files import HOW_TO_REBUILD, Files

@@ -176,8 +176,8 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     may_skip_round: for a question for the read index. The sender has not lost its data, is still in `term`, and heeds
         `ForwardReply.time_ms`. Members before version 0.4.0 neither send this field nor heed it.
     received: for another group. The sender has the outcomes of all its entries up to this one.
-    share: for a command about the keys of several groups (`group/sharding/gathering.py`).
-    is_of_one_client: only then may these commands wait for a lock (`group/sharding/locking.py`).
+    share: for a command about the keys of several groups (`sharding/gathering.py`).
+    is_of_one_client: only then may these commands wait for a lock (`sharding/transactions/locking.py`).
     """
 
     request_id: int
@@ -416,7 +416,7 @@ class BackupPlan(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=41)
     commit: Number = 0
 
 
-# ---- between groups (`group/sharding/`)
+# ---- between groups (`sharding/`)
 
 
 class GroupState(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=42):

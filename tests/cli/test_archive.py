@@ -25,6 +25,8 @@ from raftkv.migration.carrier import Carrier
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.redis.machine import RedisMachine
+from raftkv.sharding.extension import with_sharding
+from raftkv.sharding.state import shard_state
 from raftkv.storage.archive import ArchiveOwner, archive_of, snapshot_bytes
 from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files
@@ -45,9 +47,11 @@ class Past:
         )
         machine = RedisMachine(databases=databases)
         time = LogTime(machine, print, 0)
-        self.state = ReplicatedState(machine, SystemMachine(machine), Membership.founding({}), time, Meter())
+        self.state = ReplicatedState(
+            machine, with_sharding(SystemMachine(machine)), Membership.founding({}), time, Meter()
+        )
         self.date_ms = 1000 * (BEGIN_S + at_s)
-        self.state.system_machine.groups, self.ahead_ms = table, ahead_ms
+        shard_state(self.state.system_machine).groups, self.ahead_ms = table, ahead_ms
         if table is not None:
             self.state.system_machine.apply_record(MachineRecord(machine.version, machine.version))
         self.send("SET first 1")

@@ -15,7 +15,8 @@ from raftkv.cli.restore import new_member, restore_file
 from raftkv.cli.source import Source
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.errors import StorageCorrupt, YourFault
-from raftkv.group.system.groups import GroupMembers, GroupTable
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.table import GroupMembers, GroupTable
 from raftkv.storage.archive import folder_of_group
 from raftkv.storage.fetcher import Fetcher
 from tests.cli.test_archive import BEGIN_S, Past, damage, source
@@ -150,7 +151,7 @@ def test_the_owner_with_the_highest_version_counts(tmp_path):
 def test_a_group_that_did_not_exist_yet_is_not_needed(tmp_path):
     first = Past(tmp_path)
     first.send("SET a 1")
-    first.state.system_machine.groups = TABLE
+    shard_state(first.state.system_machine).groups = TABLE
     first.send("SET later 1", after_s=100)
     first.back_up()
     second_group(tmp_path, at_s=100)

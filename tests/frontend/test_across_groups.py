@@ -15,13 +15,14 @@ from raftkv.commands.failures import REPLY_TOO_LARGE
 from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import NULL_ARRAY, OK
 from raftkv.group.request import INTERNAL, Request
-from raftkv.group.sharding.coordinator import TOO_LARGE, Coordinator
-from raftkv.group.sharding.routing import Routing
-from raftkv.group.system.groups import groups_command, is_change
-from raftkv.group.system.transactions import Branch, Commit, Decide, Prepare
 from raftkv.machine.internal_commands import LAST_CHANGE, evict_command, exec_command
 from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.settings import FRAME_SLACK_BYTES
+from raftkv.sharding.entries import groups_command, is_change
+from raftkv.sharding.routing import Routing
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.transactions.coordinator import TOO_LARGE, Coordinator
+from raftkv.sharding.transactions.entries import Branch, Commit, Decide, Prepare
 from tests.frontend.test_groups import ask, connect, keys_at, kill, pipeline, revive, says, wait
 from tests.group.alone import Catch
 from tests.support.cluster import Client, Cluster
@@ -86,7 +87,7 @@ def assert_all_over(cluster: Cluster) -> None:
     cluster.advance(5000, 50)
     for member in cluster.replicas.keys() - cluster.cut_off:
         replica = cluster.replicas[member]
-        table, keyspace = replica.system_machine.transactions, replica.machine.keyspace
+        table, keyspace = shard_state(replica.system_machine).transactions, replica.machine.keyspace
         assert not any((table.prepared, table.committed, keyspace.locks, keyspace.write_locks)), member
 
 
@@ -393,10 +394,10 @@ def test_a_long_pipeline_takes_three_commits(three) -> None:
 
 
 def test_each_group_has_a_whole_turn_of_a_pipeline(make_cluster, monkeypatch) -> None:
-    cluster, lengths, go_on = make_cluster(voters=1, newest=True, client_turn_commands_max="50"), [], Coordinator.go_on
+    cluster, lengths, plan = make_cluster(voters=1, newest=True, client_turn_commands_max="50"), [], Coordinator.plan
     cluster.add_group(2, [2])
     assert ask(client := cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 10000 16383") == OK
-    monkeypatch.setattr(Coordinator, "go_on", lambda own: (lengths.append(len(own._request.commands)), go_on(own)))
+    monkeypatch.setattr(Coordinator, "plan", lambda own: lengths.append(len(own._request.commands)) or plan(own))
     assert pipeline(client, *["INCR a", "INCR b"] * 300) == [n for n in range(1, 301) for _ in range(2)]
     assert max(lengths) == 2 * 50
 

@@ -17,8 +17,9 @@ from raftkv.errors import YourFault
 from raftkv.group.moments import AHEAD_MS_MAX
 from raftkv.group.snapshots.slices import all_slices
 from raftkv.group.state import commands_of, date_of
-from raftkv.group.system.groups import Give, Take, is_change
 from raftkv.machine.interface import ReadContext
+from raftkv.sharding.entries import is_change
+from raftkv.sharding.moves.entries import Give, Take
 from raftkv.storage.archive import Archive, folder_of_group, snapshot_bytes
 from raftkv.storage.files import Files
 from raftkv.storage.stores import Directory

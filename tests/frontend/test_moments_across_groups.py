@@ -19,8 +19,9 @@ from raftkv.cli.progress import TERMINAL
 from raftkv.cli.source import Source
 from raftkv.commands.replies import NULL_ARRAY, OK
 from raftkv.errors import NotDone, YourFault
-from raftkv.group.system.groups import GroupMembers
-from raftkv.group.system.transactions import Commit, Decide, TransactionTable
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.table import GroupMembers
+from raftkv.sharding.transactions.entries import Commit, Decide, TransactionTable
 from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files
 from tests.cli.test_archive import source
@@ -51,7 +52,7 @@ def recording(three, client, tmp_path) -> Recording:
 
 def values(replay) -> dict[str, int]:
     keyspace = replay.machine.keyspace
-    assert replay.state.system_machine.transactions == TransactionTable()
+    assert shard_state(replay.state.system_machine).transactions == TransactionTable()
     assert not keyspace.locks
     return {key.decode(): int(value) for key, value in keyspace.databases[0].values.items()}
 
@@ -131,7 +132,7 @@ def test_a_decider_without_keys_is_asked(three, gate, client, recording, tmp_pat
     three.advance(300)
     recording.finish()
     assert 3 not in three.replicas[2].groups.table.owner_of(0).groups
-    assert three.replicas[2].system_machine.transactions.prepared
+    assert shard_state(three.replicas[2].system_machine).transactions.prepared
     assert values(state(tmp_path)) == all_at(1)
 
 

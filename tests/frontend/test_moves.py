@@ -13,9 +13,10 @@ from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import OK
 from raftkv.group.settings import MoveLimits
 from raftkv.group.state import commands_of
-from raftkv.group.system.groups import Change, Keep
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis.engine.values import LISTED_MAX
+from raftkv.sharding.entries import Change
+from raftkv.sharding.moves.entries import Keep
 from raftkv.wire.resp_encode import encode
 from tests.frontend.test_groups import ask, kill, pipeline, revive, says, wait
 from tests.support.cluster import Client, Cluster

@@ -6,9 +6,9 @@ import pytest
 
 from raftkv.commands.replies import OK, Error
 from raftkv.group.state import commands_of
-from raftkv.group.system.transactions import Commit
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.scripting.host import sha_of
+from raftkv.sharding.transactions.entries import Commit
 from tests.frontend.test_across_groups import Gate
 from tests.frontend.test_groups import ask, connect, pipeline, says, wait
 from tests.integration.cluster import Client, ReplyError

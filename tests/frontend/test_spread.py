@@ -15,9 +15,9 @@ from raftkv.commands.keys import hash_slot, slots_of_keys
 from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push
 from raftkv.group.settings import MoveLimits
-from raftkv.group.sharding.placement import Placement
-from raftkv.group.sharding.routing import Routing
-from raftkv.group.system.groups import Take
+from raftkv.sharding.moves.entries import Take
+from raftkv.sharding.placement import Placement
+from raftkv.sharding.routing import Routing
 from tests.frontend.test_groups import EVERYWHERE, ask, connect, keys_at, kill, pipeline, says, wait
 from tests.redis_machine.test_keys_of_commands import FILLING, random_command
 from tests.support.cluster import Client, Cluster

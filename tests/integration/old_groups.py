@@ -21,9 +21,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from raftkv.cli.main import main as raftkv_main
-from raftkv.group.sharding.routing import Routing
-from raftkv.group.system.groups import Take, is_change
-from raftkv.group.system.transactions import Commit, Decide, Resolve
+from raftkv.sharding.entries import is_change
+from raftkv.sharding.moves.entries import Take
+from raftkv.sharding.routing import Routing
+from raftkv.sharding.transactions.entries import Commit, Decide, Resolve
 from tests.integration.cluster import Member, free_ports, wait_until
 from tests.integration.groups import PATIENCE_S
 from tests.integration.old_data import YEARS_MS

@@ -13,7 +13,8 @@ from raftkv.archive.replay import entries_in
 from raftkv.cli.archive import machine_maker
 from raftkv.cli.past import state_at
 from raftkv.cli.source import opened
-from raftkv.group.system.groups import Done, Fill, Give, Take, is_change
+from raftkv.sharding.entries import is_change
+from raftkv.sharding.moves.entries import Done, Fill, Give, Take
 from raftkv.storage.archive import archives_in, archives_of_other_groups, read_log
 from raftkv.storage.files import Files
 from raftkv.storage.stores import Directory

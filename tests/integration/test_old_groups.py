@@ -10,6 +10,7 @@ import pytest
 
 from raftkv.archive.replay import Replay
 from raftkv.redis.machine import RedisMachine
+from raftkv.sharding.state import shard_state
 from raftkv.storage.files import Files
 from tests.integration.cluster import Client, Member, wait_until
 from tests.integration.old_groups import (
@@ -31,7 +32,7 @@ DATA = Path(__file__).parent.parent / "data"
 
 def newest_snapshot(member: Member):
     path = max(member.data.glob("snapshots/*.snap"))
-    return Replay(Files(), str(path), lambda *_: RedisMachine(), lambda _: None).state.system_machine
+    return shard_state(Replay(Files(), str(path), lambda *_: RedisMachine(), lambda _: None).state.system_machine)
 
 
 def present_state(member: Member):

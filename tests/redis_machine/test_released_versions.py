@@ -26,7 +26,6 @@ import pytest
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Error
 from raftkv.group.system.commands import SPECS as SYSTEM_SPECS
-from raftkv.group.system.groups import AddGroup, GroupMembers, groups_command
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine import internal_commands
 from raftkv.machine.interface import Batch, Context
@@ -37,6 +36,10 @@ from raftkv.redis.handlers.costs import Cost
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.runner import translation_steps
+from raftkv.sharding.entries import AddGroup, groups_command
+from raftkv.sharding.extension import with_sharding
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.table import GroupMembers
 from tests.redis_machine.casework import MachineClient, context
 from tests.redis_machine.rdb import made
 from tests.redis_machine.test_key_index import POLYNOMIAL
@@ -144,22 +147,24 @@ def test_the_newest_version_is_listed_here() -> None:
 def test_a_change_of_the_groups_is_an_unknown_command_while_older_members_may_be_there() -> None:
     """An older leader lets it into the log, and older members hand it to their machine."""
     argv = groups_command(AddGroup(2, GroupMembers("second", {4: "d:1"}), GroupMembers("first", {1: "a:1"})))
-    system = SystemMachine(RedisMachine())
+    system = with_sharding(SystemMachine(RedisMachine()))
     older, newer = (
         Context(index=index, term=1, time_ms=1, seed=1, version=version)
         for index, version in enumerate((GROUPS_SINCE - 1, GROUPS_SINCE), 1)
     )
     assert system.handle_write(older, [argv]) == RedisMachine().handle_write(older, [argv])
-    assert system.groups is None
+    assert shard_state(system).groups is None
     system.handle_write(newer, [argv])
-    assert system.groups is not None
+    assert shard_state(system).groups is not None
 
 
 def test_system_commands_are_known_to_all_members() -> None:
     """The machine version does not protect raftkv's own commands, because they also serve other machines than that of
     Redis."""
     names = {each.name for spec in SYSTEM_SPECS for each in spec.subcommands or (spec,)}
-    internal = SystemMachine(RedisMachine())._handlers.keys() - {spec.name.encode() for spec in SYSTEM_SPECS}
+    internal = with_sharding(SystemMachine(RedisMachine()))._handlers.keys() - {
+        spec.name.encode() for spec in SYSTEM_SPECS
+    }
     assert (names, internal - {GROUPS.lower()}) == (SYSTEM_COMMANDS, INTERNAL_SYSTEM_COMMANDS), (
         "Older members do not have the same commands of raftkv itself, and their states would differ:"
         f" {STOP_ALL_MEMBERS}"
@@ -197,8 +202,17 @@ def test_transactions_have_the_form_of_old_logs() -> None:
 def test_internal_commands_have_their_names() -> None:
     names = {value for value in vars(internal_commands).values() if isinstance(value, bytes)}
     # The leader uses these only when all members have their version. Only users with restrictions need LIMITED.
-    # LATERREADS and LASTCHANGE are only sent if there are several groups.
-    later = {b"EVICT", b"ONBEHALF", b"RAFT.USERS", b"LIMITED", b"ADDLIBRARIES", b"LATERREADS", b"LASTCHANGE"}
+    # LATERREADS, LASTCHANGE and RAFT.GROUPS are only sent if there are several groups.
+    later = {
+        b"EVICT",
+        b"ONBEHALF",
+        b"RAFT.USERS",
+        b"LIMITED",
+        b"ADDLIBRARIES",
+        b"LATERREADS",
+        b"LASTCHANGE",
+        b"RAFT.GROUPS",
+    }
     assert names - later == {b"EXEC", b"WATCH", b"CONFIGURE", b"RAFT.SETTINGS"}, (
         f"Older members do not have the same internal commands, and their states would differ: {STOP_ALL_MEMBERS}"
     )

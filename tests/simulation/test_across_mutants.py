@@ -9,18 +9,20 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.group.moments import MomentClock
-from raftkv.group.parts.blocking.written_keys import KeyFinder
-from raftkv.group.sharding.branches import Branches
-from raftkv.group.sharding.coordinator import Coordinator
-from raftkv.group.sharding.locking import Locking
-from raftkv.group.sharding.moves import Mover
-from raftkv.group.sharding.placement import Placement
-from raftkv.group.sharding.resolver import Resolver
-from raftkv.group.system import group_changes, move_changes
-from raftkv.group.system import transaction_changes as changes
-from raftkv.redis import eviction, last_change, moving, serving, used_keys
+from raftkv.redis import eviction, last_change, serving, used_keys
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.locks import Locks
+from raftkv.sharding import apply as group_changes
+from raftkv.sharding.extension import ShardingExtension
+from raftkv.sharding.moves import apply as move_changes
+from raftkv.sharding.moves import hidden_keys
+from raftkv.sharding.moves.mover import Mover
+from raftkv.sharding.placement import Placement
+from raftkv.sharding.transactions import apply as changes
+from raftkv.sharding.transactions.branches import Branches
+from raftkv.sharding.transactions.coordinator import Coordinator
+from raftkv.sharding.transactions.locking import Locking
+from raftkv.sharding.transactions.resolver import Resolver
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.simulation import Simulation
@@ -65,7 +67,7 @@ MUTANTS = {
         directed.test_a_script_locks_its_slot,
     ),
     "a waiting client gets a locked key": (serving.is_locked, "waiter.database not in keyspace.locks", "True", SPARED),
-    "Commit wakes no waiting client": (KeyFinder._look_closer, "(Decide, Commit, Abort)", "()", SPARED),
+    "Commit wakes no waiting client": (ShardingExtension.may_serve_waiters, "(Decide, Commit, Abort)", "()", SPARED),
     "eviction takes a locked key": (eviction.evict, "number in keyspace.locks", "False", SPARED),
     "a snapshot forgets the locks": (
         group_changes.on_restored,
@@ -107,7 +109,7 @@ MUTANTS = {
     "the second round does not count": (Coordinator._read, "> value_of(pairs[n][0])", "< 0", ROUNDS),
     "a changed key counts as unchanged": (Database._preserve, "if self.unchanged_since:", "if False:", ROUNDS),
     "a key that was away counts as unchanged": (
-        moving.give_up,
+        hidden_keys.give_up,
         "database.forget_unchanged()",
         "pass",
         directed.test_a_key_that_was_away_counts_as_changed,

@@ -14,8 +14,9 @@ from raftkv.commands.command import Kind
 from raftkv.commands.keys import hash_slot
 from raftkv.group.events import ClientServed
 from raftkv.group.settings import GroupSettings
-from raftkv.group.system.groups import RemoveGroup, groups_command
 from raftkv.machine.internal_commands import evict_command, exec_command, last_change_command, watch_command
+from raftkv.sharding.entries import RemoveGroup, groups_command
+from raftkv.sharding.state import shard_state
 from raftkv.testing.simulator.history import Operation
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import PATIENT
@@ -61,7 +62,7 @@ def prepared(simulation: Simulation, command=BOTH, for_ms: int = 100) -> Operati
     """Member 2 sends a command. Group 1 has locked its keys, and `Decide` is late."""
     simulation.network.delay(2, 4, for_ms * 1000)
     operation = send(simulation, 2, 0, command)
-    step_until(simulation, lambda: simulation.members[2].replica.system_machine.transactions.prepared)
+    step_until(simulation, lambda: shard_state(simulation.members[2].replica.system_machine).transactions.prepared)
     return operation
 
 

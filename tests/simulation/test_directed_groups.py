@@ -11,9 +11,9 @@ from raftkv.commands.failures import EARLIER_FAILED, NO_LEADER
 from raftkv.commands.slots import ALL_SLOTS
 from raftkv.group.events import ClientServed, WaitEnded
 from raftkv.group.settings import GroupSettings, MoveLimits
-from raftkv.group.system.groups import BeginMove, RemoveGroup, groups_command
 from raftkv.group.system.sessions import SessionLimits
 from raftkv.machine.internal_commands import exec_command, settings_command, users_command, watch_command
+from raftkv.sharding.entries import BeginMove, RemoveGroup, groups_command
 from raftkv.testing.simulator.history import Operation
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.simulation import Simulation

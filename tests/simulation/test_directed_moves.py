@@ -13,21 +13,14 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.group.events import ClientServed
 from raftkv.group.settings import MoveLimits
-from raftkv.group.sharding import moves
 from raftkv.group.state import commands_of
-from raftkv.group.system.group_changes import keyspace_of, shared_of
-from raftkv.group.system.groups import (
-    Arrive,
-    BeginMove,
-    Change,
-    CopyShared,
-    InFirstGroup,
-    RemoveGroup,
-    StopMove,
-    groups_command,
-)
 from raftkv.machine.internal_commands import GROUPS, exec_command, watch_command
 from raftkv.redis.engine import database
+from raftkv.sharding.apply import shared_of
+from raftkv.sharding.entries import BeginMove, Change, CopyShared, InFirstGroup, RemoveGroup, StopMove, groups_command
+from raftkv.sharding.moves import mover as moves
+from raftkv.sharding.moves.entries import Arrive
+from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.testing.simulator.scenario import TINY_MOVES
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.test_directed_groups import (
@@ -255,7 +248,7 @@ def test_a_copy_of_what_all_share_brings_no_portion() -> None:
     begin_move(simulation, 2, 2)
     step_until(simulation, lambda: simulation.between.tables[1].given)
     first = simulation.members[1].replica
-    shared = shared_of(first.system_machine, first.groups.table)
+    shared = shared_of(shard_state(first.system_machine), first.groups.table)
     simulation.members[4].replica.groups.routing.submit_change(2, CopyShared(2, shared), lambda _: None)
     assert not finish(simulation)
 
@@ -266,7 +259,7 @@ def test_a_copy_of_what_all_share_does_not_go_on_with_a_move_that_has_ended() ->
     simulation.members[1].set_memory(True)
     begin_move(simulation, 1, 1)
     first = simulation.members[1].replica
-    shared = shared_of(first.system_machine, first.groups.table)
+    shared = shared_of(shard_state(first.system_machine), first.groups.table)
     step_until(simulation, lambda: b"is full" in simulation.members[4].log[-1].data)
     simulation.network.delay(4, 1, 300_000)
     simulation.members[4].replica.groups.routing.submit_change(2, CopyShared(2, shared), lambda _: None)

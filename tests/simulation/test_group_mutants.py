@@ -14,16 +14,16 @@ from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.proposer import Proposer
 from raftkv.group.settings import GroupSettings
-from raftkv.group.sharding import broadcast, pipelines, routing
-from raftkv.group.sharding.outcomes import Outcomes
-from raftkv.group.sharding.ownership import Ownership
-from raftkv.group.sharding.remote_group import RemoteGroup
-from raftkv.group.sharding.routing import Routing
-from raftkv.group.sharding.scatter import Step, step_of
-from raftkv.group.sharding.sharing import Sharing
-from raftkv.group.system import group_changes
 from raftkv.group.system.sessions import Sessions
 from raftkv.raft.state import Role
+from raftkv.sharding import apply as group_changes
+from raftkv.sharding import broadcast, pipelines, routing
+from raftkv.sharding.outcomes import Outcomes
+from raftkv.sharding.ownership import Ownership
+from raftkv.sharding.remote_group import RemoteGroup
+from raftkv.sharding.routing import Routing
+from raftkv.sharding.scatter import Step, step_of
+from raftkv.sharding.sharing import Sharing
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.scenario import TINY_MOVES, Scenario
 from raftkv.testing.simulator.simulation import Simulation

@@ -5,17 +5,18 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.group.admission import Admission
-from raftkv.group.sharding import merging
-from raftkv.group.sharding.moves import Mover
-from raftkv.group.sharding.ownership import Ownership
-from raftkv.group.sharding.placement import Placement
-from raftkv.group.sharding.portions import Portions
-from raftkv.group.sharding.sent_sessions import SentSessions
-from raftkv.group.system import group_changes
-from raftkv.group.system.move_changes import arrive, at_source, at_target
-from raftkv.redis import moving, parcels, snapshot
+from raftkv.redis import parcels, snapshot
 from raftkv.redis.engine.database import Database
+from raftkv.sharding import apply as group_changes
+from raftkv.sharding import merging
+from raftkv.sharding.extension import ShardingExtension
+from raftkv.sharding.moves import hidden_keys
+from raftkv.sharding.moves.apply import arrive, at_source, at_target
+from raftkv.sharding.moves.mover import Mover
+from raftkv.sharding.moves.portions import Portions
+from raftkv.sharding.moves.sent_sessions import SentSessions
+from raftkv.sharding.ownership import Ownership
+from raftkv.sharding.placement import Placement
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation import test_directed_groups as groups
@@ -80,9 +81,9 @@ MUTANTS = {
         "number == table.owner_of(each).group",
         moves.test_a_group_with_a_slot_is_not_removed,
     ),
-    "a full target takes Fill": (Admission._refusal, "is_change(argv, Fill)", "False", FULL),
+    "a full target takes Fill": (ShardingExtension.adds_data, "is_change(argv, Fill)", "False", FULL),
     "a full target refuses Keep": (
-        Admission._refusal,
+        ShardingExtension.adds_data,
         "is_change(argv, Fill)",
         "b'keep' in argv[-1]",
         moves.test_a_full_target_takes_a_portion_that_was_given_up,
@@ -145,16 +146,16 @@ MUTANTS = {
         moves.test_a_slot_with_many_keys_needs_force,
     ),
     # ---- keys, times and watches
-    "Give leaves keys behind": (moving.give_up, "_carry(names, database, keyspace.hidden)", "pass", ALL_TYPES),
-    "Take replaces the other keys": (moving.take_over, "if database.values:", "if False:", ALL_TYPES),
+    "Give leaves keys behind": (hidden_keys.give_up, "_carry(names, database, keyspace.hidden)", "pass", ALL_TYPES),
+    "Take replaces the other keys": (hidden_keys.take_over, "if database.values:", "if False:", ALL_TYPES),
     "watches outlive Give": (
-        moving.give_up,
+        hidden_keys.give_up,
         "hash_slot(key) in leaving",
         "False",
         groups.test_a_watch_ends_when_its_database_leaves,
     ),
     "Take raises no watch version": (
-        moving.take_over,
+        hidden_keys.take_over,
         ", watch_version)\n",
         ", 0)\n",
         groups.test_a_stamp_fits_no_watch_of_the_next_owner,

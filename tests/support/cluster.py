@@ -29,7 +29,6 @@ from raftkv.frontend.connection import ClientConnection
 from raftkv.frontend.frontend import Frontend
 from raftkv.group.events import ConsistencyVerdict, Event, StateDifference, WrongClock
 from raftkv.group.settings import group_settings
-from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.net.event_loop import EventLoop, Traffic
 from raftkv.raft.membership import Membership
@@ -38,6 +37,7 @@ from raftkv.runtime.peers.links import LinkUser
 from raftkv.runtime.recent_events import RecentEvents
 from raftkv.server.machine_loading import make_machine
 from raftkv.settings import Settings
+from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
 from raftkv.wire.peer import FOR_SUBSCRIBERS, PeerMessage

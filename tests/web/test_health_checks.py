@@ -13,6 +13,7 @@ import trio
 import raftkv
 from raftkv.commands.replies import OK
 from raftkv.machine.register import RegisterMachine
+from raftkv.sharding.state import shard_state
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
 from raftkv.web.http_port import problem_of
 from tests.support.cluster import Cluster
@@ -115,7 +116,7 @@ def test_a_member_that_is_to_vote_is_not_ready_without_its_vote(three: Cluster) 
 
 def test_a_new_group_needs_group_1_only_once(three: Cluster) -> None:
     three.add_group(2, [4])
-    state = three.replicas[4].system_machine
+    state = shard_state(three.replicas[4].system_machine)
     table, state.groups = state.groups, None
     assert problem(three, 4) == "this member's group has not got the users and settings from group 1 yet"
     state.groups = table

@@ -1,4 +1,4 @@
-"""RAFT.GROUP: which groups the cluster has, and which one has a database. `group/system/groups.py` has the entries.
+"""RAFT.GROUP: which groups the cluster has, and which one has a database. `sharding/entries.py` has the entries.
 
 The changes name the state that is wanted, so repeating them is harmless.
 """
@@ -19,9 +19,10 @@ from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.request import BAD_ADDRESS
 from raftkv.group.status import GroupSummary
-from raftkv.group.system.groups import AddGroup, BeginMove, Change, GroupMembers, RemoveGroup, StopMove
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
+from raftkv.sharding.entries import AddGroup, BeginMove, Change, RemoveGroup, StopMove
+from raftkv.sharding.table import GroupMembers
 from raftkv.wire.resp_values import value_of
 
 command: Final = LocalSpecs("server", in_transaction="refused")

@@ -13,7 +13,6 @@ from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
 from raftkv.commands.specs import Specs
-from raftkv.group.system.groups import OpenSession, is_change
 from raftkv.group.system.sessions import NEW, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.machine.interface import DEFERRED, Context
@@ -119,7 +118,7 @@ def session(system: SystemState, context: Context, position: int, argv: list[byt
 
 
 def opens_session(argv: list[bytes]) -> bool:
-    return [arg.lower() for arg in argv[:2]] == [b"raft.session", b"open"] or is_change(argv, OpenSession)
+    return [arg.lower() for arg in argv[:2]] == [b"raft.session", b"open"]
 
 
 def close_command(session_id: int) -> list[bytes]:

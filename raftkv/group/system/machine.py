@@ -21,7 +21,7 @@ ACL.
                            of a cluster that has begun anew (`SystemState.history`)
     RAFT.SETTINGS k v ...  new values of settings that all members share
     RAFT.USERS ...         new rules for users (`users.py`)
-    RAFT.GROUPS ...        a change of the groups (`groups.py`)
+    RAFT.GROUPS ...        a change of the groups (`extension.py`)
     RAFT.MARK              the members compare their states as of this entry (`parts/consistency_check.py`)
     RAFT.EFFECTS id ...    these durable effects were executed, and leave the outbox (`parts/effects.py`)
     (an empty batch)       time has passed: expired sessions go
@@ -40,8 +40,7 @@ import msgspec
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
-from raftkv.group.system import group_changes
-from raftkv.group.system.commands import SYSTEM_COMMANDS, inner_of, once_refusal, session_refusal
+from raftkv.group.system.commands import SYSTEM_COMMANDS, inner_of, once_refusal, opens_session, session_refusal
 from raftkv.group.system.machine_record import SET_VERSION, record_in
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
@@ -79,7 +78,7 @@ class SystemMachine(SystemState):
         self._handlers[SET_SESSION_KEY.lower()] = self._set_session_key
         self._handlers[SETTINGS.lower()] = self._change_settings
         self._handlers[USERS.lower()] = self._change_users
-        self._handlers[GROUPS.lower()] = partial(group_changes.execute, self)
+        self._handlers[GROUPS.lower()] = self._change_groups
         self._handlers[EFFECTS_DONE.lower()] = self._effects_done
         self._handlers[MARK.lower()] = self._mark
         self.is_marked = False
@@ -117,6 +116,9 @@ class SystemMachine(SystemState):
     def inner(self, argv: list[bytes]) -> list[bytes] | None:
         """The state machine's command inside a correct command for the system machine, if there is one."""
         return inner_of(argv) if argv[0].lower() == b"raft.once" else None
+
+    def opens_session(self, argv: list[bytes]) -> bool:
+        return opens_session(argv) or self.extension.opens_session(argv)
 
     def is_new(self, argv: list[bytes]) -> bool:
         """Whether this correct RAFT.ONCE has not been applied yet, as far as the present state tells."""
@@ -251,6 +253,9 @@ class SystemMachine(SystemState):
 
     def _change_users(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         return self.users.change(context.index, argv)
+
+    def _change_groups(self, context: Context, position: int, argv: list[bytes]) -> Reply:
+        return self.extension.apply(context, position, argv)
 
     def _effects_done(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         self.outbox.remove([effect_id.decode() for effect_id in argv[1:]])

@@ -11,11 +11,10 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.errors import MachineTooOld, ReplayNeeded
-from raftkv.group.system.groups import GroupTable
+from raftkv.group.system.extension import StateExtension, StoredFields
 from raftkv.group.system.machine_record import MachineRecord, base_version_of_writer, check_unrecorded
 from raftkv.group.system.outbox import Outbox
 from raftkv.group.system.sessions import Session, SessionLimits, Sessions
-from raftkv.group.system.transactions import TransactionTable
 from raftkv.group.system.users import UserTable
 from raftkv.machine.digests import part_hash
 from raftkv.machine.interface import Batch, Effect, StateMachine
@@ -42,9 +41,17 @@ class _Head(msgspec.Struct, array_like=True):
     session_key: bytes = b""
 
 
+_NIL: Final = msgspec.Raw(msgspec.msgpack.encode(None))
+_EMPTY: Final = msgspec.Raw(msgspec.msgpack.encode([]))
+
+
 class _HeadWithGroups(_Head):
-    groups: GroupTable | None = None
-    transactions: TransactionTable = msgspec.field(default_factory=TransactionTable)
+    groups: msgspec.Raw = _NIL
+    transactions: msgspec.Raw = _EMPTY
+
+    @property
+    def stored_fields(self) -> StoredFields | None:
+        return None if self.groups == _NIL else (self.groups, self.transactions)
 
 
 class _HeadWithRecord(_HeadWithGroups):
@@ -69,14 +76,9 @@ def history_in(first_slice: bytes) -> bytes:
     return _history_of(_decode_head(first_slice).session_key)
 
 
-def groups_in(first_slice: bytes) -> GroupTable | None:
-    """Return the `SystemState.groups` of a snapshot."""
-    return _decode_head(first_slice).groups
-
-
-def transactions_in(first_slice: bytes) -> TransactionTable:
-    """Return the `SystemState.transactions` of a snapshot."""
-    return _decode_head(first_slice).transactions
+def extension_in(first_slice: bytes) -> StoredFields | None:
+    """Return the `StateExtension.snapshot` in a snapshot."""
+    return _decode_head(first_slice).stored_fields
 
 
 def machine_record_in(first_slice: bytes) -> MachineRecord | None:
@@ -109,10 +111,7 @@ class SystemState:
         self.users = UserTable()
         self.sessions = Sessions()
         self.outbox = Outbox()
-        self.groups: GroupTable | None = None
-        """None: the cluster has never had a second group, as far as this log says."""
-
-        self.transactions = TransactionTable()
+        self.extension = StateExtension()
 
     @property
     def history(self) -> bytes:
@@ -220,8 +219,8 @@ class SystemState:
             users.index,
             sessions.key,
         )
-        if self.groups is not None:
-            head = _HeadWithGroups(**msgspec.structs.asdict(head), groups=self.groups, transactions=self.transactions)
+        if (fields := self.extension.snapshot()) is not None:
+            head = _HeadWithGroups(**msgspec.structs.asdict(head), groups=fields[0], transactions=fields[1])
         if self.record is not None:
             head = _HeadWithRecord(**msgspec.structs.asdict(head), record=self.record)
         return head
@@ -234,7 +233,8 @@ class SystemState:
             self._use_unrecorded(head.version)
         else:
             self._use_record(head.record, keeps_state=False)
-        self.settings, self.groups, self.transactions = head.settings, head.groups, head.transactions
+        self.extension.restore(head.stored_fields)
+        self.settings = head.settings
         self.settings_time_ms = 0
         texts: dict[bytes, bytes] = {}
         while len(texts) < head.users:

@@ -97,11 +97,11 @@ class Keyspace:
         `notify`. It is not a part of the state.
     stream_setting: which events a stream records. Call `on_stream_setting` when it has changed.
     group, elsewhere, stream_database: with several groups, the number of this one; database -> its group, if that is
-        another one; and where the stream of changes is. They follow from raftkv's own state (`group/system/groups.py`).
+        another one; and where the stream of changes is. They follow from raftkv's own state (`sharding/entries.py`).
     spread: database -> who has its slots, if it is spread. It follows from the same state.
     locks, write_locks: the keys of prepared transactions, and of those among them that write. They do, too.
     read_index, asked_ms: the last applied entry, while reads are answered; and see `redis/last_change.py`.
-    with_hidden: the databases, and then the hidden one, which has the keys of a move (`redis/moving.py`).
+    with_hidden: the databases, and then the hidden one, which has the keys of a move (`sharding/moves/hidden_keys.py`).
     entry: the entry that is being executed, or None while reads are answered.
     budget: how much work the commands may still do.
     entry_budget: the same for the whole entry, also while a transaction or a script has a budget of its own.

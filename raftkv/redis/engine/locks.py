@@ -1,4 +1,4 @@
-"""Keys that a transaction across groups has locked (`group/system/transactions.py`). Only spread databases have any."""
+"""Keys that a transaction across groups has locked (`sharding/transactions/`). Only spread databases have any."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from raftkv.acl.rights import Rights
 from raftkv.acl.rules import user_of
-from raftkv.commands.command import Command, Kind, Scope, command_table
+from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.keys import OLD_READ_OPTIONS, streams_to_read
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, LazyItems, Reply, Simple
@@ -58,18 +58,15 @@ class ScriptCommand(NamedTuple):
     writes: bool = False
     version: int = 1
     spec: Command | None = None
-    scope: Scope = "keys"
 
 
 def script_commands(commands: Mapping[bytes, Spec]) -> dict[bytes, ScriptCommand]:
     """Return the table for `redis.call`: name in lower and in upper case -> how to call the command."""
     found = {name: _script_command(spec)._replace(version=spec.version, spec=spec) for name, spec in commands.items()}
     for name, each in _OWN.items():
-        found[name] = found[name.upper()] = each
+        found[name] = found[name.upper()] = each._replace(spec=commands.get(name))
     for name in f"{_NAMES_NOT_ALLOWED} {_DIFFERENT_ON_EACH_MEMBER}".encode().split():
         found[name] = found[name.upper()] = ScriptCommand(_refuse, -1, spec=commands.get(name))
-    for name, spec in commands.items():
-        found[name] = found[name]._replace(scope=spec.scope)
     return found
 
 
@@ -97,8 +94,7 @@ def known_in(version: int, commands: Mapping[bytes, ScriptCommand]) -> dict[byte
     known = {name: each for name, each in commands.items() if each.version <= version}
     if version >= NEWER_SCRIPTS_SINCE:
         for name, (handler, arity) in server_commands.table(lambda name: commands[name].handler).items():
-            scope = commands[name].scope if name in commands else "keys"
-            known[name] = known[name.upper()] = ScriptCommand(handler, arity, scope=scope)
+            known[name] = known[name.upper()] = ScriptCommand(handler, arity)
     if version < NEW_OPTIONS_SINCE:
         known |= {name: each._replace(arity=3) for name, each in known.items() if name.lower() in _WITHSCORE}
         known |= {name: ScriptCommand(_refuse, -1) for name in known if name.lower() in _BLOCKING}

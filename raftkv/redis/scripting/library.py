@@ -89,7 +89,6 @@ class Caller:
     """
 
     __slots__ = (
-        "about_all_keys",
         "allowed",
         "commands",
         "commands_of",
@@ -108,7 +107,6 @@ class Caller:
     def __init__(self, runtime: Runtime, commands: Mapping[bytes, ScriptCommand]) -> None:
         self.slots: set[int] | None = None
         self.specs = {name: each.spec for name, each in commands.items() if each.spec is not None}
-        self.about_all_keys = {name for name, each in commands.items() if each.scope == "database"}
         self.slot_finder = SlotFinder(self.specs)
         self.runtime = runtime
         self.database: Any = None
@@ -142,7 +140,8 @@ class Caller:
             if denial is not None:
                 raise _refused(NO_RIGHTS.get(denial.reason, denial.error))
         if self.slots is not None:
-            if argv[0].lower() in self.about_all_keys:
+            spec = self.specs.get(argv[0].lower())
+            if spec is not None and spec.scope == "database":
                 raise _refused(needs_whole(self.database.number))
             if not self.slot_finder.slots_of(argv) <= self.slots:
                 raise _refused(OTHER_SLOT)

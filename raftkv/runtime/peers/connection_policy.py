@@ -27,12 +27,12 @@ from raftkv.datadir import origin
 from raftkv.datadir.data_directory import mark_state_wrong
 from raftkv.datadir.skipped_entries import SkippedEntries
 from raftkv.errors import ProtocolError, Removed, StateDiffers
-from raftkv.group.sharding.groups import Groups
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
 from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
+from raftkv.sharding.groups import Groups
 from raftkv.storage.files import HOW_TO_REBUILD, Files
 from raftkv.wire.peer import PROTOCOL_VERSION, PROTOCOL_VERSION_OLDEST, Hello, HelloReply, Knock, Purpose
 

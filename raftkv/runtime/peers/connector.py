@@ -31,7 +31,6 @@ import trio
 
 from raftkv.datadir.skipped_entries import SkippedEntries
 from raftkv.errors import Fatal, ProtocolError
-from raftkv.group.sharding.groups import Groups
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
@@ -52,6 +51,7 @@ from raftkv.runtime.peers.streams import (
     wait_for_busy,
 )
 from raftkv.settings import Settings, join_address
+from raftkv.sharding.groups import Groups
 from raftkv.wire.peer import ANYBODY, PROTOCOL_VERSION, Hello, HelloReply, Knock, Purpose
 
 UNAUTHENTICATED_MAX: Final = 64

@@ -19,8 +19,8 @@ from functools import partial
 from typing import Any, Final
 
 from raftkv.commands.command import Kind
-from raftkv.group.system.transactions import Commit, Decide, Prepare, Resolve
 from raftkv.machine.internal_commands import WatchStamp, watch_command
+from raftkv.sharding.transactions.entries import Commit, Decide, Prepare, Resolve
 from raftkv.storage.interface import Write
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.bookings import BankStep, check_bookings, journal_of

@@ -14,10 +14,11 @@ from typing import Final
 from raftkv.commands.command import Kind
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges
-from raftkv.group.system.groups import AddGroup, BeginMove, GroupMembers, RemoveGroup, StopMove, groups_command
 from raftkv.machine.internal_commands import settings_command, users_command
 from raftkv.raft.membership import Membership
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.entries import AddGroup, BeginMove, RemoveGroup, StopMove, groups_command
+from raftkv.sharding.table import GroupMembers
 from raftkv.storage.interface import Write
 from raftkv.testing.simulator.bank_clients import ACCOUNTS
 from raftkv.testing.simulator.clients import KEYS, Clients, Commands, SpecialClients

@@ -28,13 +28,13 @@ from raftkv.group.events import ConsistencyVerdict, Event, MembersChanged, Setti
 from raftkv.group.parts.effects import Due
 from raftkv.group.replica import Turn
 from raftkv.group.request import INTERNAL, Request, Responder
-from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
 from raftkv.raft.state import Role
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage.applying import Applying
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemorySnapshotStore

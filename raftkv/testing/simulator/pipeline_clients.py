@@ -14,9 +14,9 @@ from collections.abc import Mapping, Sequence
 
 from raftkv.commands.command import Kind
 from raftkv.group.state import commands_of
-from raftkv.group.system.transactions import Decide, Prepare
 from raftkv.machine.internal_commands import commands_in
 from raftkv.raft.messages import Entry
+from raftkv.sharding.transactions.entries import Decide, Prepare
 from raftkv.storage.interface import Write
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.clients import Clients, SpecialClients

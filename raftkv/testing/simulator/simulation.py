@@ -19,12 +19,12 @@ import msgspec
 from raftkv.commands.command import Kind
 from raftkv.commands.keys import hash_slot
 from raftkv.errors import RaftkvError
-from raftkv.group.system.group_changes import keyspace_of
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.register import RegisterMachine
 from raftkv.raft.membership import Membership
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.state import keyspace_of
 from raftkv.testing.failure import RuleBroken, SimulationFailed
 from raftkv.testing.simulator.auto_members import AutoMembers
 from raftkv.testing.simulator.bank_clients import BankClients

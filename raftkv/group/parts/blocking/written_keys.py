@@ -11,9 +11,7 @@ import msgspec
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
-from raftkv.group.system.groups import is_change
 from raftkv.group.system.machine import SystemMachine
-from raftkv.group.system.transactions import Abort, Commit, Decide
 
 _SCRIPTS: Final = "scripting"
 
@@ -55,7 +53,7 @@ class KeyFinder:
 
     def _look_closer(self, argv: list[bytes], database: int, awaited: Container[bytes], written: Written) -> None:
         if self._system_machine.is_system(argv):
-            written.is_all = written.is_all or any(is_change(argv, kind) for kind in (Decide, Commit, Abort))
+            written.is_all = written.is_all or self._system_machine.extension.may_serve_waiters(argv)
             argv = self._system_machine.inner(argv) or []
         for inner in self._machine.commands_in(argv):
             spec = self._machine.commands.get(inner[0].lower()) if inner else None

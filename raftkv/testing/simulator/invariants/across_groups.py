@@ -1,4 +1,4 @@
-"""Rules for transactions across groups. They are raftkv's own (`group/system/transactions.py`), and hold after each
+"""Rules for transactions across groups. They are raftkv's own (`sharding/transactions/entries.py`), and hold after each
 entry.
 
 all groups or none   A transaction is decided while all its other groups have it prepared. Then none of them aborts it.
@@ -16,16 +16,16 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from raftkv.commands.keys import hash_slot
-from raftkv.group.sharding.replica import ShardedReplica
 from raftkv.group.state import commands_of
-from raftkv.group.system.group_changes import keyspace_of
-from raftkv.group.system.groups import Change, decode_change
-from raftkv.group.system.transactions import Abort, Branch, Commit
 from raftkv.machine.interface import ReadContext
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.raft.messages import Entry
 from raftkv.redis.types.expiring_hash import ExpiringHash
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.entries import Change, decode_change
+from raftkv.sharding.replica import ShardedReplica
+from raftkv.sharding.state import keyspace_of, shard_state
+from raftkv.sharding.transactions.entries import Abort, Branch, Commit
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.member import Observer, SimulatedMember
 from raftkv.testing.simulator.scenario import Scenario
@@ -70,7 +70,7 @@ class AcrossGroups(Observer):
                 raise RuleBroken("nothing left", f"group {number} is removed, but has locks or notes")
 
     def _follow_locks(self, replica: ShardedReplica, group: int, entry: Entry) -> None:
-        prepared, before = replica.system_machine.transactions.prepared, self._locked[group]
+        prepared, before = shard_state(replica.system_machine).transactions.prepared, self._locked[group]
         self._locked[group] = {id_: _contents_of(replica, each.prepare.branch) for id_, each in prepared.items()}
         for id_, contents in self._locked[group].items():
             _require_own(replica, group, prepared[id_].prepare.branch)
@@ -88,7 +88,7 @@ class AcrossGroups(Observer):
                 self.aborted += 1
 
     def _follow_notes(self, replica: ShardedReplica, group: int, entry: Entry) -> None:
-        notes, before = dict(replica.system_machine.transactions.committed), self._notes[group]
+        notes, before = dict(shard_state(replica.system_machine).transactions.committed), self._notes[group]
         self._notes[group] = notes
         for id_ in sorted(notes.keys() - before.keys()):
             if lacking := [other for other in notes[id_] if id_ not in self._locked[other]]:

@@ -1,4 +1,4 @@
-"""Rules for a cluster with several groups. They are raftkv's own (`group/system/groups.py`), and hold after each entry.
+"""Rules for a cluster with several groups. They are raftkv's own (`sharding/entries.py`), and hold after each entry.
 
 one owner          No two groups have the same slot. In the end, each slot has an owner that was not removed.
 only its own       A group has no keys in slots that it does not have.
@@ -12,9 +12,10 @@ from collections.abc import Mapping, Sequence
 
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.slots import count_slots, slots_in
-from raftkv.group.system.group_changes import keyspace_of, shared_of
-from raftkv.group.system.groups import GroupTable
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.apply import shared_of
+from raftkv.sharding.state import keyspace_of, shard_state
+from raftkv.sharding.table import GroupTable
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.invariants.moved_keys import MovedKeys
 from raftkv.testing.simulator.member import Observer, SimulatedMember
@@ -84,7 +85,7 @@ class BetweenGroups(Observer):
             table = None if (replica := member.replica) is None else replica.groups.table
             if replica is None or table is None or table.move or table.shared_index != first.shared_index:
                 return not first.groups
-            each = shared_of(replica.system_machine, table)
+            each = shared_of(shard_state(replica.system_machine), table)
             shared.append(
                 (table.groups, table.owners, each.settings, each.users, each.machine_settings, each.libraries)
             )

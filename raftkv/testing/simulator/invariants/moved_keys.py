@@ -1,4 +1,4 @@
-"""A move changes no key. These rules are raftkv's own (`redis/moving.py`).
+"""A move changes no key. These rules are raftkv's own (`sharding/moves/hidden_keys.py`).
 
 moved keys         After `Take`, the target has the keys of the portion as the source had them before `Give`.
 moved times        Only times differ. No key or field ends earlier than its client has asked for, and no message of a
@@ -16,9 +16,9 @@ import msgspec
 
 from raftkv.commands.keys import hash_slot
 from raftkv.group.log_time import ROUNDING_MS
-from raftkv.group.sharding.replica import ShardedReplica
-from raftkv.group.system.group_changes import keyspace_of
 from raftkv.machine.interface import ReadContext
+from raftkv.sharding.replica import ShardedReplica
+from raftkv.sharding.state import keyspace_of
 from raftkv.storage.interface import Write
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.history import parse_reply

@@ -25,12 +25,13 @@ from raftkv.commands.replies import Error
 from raftkv.commands.slots import SPREAD, DatabaseOwner
 from raftkv.group.request import Request, databases_of, names_of
 from raftkv.group.system.commands import SYSTEM_COMMANDS
-from raftkv.group.system.groups import NEVER_MOVED, change_with_branch
 from raftkv.machine.internal_commands import EXEC, INTERNAL_SCOPES, LAST_CHANGE, ON_BEHALF, as_sent, decode_transaction
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.registry import COMMANDS
 from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, scope_of, single_keys, unwrapped
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.entries import change_with_branch
+from raftkv.sharding.table import NEVER_MOVED
 
 ALL_GROUPS: Final = -1
 """The client's member sends the command to each group, and each one takes it."""
@@ -40,7 +41,7 @@ ALL_OWNERS: Final = -2
 (`gathering.py`)."""
 
 SEVERAL_GROUPS: Final = -3
-"""The keys that the command names are in several groups (`coordinator.py`)."""
+"""The keys that the command names are in several groups (`transactions/coordinator.py`)."""
 
 _FEW: Final = 8
 """So many commands are quicker one by one than all at once."""

@@ -1,4 +1,4 @@
-"""Executes the entries of transactions across groups. `transactions.py` has their order.
+"""Executes the entries of transactions across groups. `entries.py` has their order.
 
 The leader has seen to it that the keys of a branch are here, and that no other entry uses them while they are locked.
 """
@@ -7,7 +7,12 @@ from __future__ import annotations
 
 from raftkv.commands.failures import LOCKED
 from raftkv.commands.replies import NULL_ARRAY, OK, Reply
-from raftkv.group.system.transactions import (
+from raftkv.machine.interface import DEFERRED, Context
+from raftkv.redis import transactions
+from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
+from raftkv.redis.machine import RedisMachine
+from raftkv.sharding.transactions.entries import (
     NOT_PREPARED,
     Abort,
     Branch,
@@ -21,11 +26,6 @@ from raftkv.group.system.transactions import (
     TransactionChange,
     TransactionTable,
 )
-from raftkv.machine.interface import DEFERRED, Context
-from raftkv.redis import transactions
-from raftkv.redis.engine.database import Keyspace
-from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
-from raftkv.redis.machine import RedisMachine
 
 
 def execute(table: TransactionTable, machine: RedisMachine, context: Context, change: TransactionChange) -> Reply:

@@ -10,7 +10,7 @@ from raftkv.commands.replies import Error
 from raftkv.group.events import WaitEnded
 from raftkv.group.part import Part
 from raftkv.group.parts.blocking.clients import WaitingClients
-from raftkv.group.sharding.ownership import Ownership
+from raftkv.sharding.ownership import Ownership
 
 
 class _Unplaced(NamedTuple):

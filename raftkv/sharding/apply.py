@@ -1,4 +1,4 @@
-"""Executes the changes of the groups. `groups.py` has the state, the changes and their rules."""
+"""Executes the changes of the groups. `entries.py` has the changes and their rules."""
 
 from __future__ import annotations
 
@@ -12,63 +12,52 @@ from raftkv.commands.failures import MOVE_RUNNING
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
 from raftkv.commands.slots import SPREAD, DatabaseOwner, ranges_of, slots_in
-from raftkv.group.system import move_changes, transaction_changes
-from raftkv.group.system.groups import (
+from raftkv.machine.interface import Context
+from raftkv.redis import sharing
+from raftkv.redis.engine.versions import GROUPS_SINCE
+from raftkv.redis.machine import RedisMachine
+from raftkv.settings import FIRST_GROUP, GROUPS_MAX
+from raftkv.sharding.entries import (
     AddGroup,
-    Arrive,
     BeginMove,
     CopyShared,
-    Done,
-    End,
-    Fill,
-    Give,
-    GroupMembers,
-    GroupTable,
     InFirstGroup,
-    Keep,
-    Move,
-    MoveEnd,
     OpenSession,
     RemoveGroup,
     Shared,
     StopMove,
-    Take,
     decode_change,
 )
-from raftkv.group.system.state import SystemState
-from raftkv.group.system.transactions import TransactionChange
-from raftkv.machine.interface import Context
-from raftkv.redis import sharing
-from raftkv.redis.engine.database import Keyspace
-from raftkv.redis.engine.versions import GROUPS_SINCE
-from raftkv.redis.machine import RedisMachine
-from raftkv.settings import FIRST_GROUP, GROUPS_MAX
+from raftkv.sharding.moves import apply as move_changes
+from raftkv.sharding.moves.entries import Arrive, Done, End, Give, MoveChange
+from raftkv.sharding.state import ShardState, keyspace_of
+from raftkv.sharding.table import GroupMembers, GroupTable, Move, MoveEnd
+from raftkv.sharding.transactions import apply as transaction_changes
+from raftkv.sharding.transactions.entries import TransactionChange
 from raftkv.wording import counted
 
 MALFORMED: Final = Error("ERR malformed change of the groups; nothing was changed")
 
 
-def keyspace_of(state: SystemState) -> Keyspace:
-    """Only the Redis machine can have several groups: raftkv does not know the keys of others."""
-    assert isinstance(state.machine, RedisMachine)
-    return state.machine.keyspace
-
-
-def shared_of(state: SystemState, table: GroupTable) -> Shared:
-    keyspace, users = keyspace_of(state), state.users
+def shared_of(state: ShardState, table: GroupTable) -> Shared:
+    keyspace, users = keyspace_of(state), state.system.users
     settings, libraries = sharing.settings_of(keyspace), sharing.libraries_of(keyspace)
     table = replace(table, given=None, arrival=None)
-    return Shared(table, dict(state.settings), users.index, dict(users.texts), settings, libraries)
+    return Shared(table, dict(state.system.settings), users.index, dict(users.texts), settings, libraries)
 
 
-def versions_of(state: SystemState) -> tuple[object, object]:
+def versions_of(state: ShardState) -> tuple[object, object]:
     """Return two values to compare: one for the libraries, and one for the rest of `Shared`. This takes no time while
     they are unchanged."""
     keyspace = keyspace_of(state)
-    return sharing.libraries_of(keyspace), (state.settings, state.users.index, sharing.settings_of(keyspace))
+    return sharing.libraries_of(keyspace), (
+        state.system.settings,
+        state.system.users.index,
+        sharing.settings_of(keyspace),
+    )
 
 
-def note_changes(state: SystemState, index: int, before: tuple[object, object]) -> None:
+def note_changes(state: ShardState, index: int, before: tuple[object, object]) -> None:
     """Group 1 has applied the entry `index`. `before`: see `versions_of`."""
     after = versions_of(state)
     if after != before and (table := state.groups) is not None:
@@ -76,7 +65,7 @@ def note_changes(state: SystemState, index: int, before: tuple[object, object]) 
         state.groups = replace(table, shared_index=index, libraries_index=libraries_index)
 
 
-def tell_machine(state: SystemState) -> None:
+def tell_machine(state: ShardState) -> None:
     """Call this when the owners may have changed."""
     if (table := state.groups) is not None:
         keyspace = keyspace_of(state)
@@ -88,14 +77,14 @@ def tell_machine(state: SystemState) -> None:
         keyspace.spread = {number: owner for number, owner in owners.items() if owner.is_spread}
 
 
-def on_restored(state: SystemState) -> None:
+def on_restored(state: ShardState) -> None:
     """Tell the machine what follows from raftkv's own state."""
     tell_machine(state)
     for prepared in state.transactions.prepared.values():
         transaction_changes.lock(keyspace_of(state), prepared.prepare.branch)
 
 
-def execute(state: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:
+def execute(state: ShardState, context: Context, position: int, argv: list[bytes]) -> Reply:
     """Execute RAFT.GROUPS."""
     if context.version < GROUPS_SINCE or not isinstance(state.machine, RedisMachine):
         return unknown_command(argv)  # as older members do
@@ -112,7 +101,7 @@ def execute(state: SystemState, context: Context, position: int, argv: list[byte
     if isinstance(change, CopyShared):
         return _copy(state, change, context.time_ms)
     if isinstance(change, OpenSession):
-        return state.sessions.open(context.time_ms, change.ttl_ms, change.session_id)
+        return state.system.sessions.open(context.time_ms, change.ttl_ms, change.session_id)
     if not isinstance(change, InFirstGroup):
         return MALFORMED if table is None else _move(state, table, context.time_ms, change)
     if table is None:
@@ -128,7 +117,7 @@ def execute(state: SystemState, context: Context, position: int, argv: list[byte
     return OK
 
 
-def _use(state: SystemState, table: GroupTable) -> None:
+def _use(state: ShardState, table: GroupTable) -> None:
     """The stream of changes stays in its database as long as the group has that whole. A copy ends with its move."""
     keyspace = keyspace_of(state)
     if table.arrival is not None and state.groups is not None and _id_of(table.move) != _id_of(state.groups.move):
@@ -231,7 +220,7 @@ def _is_moving(move: Move) -> Error:
 # ---- the other groups
 
 
-def _copy(state: SystemState, change: CopyShared, time_ms: int) -> Reply:
+def _copy(state: ShardState, change: CopyShared, time_ms: int) -> Reply:
     shared, keyspace = change.shared, keyspace_of(state)
     first, before = shared.table, state.groups or GroupTable(change.number, {})
     # If group 1 is the source, it knows of a portion before the target has it. Only `Take` may bring it here.
@@ -241,21 +230,19 @@ def _copy(state: SystemState, change: CopyShared, time_ms: int) -> Reply:
     if shared.libraries is not None:
         sharing.use_libraries(keyspace, shared.libraries)
         table = replace(table, libraries_index=first.libraries_index)
-    if shared.settings != state.settings:
-        state.settings, state.settings_time_ms = shared.settings, time_ms if state.groups else 0
+    if shared.settings != state.system.settings:
+        state.system.settings, state.system.settings_time_ms = shared.settings, time_ms if state.groups else 0
     _use(state, _with_owners(table, owners))
     sharing.use_settings(keyspace, shared.machine_settings)
-    if (shared.users_index, shared.users) != (state.users.index, state.users.texts):
-        state.users.index, state.users.texts = shared.users_index, shared.users
+    if (shared.users_index, shared.users) != (state.system.users.index, state.system.users.texts):
+        state.system.users.index, state.system.users.texts = shared.users_index, shared.users
     return OK
 
 
 # ---- the two groups of a move
 
 
-def _move(
-    state: SystemState, table: GroupTable, time_ms: int, change: Give | Done | End | Arrive | Fill | Keep | Take
-) -> Reply:
+def _move(state: ShardState, table: GroupTable, time_ms: int, change: MoveChange) -> Reply:
     keyspace = keyspace_of(state)
     try:
         if isinstance(change, Give | Done | End):
@@ -263,7 +250,7 @@ def _move(
         elif isinstance(change, Arrive):
             changed = move_changes.arrive(table, keyspace, change)
         else:
-            changed = move_changes.at_target(table, keyspace, state.sessions, time_ms, change)
+            changed = move_changes.at_target(table, keyspace, state.system.sessions, time_ms, change)
     except Refused as refused:
         return refused.reply
     if changed is not table:

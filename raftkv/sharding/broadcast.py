@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from raftkv.commands.numbers import parse_integer
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import INTERNAL, Request
-from raftkv.group.sharding.scatter import Plan, Routes, Step, step_of, system_request
 from raftkv.group.system.commands import opens_session
-from raftkv.group.system.groups import OpenSession, groups_command
 from raftkv.redis.used_keys import unwrapped
+from raftkv.sharding.entries import OpenSession, groups_command
+from raftkv.sharding.scatter import Plan, Routes, Step, step_of, system_request
 from raftkv.wire.resp_values import error_in, is_unknown, value_of
 
 

@@ -1,6 +1,6 @@
 """The leader finishes the transactions that their members have left, and forgets those that are over.
 
-`group/system/transactions.py` has the entries. All of them may be repeated, so the leader keeps nothing that matters.
+`entries.py` has the entries. All of them may be repeated, so the leader keeps nothing that matters.
 """
 
 from __future__ import annotations
@@ -13,9 +13,10 @@ from typing import Final
 
 from raftkv.commands.replies import Reply
 from raftkv.group.part import Part, ReplicaContext, Tick
-from raftkv.group.sharding.routing import Routing
-from raftkv.group.system.transactions import Abort, Commit, Forget, Inquire, Prepare, Resolve
 from raftkv.raft.state import Role
+from raftkv.sharding.routing import Routing
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.transactions.entries import Abort, Commit, Forget, Inquire, Prepare, Resolve
 from raftkv.wire.resp_values import error_in, value_of
 
 LOOK_INTERVAL_MS: Final = 50
@@ -28,7 +29,7 @@ class Resolver(Part):
     def __init__(self, group: ReplicaContext, routing: Routing) -> None:
         super().__init__(group)
         self._routing = routing
-        self._state = group.state.system_machine
+        self._state = shard_state(group.state.system_machine)
         self._look_due_ms = self._forget_due_ms = 0
         self._inquired: set[int] = set()
         """The groups that have not answered yet."""
@@ -53,7 +54,7 @@ class Resolver(Part):
             self._inquire()
 
     def _is_removed(self, number: int) -> bool:
-        """A group has no locks and no notes when it is removed (`moves.py`). One that is not listed yet is new."""
+        """A group has no locks and no notes when it is removed (`Mover`). One that is not listed yet is new."""
         listed = None if self._state.groups is None else self._state.groups.groups.get(number)
         return listed is not None and not listed.addresses
 

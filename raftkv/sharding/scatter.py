@@ -22,9 +22,9 @@ from raftkv.commands.replies import Encoded, Reply
 from raftkv.group.part import ReplicaContext
 from raftkv.group.request import INTERNAL, NOBODY, OwnResponder, Request, Responder, Route, part_of
 from raftkv.group.retries import Retries
-from raftkv.group.sharding.placement import Placement
-from raftkv.group.system.groups import Change
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.sharding.entries import Change
+from raftkv.sharding.placement import Placement
 
 _T = TypeVar("_T")
 

@@ -11,10 +11,10 @@ import msgspec
 
 from raftkv.commands.keys import hash_slot, hash_slots
 from raftkv.commands.replies import Reply
-from raftkv.group.sharding.merging import merge
 from raftkv.machine.internal_commands import WatchStamp, as_sent
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, single_keys, split_step
+from raftkv.sharding.merging import merge
 from raftkv.wire.resp_values import elements_of, error_in
 
 

@@ -1,4 +1,4 @@
-"""Keys leave a database, or come into it, when their slots move (`group/system/groups.py`).
+"""Keys leave a database, or come into it, when their slots move (`sharding/entries.py`).
 
 Both happen through the hidden database, which no command, deadline or eviction reaches. Clients hear of no change:
 for them the keys are the same. These functions run inside an entry, so they follow the rules of handlers.

@@ -2,7 +2,7 @@
 
 A pipeline keeps its order, so each part waits for the replies to the one before. In a spread database, the group
 changes with nearly every command. Such a run of commands goes as one transaction across groups instead
-(`coordinator.py`).
+(`transactions/coordinator.py`).
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from raftkv.commands.failures import EARLIER_FAILED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request
-from raftkv.group.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
-from raftkv.group.sharding.scatter import Plan, Step, step_of
 from raftkv.redis.registry import COMMANDS
+from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
+from raftkv.sharding.scatter import Plan, Step, step_of
 from raftkv.wire.resp_values import unavailability_in
 
 PARTS_MAX: Final = 3

@@ -25,8 +25,8 @@ from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.request import PendingRequests, Submit
 from raftkv.group.retries import Retries
-from raftkv.group.sharding.outcomes import INTERVAL_MS
 from raftkv.group.system.stored_replies import unpack
+from raftkv.sharding.outcomes import INTERVAL_MS
 from raftkv.wire.peer import (
     ChangedKeys,
     ChangesWanted,

@@ -21,13 +21,15 @@ from raftkv.errors import NotDone, ProtocolError
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import INTERNAL, OwnResponder, Request
-from raftkv.group.sharding.routing import Routing
-from raftkv.group.system.group_changes import shared_of
-from raftkv.group.system.groups import CopyShared, GroupReport, GroupTable, Shared, groups_command
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.state import Role
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.apply import shared_of
+from raftkv.sharding.entries import CopyShared, GroupReport, Shared, groups_command
+from raftkv.sharding.routing import Routing
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.table import GroupTable
 from raftkv.wire.peer import SharedState, SharedWanted
 
 AGAIN_MS: Final = 1000
@@ -41,7 +43,7 @@ class Sharing(Part):
         super().__init__(group)
         self._proposer = proposer
         self._routing = routing
-        self._system_machine = group.state.system_machine
+        self._state = shard_state(group.state.system_machine)
         self._question = 0
         """The number of the question whose answer counts. 0: there is none."""
 
@@ -65,15 +67,15 @@ class Sharing(Part):
             self.look()
 
     def look(self) -> None:
-        if self.group.may_propose and self._system_machine.version >= GROUPS_SINCE:
+        if self.group.may_propose and self._state.system.version >= GROUPS_SINCE:
             self._ask()
-            if (table := self._system_machine.groups) is not None:
+            if (table := self._state.groups) is not None:
                 self._report_to_first(table)
 
     # ---- from group 1
 
     def _ask(self) -> None:
-        group, table = self.group, self._system_machine.groups
+        group, table = self.group, self._state.groups
         first = self._routing.remote.get(FIRST_GROUP)
         if first is None or first.leader_id is None or first.state.shared_index == (table.shared_index if table else 0):
             return
@@ -95,9 +97,9 @@ class Sharing(Part):
             )
 
     def _answer(self, member: int, wanted: SharedWanted) -> None:
-        if (table := self._system_machine.groups) is None:
+        if (table := self._state.groups) is None:
             return
-        shared = shared_of(self._system_machine, table)
+        shared = shared_of(self._state, table)
         without = msgspec.structs.replace(shared, libraries=None)
         data = msgspec.msgpack.encode(without if wanted.libraries_index == table.libraries_index else shared)
         if len(data) > self.group.settings.message_bytes_max:

@@ -26,22 +26,23 @@ from raftkv.group.request import (
     by_age,
     databases_of,
 )
-from raftkv.group.sharding.broadcast import SessionRenewals, to_all_groups
-from raftkv.group.sharding.coordinator import Coordinator, watch_in_groups
-from raftkv.group.sharding.gathering import gather
-from raftkv.group.sharding.locking import Locking
-from raftkv.group.sharding.ownership import Ownership
-from raftkv.group.sharding.pipelines import in_order, joining, stops_of
-from raftkv.group.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement, fixed_group
-from raftkv.group.sharding.remote_group import RemoteGroup
-from raftkv.group.sharding.scatter import Plan, Step, run_plan, step_of, system_request
-from raftkv.group.sharding.waiting import WaitingRouter
-from raftkv.group.system.groups import NEVER_MOVED, Change, GroupTable, groups_command
 from raftkv.group.system.machine import PASSWORD
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.internal_commands import GROUPS, WATCH
 from raftkv.redis.used_keys import unwrapped
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.broadcast import SessionRenewals, to_all_groups
+from raftkv.sharding.entries import Change, groups_command
+from raftkv.sharding.gathering import gather
+from raftkv.sharding.ownership import Ownership
+from raftkv.sharding.pipelines import in_order, joining, stops_of
+from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement, fixed_group
+from raftkv.sharding.remote_group import RemoteGroup
+from raftkv.sharding.scatter import Plan, Step, run_plan, step_of, system_request
+from raftkv.sharding.table import NEVER_MOVED, GroupTable
+from raftkv.sharding.transactions.coordinator import Coordinator, watch_in_groups
+from raftkv.sharding.transactions.locking import Locking
+from raftkv.sharding.waiting import WaitingRouter
 from raftkv.wire.resp_values import error_in
 
 
@@ -55,7 +56,7 @@ class Routing(Part):
         self.waiting = WaitingRouter(self, self.ownership, self._waiting_in)
         self.remote: dict[int, RemoteGroup] = {}
         self.fences: dict[int, int] = {}
-        """Group -> its fence, as it has last told (`group/system/transactions.py`)."""
+        """Group -> its fence, as it has last told (`sharding/transactions/entries.py`)."""
 
         self._replica = replica
         self._users = replica.users

@@ -19,18 +19,20 @@ from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.proposer import Proposer
 from raftkv.group.replica import Replica
 from raftkv.group.request import Request, Responder
-from raftkv.group.sharding.announcements import Announcements
-from raftkv.group.sharding.locking import Locking
-from raftkv.group.sharding.moves import Moves
-from raftkv.group.sharding.outcomes import Outcomes
-from raftkv.group.sharding.resolver import Resolver
-from raftkv.group.sharding.routing import Routing
-from raftkv.group.sharding.scatter import system_request
-from raftkv.group.sharding.sharing import Sharing
 from raftkv.group.status import GroupSummary, LockStatus
-from raftkv.group.system.groups import NEVER_MOVED, Change, GroupTable, groups_command
 from raftkv.machine.interface import Batch, Context, changes_of
 from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.announcements import Announcements
+from raftkv.sharding.entries import Change, groups_command
+from raftkv.sharding.moves.mover import Moves
+from raftkv.sharding.outcomes import Outcomes
+from raftkv.sharding.routing import Routing
+from raftkv.sharding.scatter import system_request
+from raftkv.sharding.sharing import Sharing
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.table import NEVER_MOVED, GroupTable
+from raftkv.sharding.transactions.locking import Locking
+from raftkv.sharding.transactions.resolver import Resolver
 from raftkv.wire.peer import (
     ChangesWanted,
     Forward,
@@ -76,7 +78,7 @@ class Groups(Part):
     @property
     def table(self) -> GroupTable | None:
         """What this group's log says. None: it knows of no other group."""
-        return self.group.state.system_machine.groups
+        return shard_state(self.group.state.system_machine).groups
 
     @property
     def are_several(self) -> bool:
@@ -140,7 +142,7 @@ class Groups(Part):
 
     def locks(self) -> LockStatus:
         state, waiting = self.group.state, 0 if self.routing is None else self.routing.locking.waiting_count
-        prepared = state.system_machine.transactions.prepared
+        prepared = shard_state(state.system_machine).transactions.prepared
         if (oldest := next(iter(prepared.values()), None)) is None:
             return LockStatus(requests_waiting=waiting)
         return LockStatus(len(prepared), state.time.now_ms - oldest.time_ms, oldest.prepare.decider, waiting)
@@ -202,7 +204,7 @@ class Groups(Part):
             locking,
             routing,
         )
-        self._replica.attach(routing.ownership, self, self._parts)
+        group.attach(routing.ownership, self, self._parts)
         self._on_routing(routing)
         self.report_changes(self._reported)
 

@@ -1,6 +1,6 @@
 """The client's member coordinates commands whose keys are in several groups. They take effect at one moment.
 
-**Writes** take two-phase commit (`group/system/transactions.py`). The first attempt prepares all groups at once, and
+**Writes** take two-phase commit (`entries.py`). The first attempt prepares all groups at once, and
 gives up if a key is locked. The second one goes through the groups in ascending order, and waits for locks. So whoever
 waits holds locks only in lower groups, and there is no deadlock.
 
@@ -34,10 +34,6 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import INTERNAL, Request
-from raftkv.group.sharding.branches import Branches, split
-from raftkv.group.sharding.scatter import Plan, Routes, Step, run_plan, step_of
-from raftkv.group.system.groups import groups_command, is_change
-from raftkv.group.system.transactions import Abort, Branch, Commit, Decide, Prepare
 from raftkv.machine.internal_commands import (
     EXEC,
     WatchStamp,
@@ -46,6 +42,10 @@ from raftkv.machine.internal_commands import (
     exec_command,
     last_change_command,
 )
+from raftkv.sharding.entries import groups_command, is_change
+from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
+from raftkv.sharding.transactions.branches import Branches, split
+from raftkv.sharding.transactions.entries import Abort, Branch, Commit, Decide, Prepare
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_values import elements_of, error_in, is_array, is_null, unavailability_in, value_of
 

@@ -22,12 +22,12 @@ from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import Request, apart, by_age
-from raftkv.group.system.group_changes import keyspace_of
-from raftkv.group.system.groups import change_with_branch
-from raftkv.group.system.transactions import Prepare
 from raftkv.raft.state import Role
 from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.redis.used_keys import keys_used
+from raftkv.sharding.entries import change_with_branch
+from raftkv.sharding.state import keyspace_of, shard_state
+from raftkv.sharding.transactions.entries import Prepare
 
 WAITED_SHARE_MAX: Final = 0.75
 """A request is refused after this share of `request_timeout_ms`. Its member would give up with -UNKNOWN after all of
@@ -42,7 +42,7 @@ class Locking(Part):
         super().__init__(group)
         sync_sender.forgetting.append(self._forget)
         self._proposer = proposer
-        self._state = group.state.system_machine
+        self._state = shard_state(group.state.system_machine)
         self._waiting: dict[Request, _Needs] = {}
         """Oldest first."""
 

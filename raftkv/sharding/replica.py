@@ -8,9 +8,10 @@ from typing import Any
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.part import Part
 from raftkv.group.replica import Replica
-from raftkv.group.sharding.groups import Groups
-from raftkv.group.sharding.routing import Routing
 from raftkv.raft.membership import Membership
+from raftkv.sharding.extension import ShardingExtension
+from raftkv.sharding.groups import Groups
+from raftkv.sharding.routing import Routing
 
 
 class ShardedReplica(Replica):
@@ -20,15 +21,16 @@ class ShardedReplica(Replica):
         self.router: Replica | Routing = self
         """With one group this is the replica itself, so sharding costs a command nothing."""
 
-        super().__init__(member_id, members, **arguments)
+        super().__init__(member_id, members, extension=ShardingExtension, more_parts=self._make_parts, **arguments)
         self.groups.follow_state()
 
-    def _parts_of_subclass(self, sync_sender: LeaderSyncSender) -> Sequence[Part]:
+    def _make_parts(self, sync_sender: LeaderSyncSender) -> Sequence[Part]:
         self.groups: Groups = Groups(self, self._proposer, sync_sender, self._queue, on_routing=self._use_router)
         return [self.groups]
 
     def _use_router(self, routing: Routing) -> None:
         self.router = routing
+        self.keys.limit_to(routing.ownership)
 
     def on_link_down(self, peer: int) -> None:
         if peer in self.groups.foreign:

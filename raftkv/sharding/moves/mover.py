@@ -1,4 +1,4 @@
-"""The leader of the source drives a move. `group/system/groups.py` has the entries.
+"""The leader of the source drives a move. `entries.py` has the entries.
 
 It keeps nothing but its progress. After a failure or a failover, the state says what is left. Before `Give`, the copy
 of the portion begins again. After it, the keys of the last round are sent again, and then `Take`.
@@ -20,30 +20,17 @@ from raftkv.commands.replies import Error
 from raftkv.commands.slots import SlotRanges, ranges_of, slots_in
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
-from raftkv.group.sharding.portions import SORTED_MAX, Portions
-from raftkv.group.sharding.routing import Routing
-from raftkv.group.sharding.sent_sessions import SentSessions
-from raftkv.group.system.group_changes import keyspace_of
-from raftkv.group.system.groups import (
-    Arrival,
-    Arrive,
-    Attempt,
-    Change,
-    Done,
-    End,
-    Fill,
-    Give,
-    Given,
-    GroupTable,
-    Keep,
-    Move,
-    Take,
-    groups_command,
-)
-from raftkv.group.system.move_changes import TAKEN
 from raftkv.raft.state import Role
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.parcels import ParcelSize, parcels_of
+from raftkv.sharding.entries import Change, groups_command
+from raftkv.sharding.moves.apply import TAKEN
+from raftkv.sharding.moves.entries import Arrive, Done, End, Fill, Give, Keep, Take
+from raftkv.sharding.moves.portions import SORTED_MAX, Portions
+from raftkv.sharding.moves.sent_sessions import SentSessions
+from raftkv.sharding.routing import Routing
+from raftkv.sharding.state import keyspace_of, shard_state
+from raftkv.sharding.table import Arrival, Attempt, Given, GroupTable, Move
 
 WORK: Final = True
 WAIT: Final = False
@@ -85,7 +72,7 @@ class Moves(Part):
         return self.mover is not None and self.group.may_propose and next(self.mover.steps, WAIT)
 
     def _look(self) -> None:
-        node, table, mover = self.group.node, self.group.state.system_machine.groups, self.mover
+        node, table, mover = self.group.node, shard_state(self.group.state.system_machine).groups, self.mover
         drives = node.role is Role.LEADER and table is not None and not table.has_ended
         move = table.move if table is not None and drives else None
         if mover is not None and (move is None or (move.id, node.term) != (mover.move.id, mover.term)):
@@ -111,7 +98,7 @@ class Mover:
         self.keys = self.keys_copied = 0
         self.steps = self._drive()
         self._group, self._proposer, self._routing = group, proposer, routing
-        self._state = group.state.system_machine
+        self._state = shard_state(group.state.system_machine)
         self._keyspace = keyspace_of(self._state)
         self._database = self._keyspace.databases[move.database]
         self._limits = limits = group.settings.moves
@@ -192,7 +179,7 @@ class Mover:
                 if not portions.is_valid:
                     return
                 self.keys_copied += sum(part.is_last for part in parcel.parts) if rounds == 1 else 0
-            if rounds == 1 and self._state.sessions.table:  # so that few numbers are left while clients wait
+            if rounds == 1 and self._state.system.sessions.table:  # so that few numbers are left while clients wait
                 yield from self._send_sessions()
             self._check_wanted()
             try:
@@ -298,7 +285,7 @@ class Mover:
 
     def _send_sessions(self) -> Steps:
         """After `Give`, the sessions have all numbers that were applied to the portion."""
-        for part in self._sessions.parts(self._state.sessions.table, self._size):
+        for part in self._sessions.parts(self._state.system.sessions.table, self._size):
             yield from self._send(Keep(self._attempt, sessions=part))
 
     # ---- entries

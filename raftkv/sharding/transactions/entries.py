@@ -1,7 +1,7 @@
 """The replicated state of transactions across groups (`TransactionTable`), and the entries that change it.
 
 This is two-phase commit. The client's member cuts a transaction into one *branch* for each group. The group with the
-highest number is the *decider*. `group/sharding/` says who sends what, and `transaction_changes.py` executes it::
+highest number is the *decider*. `coordinator.py` and `resolver.py` send the entries, and `apply.py` executes them::
 
     the others   Prepare           checks the branch, stores it, and locks its keys
     decider      Decide            checks its own branch, executes it, and notes the transaction. This commits it
@@ -20,17 +20,16 @@ names the value that its member knew *before* `Prepare`. Such a `Resolve` raises
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 
 from raftkv.commands.replies import Error
 from raftkv.machine.internal_commands import WatchStamp
 from raftkv.redis.engine.locks import KeySet
+from raftkv.sharding.table import Natural
 
 NOT_PREPARED: Final = Error("ERR this transaction is not prepared here; nothing was changed")
-
-_Number = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
 
 
 class Branch(msgspec.Struct, array_like=True, frozen=True):
@@ -51,48 +50,48 @@ class Branch(msgspec.Struct, array_like=True, frozen=True):
 class Prepare(msgspec.Struct, array_like=True, frozen=True, tag="prepare"):
     """Replies OK, or what EXEC would reply if it did nothing. member: the client's. may_wait: for locks of others."""
 
-    id: _Number
+    id: Natural
     branch: Branch
-    member: _Number
-    decider: _Number
-    fence: _Number
+    member: Natural
+    decider: Natural
+    fence: Natural
     may_wait: bool
 
 
 class Decide(msgspec.Struct, array_like=True, frozen=True, tag="decide"):
     """Replies what EXEC does, or the group's fence if `fence` is lower. others: the groups that have prepared."""
 
-    id: _Number
+    id: Natural
     branch: Branch
-    others: list[_Number]
-    fence: _Number
+    others: list[Natural]
+    fence: Natural
 
 
 class Commit(msgspec.Struct, array_like=True, tag="commit"):
     """Replies what EXEC does, or NOT_PREPARED."""
 
-    id: _Number
+    id: Natural
 
 
 class Abort(msgspec.Struct, array_like=True, tag="abort"):
-    id: _Number
+    id: Natural
 
 
 class Resolve(msgspec.Struct, array_like=True, tag="resolve"):
     """Replies 1 if the transaction is committed, and 0 if it never will be."""
 
-    id: _Number
-    fence: _Number
+    id: Natural
+    fence: Natural
 
 
 class Inquire(msgspec.Struct, array_like=True, tag="inquire"):
     """Replies those of the ids that are prepared."""
 
-    ids: list[_Number]
+    ids: list[Natural]
 
 
 class Forget(msgspec.Struct, array_like=True, tag="forget"):
-    ids: list[_Number]
+    ids: list[Natural]
 
 
 TransactionChange = Prepare | Decide | Commit | Abort | Resolve | Inquire | Forget

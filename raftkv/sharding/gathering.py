@@ -17,10 +17,10 @@ from raftkv.commands.failures import NO_LEADER, OUTDATED, PARTLY_EXECUTED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request
-from raftkv.group.sharding.merging import merge
-from raftkv.group.sharding.scatter import Plan, Routes, Step, step_of
 from raftkv.redis.used_keys import scope_of, unwrapped, writes_all_keys
 from raftkv.settings import OWN_CLIENT_NAME
+from raftkv.sharding.merging import merge
+from raftkv.sharding.scatter import Plan, Routes, Step, step_of
 from raftkv.wire.resp_values import error_in, is_unknown
 
 

@@ -17,10 +17,10 @@ from raftkv.group.events import KeysChanged
 from raftkv.group.part import ReplicaContext
 from raftkv.group.request import Request
 from raftkv.group.retries import Retries
-from raftkv.group.sharding.locking import Locking
-from raftkv.group.sharding.placement import Placement
-from raftkv.group.system.group_changes import keyspace_of
-from raftkv.group.system.groups import GroupTable
+from raftkv.sharding.placement import Placement
+from raftkv.sharding.state import keyspace_of, shard_state
+from raftkv.sharding.table import GroupTable
+from raftkv.sharding.transactions.locking import Locking
 
 PAUSE_MS_MIN: Final = 5
 PAUSE_MS_MAX: Final = 50
@@ -35,8 +35,8 @@ class Ownership:
         self._group = group
         self._locking = locking
         self._retries = retries
-        self._system_machine = group.state.system_machine
-        self._databases = len(keyspace_of(self._system_machine).databases)
+        self._state = shard_state(group.state.system_machine)
+        self._databases = len(keyspace_of(self._state).databases)
         self.placement = self._own_placement = Placement({}, self._databases)
         """The hints, and what this group's own state says."""
 
@@ -49,7 +49,7 @@ class Ownership:
     @property
     def table(self) -> GroupTable | None:
         """None: this is a new group, which has not copied the users and the password yet. So it serves nobody."""
-        return self._system_machine.groups
+        return self._state.groups
 
     def follow(self, announced: list[dict[int, DatabaseOwner]]) -> bool:
         """Take in the owners that the other leaders have announced. Return whether there is news from any group."""

@@ -14,10 +14,11 @@ from typing import Final
 
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.part import Handlers, Part, ReplicaContext
-from raftkv.group.system.groups import GroupTable
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import Context, changes_of
 from raftkv.raft.state import Role
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.table import GroupTable
 from raftkv.wire.peer import ChangedKeys, ChangesWanted, GroupState, PeerMessage
 
 CHANGED_BYTES_MAX: Final = 64 * 1024
@@ -39,7 +40,7 @@ class Announcements(Part):
         self._watched_here: Container[bytes] | None = None
 
     def _state(self) -> GroupState:
-        table = self.group.state.system_machine.groups
+        table = shard_state(self.group.state.system_machine).groups
         return GroupState(True) if table is None else GroupState(True, table.owners, table.shared_index)
 
     def introduce(self, member: int) -> None:
@@ -57,7 +58,7 @@ class Announcements(Part):
                 self._forget(member)
 
     def on_entry(self, context: Context) -> None:
-        if (table := self.group.state.system_machine.groups) is not self._told:
+        if (table := shard_state(self.group.state.system_machine).groups) is not self._told:
             self._told = table
             self._tell(self._introduced, self._state())
         if context.changed and self._watching:

@@ -1,4 +1,4 @@
-"""Executes the entries of a move, at its source and at its target. `groups.py` has their order.
+"""Executes the entries of a move, at its source and at its target. `entries.py` has their order.
 
 Each function returns the group's next table, or raises Refused.
 """
@@ -12,10 +12,12 @@ from msgspec.structs import replace
 from raftkv.commands.failures import NOT_NOW
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
-from raftkv.group.system.groups import Arrive, Done, End, Fill, Give, GroupTable, Keep, MoveEnd, Take
 from raftkv.group.system.sessions import Sessions
-from raftkv.redis import moving, parcels, sharing
+from raftkv.redis import parcels, sharing
 from raftkv.redis.engine.database import Keyspace
+from raftkv.sharding.moves import hidden_keys
+from raftkv.sharding.moves.entries import Arrive, Done, End, Fill, Give, Keep, Take
+from raftkv.sharding.table import GroupTable, MoveEnd
 
 TAKEN: Final = Error("TAKEN This group has the portion already")
 
@@ -31,7 +33,7 @@ def at_source(table: GroupTable, keyspace: Keyspace, change: Give | Done | End) 
     if isinstance(change, End) and table.given is None:
         return replace(table, ended=MoveEnd(move.id, owner, change.reason))
     if isinstance(change, Give) and table.given is None and change.version == owner.version:
-        moving.give_up(keyspace, move.database, change.given.slots, change.names)
+        hidden_keys.give_up(keyspace, move.database, change.given.slots, change.names)
         owners = table.owners | {move.database: owner.after_move(change.given.slots, move.target)}
         return replace(table, owners=owners, given=change.given)
     raise Refused(NOT_NOW)
@@ -61,7 +63,7 @@ def at_target(
     if isinstance(change, Take):
         if not change.owner.is_spread and table.move.database in keyspace.locks:
             raise Refused(NOT_NOW)  # commands in a whole database know no locks
-        moving.take_over(keyspace, table.move.database, change.watch_version)
+        hidden_keys.take_over(keyspace, table.move.database, change.watch_version)
         owners = table.owners | {table.move.database: change.owner}
         return replace(table, owners=owners, arrival=None, has_had_keys=True)
     if change.parcel is not None:

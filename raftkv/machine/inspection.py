@@ -1,0 +1,33 @@
+"""Questions about keys and scripts that a member asks its state machine beside commands.
+
+Only the Redis machine knows the answers (`redis/inspection.py`). These are the ones that are safe for any other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+
+class Inspection:
+    can_have_groups = False
+
+    def last_deadline_ms(self, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int) -> int | None:
+        """The last deadline up to `now_ms` on which the replies to these reads may depend. 0: there is none. None: the
+        machine cannot tell."""
+        return None
+
+    def preparing_restore(self, argv: list[bytes], version: int) -> Iterator[list[bytes] | None]:
+        """Yield None after each step of the work for a FUNCTION RESTORE, and at last the command for the log."""
+        return iter([argv])
+
+    def has_no_writes_flag(self, argv: list[bytes]) -> bool:
+        """Whether a command runs a script that may not write."""
+        return False
+
+    def list_keys(self, database: int) -> Iterator[bytes]:
+        """All keys that a database has now, expired ones too."""
+        return iter(())
+
+    def existing_keys(self, database: int, keys: Iterable[bytes]) -> list[bytes]:
+        """Those keys from `list_keys` that are neither deleted nor expired."""
+        return []

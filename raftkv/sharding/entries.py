@@ -1,0 +1,111 @@
+"""The log entries of a sharded cluster. `apply.py` executes them; `moves/` and `transactions/` have their own.
+
+Each change is one internal command, ``RAFT.GROUPS <change in MessagePack>``.
+
+**Group 1 has what all groups share** (`Shared`): the list of groups, users, shared settings and function libraries. The
+other groups copy it into their logs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, cast
+
+import msgspec
+
+from raftkv.commands.slots import ALL_SLOTS, SlotRanges
+from raftkv.machine.internal_commands import GROUPS
+from raftkv.redis import sharing
+from raftkv.sharding.moves.entries import MoveChange
+from raftkv.sharding.table import GroupMembers, GroupTable, MoveEnd, Natural
+from raftkv.sharding.transactions.entries import Decide, Prepare, TransactionChange
+
+
+class Shared(msgspec.Struct, array_like=True, frozen=True):
+    """What all groups share, as group 1 has it. `libraries`: None if they are left out."""
+
+    table: GroupTable
+    settings: dict[str, str]
+    users_index: int
+    users: dict[bytes, bytes]
+    machine_settings: sharing.SharedMachineSettings
+    libraries: sharing.Libraries | None
+
+
+# ---- changes in group 1
+
+
+class AddGroup(msgspec.Struct, array_like=True, tag="add"):
+    """`first`: group 1, for the time until its leader reports."""
+
+    number: Natural
+    members: GroupMembers
+    first: GroupMembers
+
+
+class RemoveGroup(msgspec.Struct, array_like=True, tag="remove"):
+    number: Natural
+
+
+class BeginMove(msgspec.Struct, array_like=True, tag="move"):
+    """Begins to move those of the slots that one other group has. The reply is `Move.id`, or 0 if none is left."""
+
+    database: Natural
+    target: Natural
+    slots: SlotRanges = ALL_SLOTS
+    is_forced: bool = False
+
+
+class StopMove(msgspec.Struct, array_like=True, tag="stop"):
+    pass
+
+
+class GroupReport(msgspec.Struct, array_like=True, tag="report"):
+    """A leader tells the members of its group, and the move that it has ended."""
+
+    number: Natural
+    addresses: dict[int, str]
+    ended: MoveEnd | None
+
+
+# ---- changes in any group
+
+
+class CopyShared(msgspec.Struct, array_like=True, tag="copy"):
+    """For the group with this `number`."""
+
+    number: Natural
+    shared: Shared
+
+
+class OpenSession(msgspec.Struct, array_like=True, tag="open"):
+    """Another group has opened this session."""
+
+    session_id: Natural
+    ttl_ms: Natural | None
+
+
+InFirstGroup = AddGroup | RemoveGroup | BeginMove | StopMove | GroupReport
+Change = InFirstGroup | CopyShared | OpenSession | MoveChange | TransactionChange
+
+decode_change: Final[Callable[[bytes], Change]] = msgspec.msgpack.Decoder(Change).decode
+
+
+def groups_command(change: Change) -> list[bytes]:
+    return [GROUPS, msgspec.msgpack.encode(change)]
+
+
+def is_change(argv: list[bytes], kind: type[Change]) -> bool:
+    """Whether a command is a change of this kind. Its tag follows the one byte with which an array begins."""
+    tag = msgspec.msgpack.encode(kind.__struct_config__.tag)
+    return len(argv) == 2 and argv[0] == GROUPS and argv[1].startswith(tag, 1)
+
+
+def change_with_branch(argv: list[bytes]) -> Prepare | Decide | None:
+    """Return the change in a command, if it is one of these."""
+    if argv[0] != GROUPS or not (is_change(argv, Prepare) or is_change(argv, Decide)):
+        return None
+    try:
+        return cast(Prepare | Decide, decode_change(argv[1]))
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None

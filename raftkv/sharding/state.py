@@ -1,0 +1,68 @@
+"""What sharding adds to a group's replicated state, and its form in snapshots."""
+
+from __future__ import annotations
+
+import msgspec
+
+from raftkv.group.system.extension import StateExtension, StoredFields
+from raftkv.group.system.state import SystemState, extension_in
+from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.machine import RedisMachine
+from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.table import GroupTable
+from raftkv.sharding.transactions.entries import TransactionTable
+
+
+class ShardState(StateExtension):
+    def __init__(self, system: SystemState) -> None:
+        self.system = system
+        self.machine = system.machine
+        self.groups = None
+        self.transactions = TransactionTable()
+
+    @property
+    def groups(self) -> GroupTable | None:
+        """None: the cluster has never had a second group, as far as this log says."""
+        return self._groups
+
+    @groups.setter
+    def groups(self, table: GroupTable | None) -> None:
+        self._groups = table
+        self.watches_entries = table is not None and table.number == FIRST_GROUP  # for changes of what all share
+
+    def snapshot(self) -> StoredFields | None:
+        if self.groups is None:
+            return None
+        encode = msgspec.msgpack.encode
+        return msgspec.Raw(encode(self.groups)), msgspec.Raw(encode(self.transactions))
+
+    def restore(self, fields: StoredFields | None) -> None:
+        self.groups, self.transactions = _decoded(fields)
+
+
+def _decoded(fields: StoredFields | None) -> tuple[GroupTable | None, TransactionTable]:
+    if fields is None:
+        return None, TransactionTable()
+    decode = msgspec.msgpack.decode
+    return decode(fields[0], type=GroupTable), decode(fields[1], type=TransactionTable)
+
+
+def groups_in(first_slice: bytes) -> GroupTable | None:
+    """Return the `ShardState.groups` of a snapshot."""
+    return _decoded(extension_in(first_slice))[0]
+
+
+def transactions_in(first_slice: bytes) -> TransactionTable:
+    """Return the `ShardState.transactions` of a snapshot."""
+    return _decoded(extension_in(first_slice))[1]
+
+
+def shard_state(system: SystemState) -> ShardState:
+    assert isinstance(system.extension, ShardState)
+    return system.extension
+
+
+def keyspace_of(state: SystemState | ShardState) -> Keyspace:
+    """Only the Redis machine can have several groups: raftkv does not know the keys of others."""
+    assert isinstance(state.machine, RedisMachine)
+    return state.machine.keyspace
