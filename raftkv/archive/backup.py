@@ -24,9 +24,9 @@ from raftkv.archive.merging import DoNotFit, GroupSnapshot, in_transactions, mer
 from raftkv.archive.reporter import Reporter
 from raftkv.client.admin import AdminClient
 from raftkv.client.blocking import BlockingConnection
-from raftkv.client.protocol import Unreachable
+from raftkv.client.protocol import Unreachable, reason_of
 from raftkv.client.status import MemberStatus
-from raftkv.commands.refusals import SNAPSHOT_FAILED
+from raftkv.commands.failures import Reason
 from raftkv.datadir.backup import Backup, examine
 from raftkv.errors import CommandError, NotDone, StorageCorrupt
 from raftkv.settings import FIRST_GROUP
@@ -201,7 +201,7 @@ def _take_snapshot(admin: AdminClient, *when: str) -> int:
         with admin.connect(TIMEOUT_S, as_text=False) as connection:
             index: int = connection.call_patiently("RAFT.SNAPSHOT", *when, look=lambda: admin.status(TIMEOUT_S))
     except CommandError as error:
-        if SNAPSHOT_FAILED not in str(error):
+        if reason_of(error) is not Reason.SNAPSHOT_FAILED:
             raise
         raise NotDone(
             f"{str(error).removeprefix('ERR ')}. This happened at {admin.address}, perhaps because its disk is full. No"

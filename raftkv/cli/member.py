@@ -20,9 +20,9 @@ from raftkv.cli.options import full_address
 from raftkv.cli.status import print_json
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.admin import AdminClient
-from raftkv.client.protocol import Unreachable
+from raftkv.client.protocol import Unreachable, reason_of
 from raftkv.client.status import GroupList, ListedGroup, MemberStatus
-from raftkv.commands.refusals import NO_MEMBER
+from raftkv.commands.failures import Reason
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, YourFault
 from raftkv.settings import FIRST_GROUP
 from raftkv.wording import counted
@@ -62,7 +62,7 @@ def change(action: str, member_id: int, at: str, password: str) -> None:
             _change(command, member_id, admin.for_group(group))
             break
         except CommandError as error:
-            if group is asked[-1] or f"{NO_MEMBER} {member_id}" not in str(error):
+            if group is asked[-1] or reason_of(error) is not Reason.NO_SUCH_MEMBER:
                 raise
     typer.echo(f"member {member_id} {OUTCOMES[action]}")
 

@@ -20,7 +20,9 @@ from raftkv.cli.slot_plans import Owners, Plan, owners_after, plan_move, plan_sp
 from raftkv.cli.status import describe_move, move_in
 from raftkv.cli.tables import escape, print_line, print_table, spinner, warn
 from raftkv.client.admin import RETRY_S, AdminClient, OnStatus
+from raftkv.client.protocol import reason_of
 from raftkv.client.status import GroupList, ListedGroup, MemberStatus, MoveStatus, statuses_in
+from raftkv.commands.failures import Reason
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges, count_slots, slots_in
 from raftkv.errors import CommandError, NotDone, YourFault
@@ -105,7 +107,7 @@ def _send(admin: AdminClient, options: MoveFlags, target: int, slots: SlotRanges
             some = [] if slots == ALL_SLOTS else ["SLOTS", *map(str, chain(*slots[start : start + RANGES_MAX]))]
             admin.execute([*command, *some, *["FORCE"] * options.yes], tell)
     except CommandError as error:
-        if error.code != "MOVESTOPPED":
+        if reason_of(error) is not Reason.MOVE_STOPPED:
             raise
         told = str(error).removeprefix("MOVESTOPPED ")
         where = _where(options.database, _owners(admin.group_status().groups, options.database))

@@ -20,9 +20,10 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from raftkv.client.blocking import BlockingConnection
-from raftkv.client.protocol import Moved, Unreachable
+from raftkv.client.protocol import Moved, Unreachable, reason_of
 from raftkv.client.retries import SYSTEM_CLOCK, MemberRotation, ToolClock
 from raftkv.client.status import Answers, GroupList, ListedGroup, MemberStatus, read_status
+from raftkv.commands.failures import Reason
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError
 from raftkv.settings import FIRST_GROUP
 
@@ -203,7 +204,7 @@ class AdminClient:
             on_status(status)
             raise
         except CommandError as error:
-            if (command[0], error.code) == ("RAFT.GROUP", "TIMEOUT"):  # a move goes on: only the wait has ended
+            if reason_of(error) is Reason.MOVE_UNFINISHED:  # a move goes on: only the wait has ended
                 raise OutcomeUnknown(str(error)) from error
             raise
 

@@ -68,6 +68,11 @@ _EXCEPTIONS: Final[Mapping[Reason, type[RaftkvError]]] = {
     Reason.NO_SESSION: CommandError,
     Reason.REPLY_LOST: CommandError,
     Reason.INTERNAL_ERROR: CommandError,
+    # The caller decides how to go on.
+    Reason.NO_SUCH_MEMBER: CommandError,
+    Reason.SNAPSHOT_FAILED: CommandError,
+    Reason.MOVE_STOPPED: CommandError,
+    Reason.MOVE_UNFINISHED: CommandError,
 }
 
 

@@ -43,6 +43,10 @@ class Reason(Enum):
     NO_SESSION = auto()
     REPLY_LOST = auto()
     INTERNAL_ERROR = auto()
+    NO_SUCH_MEMBER = auto()
+    SNAPSHOT_FAILED = auto()
+    MOVE_STOPPED = auto()
+    MOVE_UNFINISHED = auto()
 
 
 _WHILE_AVAILABLE: Final = frozenset(
@@ -54,6 +58,10 @@ _WHILE_AVAILABLE: Final = frozenset(
         Reason.NO_SESSION,
         Reason.REPLY_LOST,
         Reason.INTERNAL_ERROR,
+        Reason.NO_SUCH_MEMBER,
+        Reason.SNAPSHOT_FAILED,
+        Reason.MOVE_STOPPED,
+        Reason.MOVE_UNFINISHED,
     }
 )
 
@@ -269,6 +277,23 @@ UPGRADE_PENDING: Final = _define(
     Reason.CONFLICT,
     "TRYAGAIN Several groups need version {version:d} of the machine on every member; nothing was changed. Upgrade all"
     " members first",
+)
+
+# ---- clients do not retry these, but tools act on them
+
+NO_SUCH_MEMBER: Final = _define(Reason.NO_SUCH_MEMBER, "ERR there is no member {member:d}")
+SNAPSHOT_FAILED: Final = _define(Reason.SNAPSHOT_FAILED, "ERR the snapshot failed: {cause}")
+MOVE_STOPPED: Final = _define(
+    Reason.MOVE_STOPPED,
+    "MOVESTOPPED The move of database {database:d} has stopped: {cause}. No key is lost: each slot is in its old group"
+    " or in the new one. Repeat the command to go on",
+    Certainty.UNKNOWN,
+)
+MOVE_UNFINISHED: Final = _define(
+    Reason.MOVE_UNFINISHED,
+    "TIMEOUT The move of database {database:d} has begun, and goes on by itself when group 1 and both groups of the"
+    " move have leaders",
+    Certainty.UNKNOWN,
 )
 
 # ---- only members of earlier releases send these

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from raftkv import old_names
-from raftkv.commands.failures import MEMORY_FULL
+from raftkv.commands.failures import MEMORY_FULL, SNAPSHOT_FAILED
 from raftkv.commands.replies import Error, printable
 
 _is_code: Final = re.compile(r"[A-Z][A-Z0-9_]{2,}").fullmatch
@@ -68,13 +68,8 @@ def wrong_words(container: str, subcommand: bytes) -> Error:
     return Error(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.")
 
 
-# The command line finds these words in replies, also in those of older members.
-NO_MEMBER: Final = "there is no member"
-SNAPSHOT_FAILED: Final = "the snapshot failed"
-
-
 def snapshot_failed(reason: str) -> Error:
-    return Error(f"ERR {SNAPSHOT_FAILED}: {reason}")
+    return SNAPSHOT_FAILED.format(cause=reason)
 
 
 CROSS_SLOT: Final = Error("CROSSSLOT Keys in request don't hash to the same slot")

@@ -58,7 +58,9 @@ def layout_of(groups: GroupList) -> Layout:
 
 
 def is_out_of_reach(error: CommandError) -> bool:
-    """Whether something was refused because its keys are in other groups or slots."""
+    """Whether something was refused because its keys are in other groups or slots.
+
+    This searches the text, because the refusal may be quoted in the error of a script or a transaction."""
     return error.code == "CROSSSLOT" or ACROSS_GROUPS in str(error) or IS_SPREAD in str(error)
 
 

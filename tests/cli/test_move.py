@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 from raftkv.cli import move
 from raftkv.cli.commands import app
 from raftkv.client import admin, blocking
-from raftkv.commands.failures import NO_LEADER, OUTCOME_UNKNOWN
+from raftkv.commands.failures import MOVE_STOPPED, MOVE_UNFINISHED, NO_LEADER, OUTCOME_UNKNOWN
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
 from raftkv.errors import RaftkvError
@@ -178,7 +178,7 @@ def test_the_command_outlasts_timeouts_failovers_and_its_member(cluster):
         cluster.dead.add(1)
         return GONE
 
-    errors = ("TIMEOUT it goes on", OUTCOME_UNKNOWN.text, NO_LEADER.text)
+    errors = (MOVE_UNFINISHED.format(database=0).text, OUTCOME_UNKNOWN.text, NO_LEADER.text)
     cluster.replies += [die, *map(Exception, errors)]
     assert "5,461 slots in group 3" in cluster.run("spread --db 0")
 
@@ -191,8 +191,10 @@ def test_a_failure_after_a_first_part_does_not_claim_that_nothing_was_done(clust
 
 
 def test_a_move_that_stops_says_why_and_where_the_keys_are(cluster):
-    cluster.replies.append(Exception("MOVESTOPPED The key 'k' changes all the time. With FORCE, it goes on"))
-    assert cluster.run("move --db 0 --to 2").endswith("it goes on. For FORCE, add --yes\ndatabase 0 is in group 1")
+    stopped = MOVE_STOPPED.format(database=0, cause="the key 'k' changes all the time. With FORCE, it goes on")
+    cluster.replies.append(Exception(stopped.text))
+    told = stopped.text.removeprefix("MOVESTOPPED ")
+    assert cluster.run("move --db 0 --to 2").endswith(f"{told}. For FORCE, add --yes\ndatabase 0 is in group 1")
 
 
 def test_progress_is_told_without_a_terminal(cluster, monkeypatch):

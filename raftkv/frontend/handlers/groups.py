@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.failures import NO_LEADER, UPGRADE_PENDING
+from raftkv.commands.failures import MOVE_STOPPED, MOVE_UNFINISHED, NO_LEADER, UPGRADE_PENDING
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX, Refused
@@ -157,9 +157,11 @@ def move_database(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
             return OK
         if table.shared_index >= move_id and (table.move is None or table.move.id != move_id):
             if table.ended is not None and table.ended.id == move_id and table.ended.reason:
-                return _stopped(wanted.database, table.ended.reason)
+                return MOVE_STOPPED.format(database=wanted.database, cause=table.ended.reason)
             asked = _ask(client, argv, wanted)
-        return _goes_on(wanted.database) if frontend.now_ms() >= due_ms or frontend.is_stopping else NO_REPLY
+        if frontend.now_ms() >= due_ms or frontend.is_stopping:
+            return MOVE_UNFINISHED.format(database=wanted.database)
+        return NO_REPLY
 
     return client.answer_when(poll)
 
@@ -188,20 +190,6 @@ def _takes_part(group: GroupSummary, move: BeginMove) -> bool:
 def stop_move(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     asked = _ask(client, argv, StopMove())
     return client.answer_when(lambda: asked.reply)
-
-
-def _stopped(database: int, reason: str) -> Error:
-    return Error(
-        f"MOVESTOPPED The move of database {database} has stopped: {reason}. No key is lost: each slot is in its old"
-        " group or in the new one. Repeat the command to go on"
-    )
-
-
-def _goes_on(database: int) -> Error:
-    return Error(
-        f"TIMEOUT The move of database {database} has begun, and goes on by itself when group 1 and both groups of the"
-        " move have leaders"
-    )
 
 
 def _number(text: bytes, least: int = 0) -> int:

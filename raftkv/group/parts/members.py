@@ -24,9 +24,8 @@ from typing import Final
 
 import msgspec
 
-from raftkv.commands.failures import CHANGE_UNKNOWN, LEADERSHIP_LOST
+from raftkv.commands.failures import CHANGE_UNKNOWN, LEADERSHIP_LOST, NO_SUCH_MEMBER
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NO_MEMBER
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.errors import InvalidMembership, LastServer, NotDone, RaftkvError, UnstableLeader, YourFault
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
@@ -318,9 +317,13 @@ def _check_not_removed(present: Membership, member_id: int) -> None:
         raise InvalidMembership(f"member {member_id} was removed once, and its number is never used again")
 
 
+def _no_such_member(member_id: int) -> InvalidMembership:
+    return InvalidMembership(NO_SUCH_MEMBER.format(member=member_id).text.removeprefix("ERR "))
+
+
 def _remove(present: Membership, member_id: int) -> Membership:
     if member_id not in present.voters and member_id not in present.learners:
-        raise InvalidMembership(f"{NO_MEMBER} {member_id}")
+        raise _no_such_member(member_id)
     if present.voters == (member_id,):
         raise LastServer("the only voter cannot be removed")
     return msgspec.structs.replace(
@@ -343,7 +346,7 @@ def _demote(present: Membership, member_id: int) -> Membership:
     if member_id in present.learners:
         return msgspec.structs.replace(present, joining=_without(present.joining, member_id))
     if member_id not in present.voters:
-        raise InvalidMembership(f"{NO_MEMBER} {member_id}")
+        raise _no_such_member(member_id)
     if present.voters == (member_id,):
         raise LastServer("the only voter cannot be made a learner")
     return msgspec.structs.replace(
