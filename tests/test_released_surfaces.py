@@ -13,15 +13,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.config import load
 from raftkv.errors import ConfigError
+from raftkv.machine.interface import ReadContext
 from raftkv.settings import DEFAULTS
 from tests.support.surface import attributes, program, server, signature
 
 DATA = Path(__file__).parent / "data"
 NOT_PROMISED = {
-    "python raftkv.ReadContext: without scopes": "only tests of a state machine with several databases could give it",
+    "python raftkv.ReadContext: scopes has another place": "its old place belongs to its new name, databases",
     "python raftkv.Refusal: without text": "its place has not changed, and nobody gives the only argument by name",
     "python raftkv.machines.interface.Batch.scopes: is gone": "state machines get no Batch",
     **{f"command {name} 3: is gone": "its arity is -3, for WITHSCORE" for name in ("zrank", "zrevrank")},
@@ -161,3 +163,10 @@ def arguments_of(text: str) -> dict[str, tuple[int | None, str]]:
 )
 def test_changed_arguments(old: str, new: str, found: list[str]) -> None:
     assert sorted(changed_arguments(old, new)) == found
+
+
+def test_a_read_context_takes_its_databases_by_the_old_name() -> None:
+    context = ReadContext(1, scopes={0: 3})
+    assert context == ReadContext(1, {0: 3})
+    assert context.scopes == context.databases == {0: 3}
+    assert not replace(context, databases={}).scopes

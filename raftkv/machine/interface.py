@@ -424,7 +424,7 @@ class ReadContext(msgspec.Struct, frozen=True, gc=False):
     now_ms: running time now (see `Context.time_ms`). Use it only for replies that contain a remaining time. Whether
         something has ended depends on the time of the last applied entry. Otherwise a client could see a key vanish and
         come back.
-    databases: as in `Context`.
+    databases: as in `Context`. `scopes` is its old name.
     date_ahead_ms: date minus running time, as of the last applied entry.
     index: the last applied entry.
     """
@@ -433,13 +433,22 @@ class ReadContext(msgspec.Struct, frozen=True, gc=False):
     databases: Mapping[int, int] = IN_DATABASE_0
     date_ahead_ms: int = 0
     index: int = 0
+    scopes: Mapping[int, int] = IN_DATABASE_0
 
-    scopes = old_names.attribute("databases")
+    def __post_init__(self) -> None:
+        if given := _GIVEN_SCOPES.__get__(self):
+            _GIVEN_SCOPES.__set__(self, IN_DATABASE_0)
+            msgspec.structs.force_setattr(self, "databases", given)
 
     @property
     def date_ms(self) -> int:
         """The date now: see `Context.date_ms`."""
         return self.now_ms + self.date_ahead_ms
+
+
+# A Struct takes only its fields as arguments. So the old name is a field for the constructor, and an alias otherwise.
+_GIVEN_SCOPES: Final = vars(ReadContext)["scopes"]
+setattr(ReadContext, "scopes", old_names.attribute("databases"))  # noqa: B010
 
 
 class StateMachine(ABC):
