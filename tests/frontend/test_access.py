@@ -130,7 +130,7 @@ def test_wrong_passwords_have_no_limit_for_an_address_and_security_md_says_so(ma
     assert cluster.connect().ask("auth secret") == Simple("OK")
     defended, not_defended = (Path(__file__).parents[2] / "SECURITY.md").read_text().split("does not defend against")
     assert "guess" not in defended
-    assert "no limit for an address" in not_defended
+    assert "not limited per address" in not_defended
 
 
 def test_a_transaction_cannot_try_many_passwords_at_once(cluster: Cluster) -> None:

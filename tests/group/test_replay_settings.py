@@ -11,7 +11,7 @@ from raftkv.settings import SETTINGS
 from tests.support.cluster import Cluster
 
 PACKAGE = Path(raftkv.__file__).parent
-EXECUTES_ENTRIES = ("acl", "commands", "lua", "machine", "redis", "group/system")
+EXECUTES_ENTRIES = ("acl", "commands", "lua", "machine", "redis", "group/system", "sharding")
 SECTIONS_NEAR_STATE = {"effects", "machine", "redis", "session"}
 IN_MACHINE_RECORD = {"machine.class", "machine.options", "redis.databases"}
 """See test_machine_record.py."""
@@ -71,7 +71,7 @@ def test_code_that_executes_entries_imports_no_settings_but_constants():
         if isinstance(node, ast.ImportFrom) and node.module.endswith((".settings", ".config"))
         for alias in node.names
     }
-    assert imported == {"DEFAULTS", "FIRST_GROUP", "GROUPS_MAX"}
+    assert imported == {"DEFAULTS", "FIRST_GROUP", "GROUPS_MAX", "OWN_CLIENT_NAME"}
 
 
 @pytest.mark.parametrize(("name", "value"), OTHER_VALUES.items())
