@@ -19,11 +19,11 @@ class KeyDifference(NamedTuple):
 
 
 NEWER_LEFT_OUT: Final = {
-    "vector sets, arrays, search, JSON, time series, Bloom filters, HIMPORT": "each is a project of its own",
+    "vector sets, arrays, search, JSON, time series, Bloom filters, HIMPORT": "out of scope",
     "BACKUP": "use `raftkv backup`",
     "CLIENT IMPORT-SOURCE": "`raftkv import` does not need it",
-    "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT": "slots move by `raftkv move`",
-    "CLUSTER SYNCSLOTS, TRIMSLOTS, XIDMPRECORD": "servers use them among themselves",
+    "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT": "use `raftkv move`",
+    "CLUSTER SYNCSLOTS, TRIMSLOTS, XIDMPRECORD": "internal server-to-server commands",
     "EXEC with conditions": "Valkey 9.1 does not have it yet; use WATCH or a script",
 }
 """What servers after Redis 7.0 have, and raftkv has not -> why, or what to do in its place."""
@@ -52,33 +52,33 @@ ENCODINGS_HERE: Final = {b"raw": {b"embstr", b"int"}, b"embstr": {b"int"}}
 DIFFERENCES: Final = (
     KeyDifference(
         "DIRTYGET",
-        "reads the state of the member that was asked",
-        "a cheap read beside GET, which is linearizable in raftkv",
+        "reads the local data of the connected member, which may be stale",
+        "a cheaper alternative to the linearizable GET",
     ),
     KeyDifference(
-        "expiry",
-        "a key is gone at its deadline; in Redis 1 ms later",
-        "log time and the order of deadlines can use the same comparison",
+        "expiration",
+        "a key expires exactly at its expiration time; in Redis, 1 ms later",
+        "log time and the expiration index use the same comparison",
     ),
     KeyDifference(
-        "a server's clock that is set forward or back",
-        "no key ends earlier or later, not even one with EXPIREAT; in Redis all deadlines move",
-        "a wrong clock must neither remove keys nor keep them",
+        "system clock changes",
+        "do not affect expiration, even with EXPIREAT; in Redis, they shift all TTLs",
+        "a wrong clock must not expire keys early or late",
     ),
     KeyDifference(
-        "SET, GETEX ... with a deadline in the past",
-        "the key is removed at once; Redis may keep it until a command uses the key",
-        "the state must not depend on who reads it; the difference is visible only in DBSIZE",
+        "SET, GETEX ... with an expiration time in the past",
+        "the key is deleted immediately; Redis may expire it lazily",
+        "reads must not change the state; only DBSIZE shows the difference",
     ),
     KeyDifference(
         "HKEYS, HVALS, HGETALL, HSCAN, SMEMBERS, SSCAN, SINTER, SUNION, SDIFF of a hash or set that is not compact",
-        "fields or members come in insertion order, and cursors are others",
-        "all members of the cluster must have the same order",
+        "elements are returned in insertion order, and cursor values differ",
+        "the order must be deterministic",
     ),
     KeyDifference(
         "KEYS, SCAN",
-        "another order, other cursors",
-        "all members of the cluster must have the same order: see key_index.py",
+        "the order and the cursor values differ",
+        "the order must be deterministic",
     ),
     KeyDifference(
         "SCAN with a type",
@@ -87,28 +87,28 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "UNLINK, FLUSHALL ASYNC",
-        "the keys are gone at once",
-        "there is no second thread that could free memory",
+        "the keys are deleted immediately",
+        "there is no background thread for freeing memory",
     ),
     KeyDifference(
         "TOUCH",
-        "counts as a use of the keys only with an LRU or LFU `maxmemory-policy`",
-        "otherwise nobody asks when keys were used",
+        "counts as an access only under an LRU or LFU `maxmemory-policy`",
+        "other policies need no access statistics",
     ),
     KeyDifference(
         "DUMP",
-        "refused for strings of more than 64 MB",
-        "RESTORE does not accept more, and members would pause",
+        "rejected for strings above 64 MB",
+        "RESTORE accepts no more, and members would stall",
     ),
     KeyDifference(
         "SYNC, REPLCONF",
-        "only for `redis-cli --rdb`: after the copy, the connection ends",
-        "replication is Raft's, so a Redis cannot be a replica",
+        "supported only for `redis-cli --rdb`: the connection closes after the transfer",
+        "replication uses Raft, so Redis cannot be a replica",
     ),
     KeyDifference(
         "SORT",
-        "refused if BY and GET read long strings of more than 1 GB together",
-        "a sparse string is small in raftkv, but its copy would take its whole length in memory",
+        "rejected if BY and GET read more than 1 GB of long strings",
+        "sparse strings are stored compactly, but a copy needs their full length",
     ),
     KeyDifference(
         "OBJECT ENCODING of a string",
@@ -119,59 +119,58 @@ DIFFERENCES: Final = (
     KeyDifference(
         "OBJECT REFCOUNT",
         "1 or 2147483647; in Redis 2 inside the transaction that stored the value",
-        "Redis counts who else uses the memory, such as its queue of commands",
+        "Redis also counts internal references, such as its command queue",
     ),
     KeyDifference(
         "OBJECT IDLETIME, OBJECT FREQ",
-        "IDLETIME is always 0 without an LRU `maxmemory-policy`. Reads at another member count after a second. "
-        "Sometimes two keys share one answer. After a restart, a member only knows what has happened since. Scripts "
-        "always get the answers without such a policy",
-        "the use of keys is noted only while a policy asks for it, and by each member for itself",
+        "IDLETIME is always 0 without an LRU `maxmemory-policy`. Reads on other members count after a second. Two "
+        "keys occasionally share a counter, and a restart resets the statistics. Scripts get the replies that apply "
+        "without an LRU or LFU policy",
+        "access statistics are local to each member, and kept only if the policy needs them",
     ),
     KeyDifference(
         "maxmemory",
-        "means the memory of the whole process, which is about 50 MB without any data. Keys are never deleted to less "
-        "than three quarters of what the limit allows for data",
-        "deleting does not help if something else fills the memory",
+        "covers the whole process, which uses about 50 MB when empty. Eviction stops at three quarters of the space "
+        "that the limit leaves for data",
+        "eviction cannot help if something else fills the memory",
     ),
     KeyDifference(
         "evicted_keys in INFO",
-        "every member counts the deletions that it has executed; in Redis replicas show 0",
+        "every member counts the evictions that it applies; Redis replicas report 0",
         "every member can become the leader",
     ),
     KeyDifference(
         "commandstats, latencystats, keyspace_hits in INFO; SLOWLOG",
-        "commands count on the member that the client is connected to. Short commands share the time of their log "
-        "entry. Commands inside scripts are not counted. A command that the cluster could not execute counts as an "
-        "error only. XREAD with BLOCK counts when it begins to wait, and so does a command that another client was "
-        "faster than",
-        "two looks at the clock take as long as a GET",
+        "commands are counted on the client's member, except calls inside scripts. Short commands share their log "
+        "entry's execution time. A command that the cluster could not execute counts only as an error. XREAD with "
+        "BLOCK is counted when it blocks, as is a blocking command that loses an element to another client",
+        "timing each command would cost as much as a GET",
     ),
     KeyDifference(
         "LATENCY",
-        "measures commands, disk-sync, commit, read-round, election and snapshot-slice, from 100 ms on. In Redis, "
-        "`latency-monitor-threshold` is 0 and the events have other names",
-        "these are the things that clients of raftkv may have to wait for",
+        "the events are `command`, `disk-sync`, `commit`, `read-round`, `election` and `snapshot-slice`. "
+        "`latency-monitor-threshold` defaults to 100 ms instead of 0",
+        "these are the sources of latency in raftkv",
     ),
     KeyDifference(
         "MEMORY DOCTOR, MEMORY STATS",
-        "STATS has Redis's fields, as far as they have a meaning here: `replication.backlog` is the newest part of the "
-        "log, and memory that is free for new keys counts as fragmentation",
-        "Python does not tell how its allocator uses memory",
+        "STATS has those Redis fields that apply. `replication.backlog` is the log cache, and reusable free memory "
+        "counts as fragmentation",
+        "Python exposes few allocator statistics",
     ),
     KeyDifference(
         "MEMORY USAGE",
-        "the memory that the value takes in raftkv",
+        "reports the value's size in raftkv",
         "an estimate, as in Redis",
     ),
     KeyDifference(
-        "CONFIG SET of thresholds of encodings",
-        "changes all members through the log, and is permanent; not possible inside MULTI",
+        "CONFIG SET of encoding thresholds",
+        "is cluster-wide and persistent, and not allowed inside MULTI",
         "all members must have the same encodings",
     ),
     KeyDifference(
         "CONFIG SET of maxmemory, requirepass and others marked [cluster] in conf/raftkv.toml",
-        "changes all members through the log, and is permanent; not possible inside MULTI",
+        "is cluster-wide and persistent, and not allowed inside MULTI",
         "all members must accept the same commands",
     ),
     KeyDifference(
@@ -182,101 +181,98 @@ DIFFERENCES: Final = (
     KeyDifference(
         "CONFIG SET of save, appendonly, appendfsync, hz, client-output-buffer-limit for normal clients and replicas, "
         "and some seventy others",
-        "accepted and shown as in Redis, but without an effect: the log is always written. With `storage.fsync = off`, "
-        "appendfsync takes only `no`",
-        "raftkv has nothing that they could change, and some applications set them at their start",
+        "accepted and reported, but ignored: the log is always written. With `storage.fsync = off`, appendfsync "
+        "accepts only `no`",
+        "they have no equivalent, but some applications set them at startup",
     ),
     KeyDifference(
         "list-max-listpack-size, list-compress-depth",
-        "accepted, but without an effect",
-        "lists do not consist of listpacks in raftkv; the difference is visible only in DUMP",
+        "accepted but ignored",
+        "lists are not stored as listpacks; only DUMP shows the difference",
     ),
     KeyDifference(
         "large commands",
-        "a command of more than 75431936 bytes (71.9 MiB) gets an error that names this limit, and the connection "
-        "stays open. So a value of 64 MiB can be stored, and one of 512 MiB cannot. Each word counts 16 bytes more "
-        "than its length. For a word of more than 512 MiB, the reply is Redis's protocol error",
-        "a command must fit into one message between members; the setting `peer.frame_bytes_max` decides this",
+        "a command above 75431936 bytes (71.9 MiB), counting 16 extra bytes per argument, gets an error and the "
+        "connection stays open. A 64 MiB value therefore fits. An argument above 512 MiB gets Redis's protocol error",
+        "a command must fit into one peer message (`peer.frame_bytes_max`)",
     ),
     KeyDifference(
         "proto-max-bulk-len",
-        "CONFIG GET shows the size of the largest command, which follows `peer.frame_bytes_max`. CONFIG SET refuses "
-        "any other value. A string can always grow to 512 MiB",
+        "CONFIG GET reports the maximum command size, derived from `peer.frame_bytes_max`, and CONFIG SET rejects any "
+        "other value. A string can always grow to 512 MiB",
         "all members must refuse the same commands",
     ),
     KeyDifference(
-        "commands about the server or the connection, such as `client list` and `config get`",
-        "at most 1024 words, and at most 16 such commands in a transaction; `watch` and `command getkeys` may have "
-        "more words",
-        "a member serves nobody else while it executes such a command",
+        "server and connection commands, such as `client list` and `config get`",
+        "limited to 1024 arguments (except `watch` and `command getkeys`), and to 16 such commands per transaction",
+        "they block the member's other clients",
     ),
     KeyDifference(
         "ACL LIST, ACL GETUSER, ACL SAVE",
-        "show the rules for commands as they were given, as in Redis 7.2. Redis 7.0 shows other rules with the same "
-        "effect",
-        "people should recognise their rules",
+        "show command rules as entered, like Redis 7.2; Redis 7.0 shows equivalent, normalized rules",
+        "rules stay recognizable",
     ),
     KeyDifference(
         "ACL SETUSER",
         "at most 10000 users, 256 bytes for a name, 16 KiB for the rules of a user, and 1 KiB for a pattern; not "
         "possible inside MULTI",
-        "every member keeps all users, and compares keys with their patterns",
+        "every member stores all users, and matches keys against their patterns",
     ),
     KeyDifference(
         "PFMERGE a, SORT a STORE get STORE b, GEORADIUS a 1 1 1 km STORE a STORE b, for users with restrictions",
-        "the user needs permission to write the last key. Redis 7.0 overlooks it",
-        "otherwise the user could replace any key",
+        "require write permission on the last key, which Redis 7.0 does not check",
+        "otherwise the user could overwrite any key",
     ),
     KeyDifference(
         "HELLO with another protocol in a transaction",
-        "at a follower that is far behind, or whose leader has version 0.2.0, the replies about data keep the protocol "
-        "that the connection had before EXEC",
-        "the leader has encoded these replies",
+        "on a follower that lags far behind, or whose leader runs 0.2.0, data replies use the protocol from before "
+        "EXEC",
+        "the leader encodes these replies",
     ),
     KeyDifference(
         "AUTH, and HELLO with a password, in a transaction",
         "refused by EXEC",
-        "wrong passwords are answered late, so that nobody can try many. A transaction could not wait",
+        "failed logins are delayed, and a transaction cannot block",
     ),
     KeyDifference(
         "ACL LOG",
-        "shows the refusals of this member. Commands inside scripts are refused as in Redis, but not shown",
+        "shows this member's denials. Denials inside scripts are enforced but not logged",
         "every member runs scripts",
     ),
     KeyDifference(
-        "EXEC, when the rules of the user have changed meanwhile",
-        "refused as a whole if one of its commands is no longer allowed; in Redis only this command",
-        "a transaction should be executed completely or not at all",
+        "EXEC after the user's permissions have changed",
+        "the whole transaction is rejected if any command is no longer allowed; Redis rejects only that command",
+        "transactions must be atomic",
     ),
     KeyDifference(
         "CLIENT TRACKING with BCAST",
-        "refused if the user may not read all keys with these prefixes; in Redis everybody is notified of all keys",
-        "the names of keys may be secret, too",
+        "requires read permission on all keys with these prefixes, which Redis does not check",
+        "key names can be sensitive",
     ),
     KeyDifference(
         "CLIENT TRACKING, when the client runs a script",
-        "the client is notified of all keys that EVAL has named; in Redis only of those that the script has read",
-        "the keys are noted before the script runs, and it may run on another member",
+        "tracks all declared keys; Redis tracks only those that the script reads",
+        "keys are tracked before the script runs, possibly on another member",
     ),
     KeyDifference(
-        "MONITOR, when its user may no longer use it",
-        "the connection ends; in Redis it continues",
+        "MONITOR after its permission is revoked",
+        "the connection is closed; in Redis, it continues",
         "it would still see all commands",
     ),
     KeyDifference(
         "a wrong password",
-        "the reply comes after half a second",
-        "guessing a password must take time",
+        "the reply is delayed by half a second",
+        "this slows down brute-force attacks",
     ),
     KeyDifference(
         "clients that do not read their replies",
-        "their next commands wait until they have read; in Redis the replies fill the memory",
-        "so a member needs little memory for such clients, however many they are",
+        "their next commands wait until they read; Redis buffers the replies",
+        "backpressure bounds memory usage",
     ),
     KeyDifference(
         "maxmemory-clients",
-        "25% by default, and a percentage never means less than 256 MiB; in Redis there is no limit by default",
-        "clients must not be able to use all of a member's memory",
+        "defaults to 25%, and a percentage means at least 256 MiB; Redis defaults to no limit",
+        "clients must not exhaust a member's memory",
     ),
     KeyDifference(
         "SORT, SORT_RO of a sorted set",
@@ -285,121 +281,118 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "SORT, SORT_RO with BY",
-        "with ALPHA, equal texts keep their order, and so do the members of a set if the pattern has no `*`. In Redis "
-        "their order is random",
-        "all members of the cluster must have the same order",
+        "ALPHA sorts are stable, and set members keep their order if the pattern has no `*`; in Redis, the order is "
+        "unspecified",
+        "the order must be deterministic",
     ),
     KeyDifference(
         "ZRANGE with BYLEX, ZRANGESTORE with BYLEX, ZRANGEBYLEX, ZREVRANGEBYLEX, ZLEXCOUNT, ZREMRANGEBYLEX",
-        "also find members with different scores, if their names are in order. Redis says that the result is undefined",
-        "names in order can be found, whatever their scores are",
+        "also work with differing scores, if the members are in lexicographic order; in Redis, the result is "
+        "unspecified",
+        "the search ignores scores",
     ),
     KeyDifference(
         "PFCOUNT",
-        "does not store its result in the key",
+        "does not cache the cardinality in the key",
         "a read does not change the state",
     ),
     KeyDifference(
         "GEORADIUS, GEORADIUSBYMEMBER and GEOSEARCHSTORE that store distances",
         "about one distance in a hundred differs in the last of its 17 digits",
-        "Redis uses the sine of its C library; members with different libraries must store the same",
+        "Redis uses the C library's sine, which varies between platforms",
     ),
     KeyDifference(
-        "GEOSEARCH and its relatives with COUNT",
-        "if more than 100 places are in the area, those at exactly the same distance may come in another order",
-        "Redis's order comes from a quicksort, which can be made to take hours",
+        "GEOSEARCH and its variants with COUNT",
+        "with more than 100 matches, equidistant ones may be ordered differently",
+        "Redis's order comes from a quicksort whose worst case takes hours",
     ),
     KeyDifference(
         "LCS",
-        "the first string may have 256 KiB, and the second one 4 MiB unless LEN is given",
-        "a read must not stop the member for long",
+        "the first string is limited to 256 KiB, and the second to 4 MiB unless LEN is given",
+        "a read must not stall the member",
     ),
     KeyDifference(
         "SRANDMEMBER, HRANDFIELD, ZRANDMEMBER with a negative count, SORT with many GETs, ZUNION, ZINTER and their "
         "STORE forms with the same key many times",
-        "refused if the arguments alone repeat more than 2 million steps of work; a step is about a microsecond",
-        "every member executes every write, so an endless command would stop all members",
+        "rejected if the arguments amplify the work beyond 2 million steps of about a microsecond each",
+        "every member executes every write, so an unbounded command would stall them all",
     ),
     KeyDifference(
         "EXEC",
-        "refused as a whole if its commands need more than 2 million steps of work together; a single command may "
-        "need as many as its data requires",
-        "no other command can run during a transaction, so all clients wait for its end",
+        "rejected if its commands total more than 2 million steps, although a single command may take as many as its "
+        "data requires",
+        "a transaction blocks all other clients",
     ),
     KeyDifference(
         "DUMP of a hash or set that is not compact, of a list and of a set of integers",
-        "the bytes differ, but RESTORE makes the same value of them. Members come in insertion order, a list "
-        "is cut as if its elements had been pushed at the right end, and integers are as narrow as possible",
-        "in Redis the bytes depend on the history of the value, and on chance",
+        "the payload differs, but restores to the same value. Elements are in insertion order, lists are split into "
+        "nodes as if built with RPUSH, and integers use the narrowest encoding",
+        "Redis's payload is not deterministic",
     ),
     KeyDifference(
-        "DUMP of a compact sorted set whose scores RESTORE was given in unusual texts",
-        "the scores have their usual texts",
-        "a score is a number in raftkv; Redis keeps the text",
+        "DUMP of a compact sorted set after RESTORE with non-canonical scores",
+        "the scores are formatted canonically",
+        "raftkv stores scores as numbers, and Redis as strings",
     ),
     KeyDifference(
         "DUMP",
         "strings are not compressed, as with `rdbcompression no`",
-        "compression is slow in Python, and the member serves nobody meanwhile; RESTORE accepts both forms",
+        "compression is slow in Python and would block the member; RESTORE accepts both formats",
     ),
     KeyDifference(
         "RESTORE",
-        "also reads payloads of Redis 7.2 to 8.8 and of Valkey. "
-        "Payloads are always checked, as with `sanitize-dump-payload yes`. Compressed strings may have 512 MiB "
-        "together when unpacked. The number of members may be a quarter of the payload's bytes, and 2 million more. "
-        "IDLETIME and FREQ are checked and ignored",
-        "no payload may break a member later; the use of keys is not a part of the data",
+        "also reads payloads from Redis 7.2 to 8.8 and Valkey, and always validates them, as with "
+        "`sanitize-dump-payload yes`. Strings may decompress to 512 MiB in total. The element count is limited to 2 "
+        "million plus a quarter of the payload's size in bytes. IDLETIME and FREQ are validated but ignored",
+        "a payload must not crash a member later, and access statistics are not replicated",
     ),
     KeyDifference(
         "EVAL, EVALSHA, FCALL",
-        "a script ends with an error after 5000000 steps (`CONFIG SET script-steps-max`), which is about five seconds, "
-        "or when it has made 512 MiB of strings and tables, also if it has dropped them. A short loop iteration is a "
-        "step, and so is about a microsecond of other work, also of its commands. The scripts of a transaction share "
-        "the steps. What it has written is kept. In Redis it continues, and all clients get BUSY until somebody sends "
-        "SCRIPT KILL",
-        "every member runs every script, and an endless one would stop all members",
+        "a script is aborted, keeping its writes, after 5000000 steps (`script-steps-max`, about five seconds) or "
+        "after allocating 512 MiB, even if it has freed some. A step is a short loop iteration or about a microsecond "
+        "of other work, including commands. Scripts in a transaction share the limit. In Redis, the script continues "
+        "and clients get BUSY until SCRIPT KILL",
+        "every member runs every script, so an infinite loop would stall them all",
     ),
     KeyDifference(
         "scripts",
-        "`pairs()`, `cjson` and `cmsgpack` walk a table in the order in which its fields were added. If an array has "
-        "holes, `#` may stop at another one. At most 400 calls may be nested, and a loop with closures "
-        "counts as a call. `os.clock` counts steps. KEYS replies in sorted order. "
-        "`redis.log` writes nothing. PUBLISH replies 0. Functions such as `math.log10` may differ in the last of 17 "
+        "`pairs()`, cjson and cmsgpack iterate in insertion order. `#` may differ for arrays with holes. The call "
+        "depth is limited to 400, and a loop with closures counts as a call. `os.clock` counts steps, KEYS is sorted, "
+        "`redis.log` does nothing, and PUBLISH returns 0. Functions such as `math.log10` may differ in the last of 17 "
         "digits",
-        "all members must get the same result, and each has other subscribers",
+        "scripts must be deterministic, and subscribers differ between members",
     ),
     KeyDifference(
-        "commands about the server in scripts",
+        "server commands in scripts",
         "INFO has only `redis_version`, `arch_bits`, `loading`, `role` and the numbers of keys. MEMORY USAGE estimates "
         "from the first members, and differs from the reply outside of scripts. PUBSUB sees no subscribers. WAIT and "
-        "WAITAOF count no copies. CLUSTER has only KEYSLOT. The other subcommands of MEMORY, all HELP, COMMAND, "
+        "WAITAOF count no replicas. CLUSTER has only KEYSLOT. The other subcommands of MEMORY, all HELP, COMMAND, "
         "SLOWLOG, COMMANDLOG, LASTSAVE, LOLWUT, MIGRATE, RESTORE-ASKING, CLUSTERSCAN, PFDEBUG, PFSELFTEST, ASKING, "
         "READONLY and READWRITE are refused",
-        "all members must get the same result",
+        "scripts must be deterministic",
     ),
     KeyDifference(
-        "what scripts have of newer servers",
-        "BLPOP and its relatives, XREAD with BLOCK and WAIT reply at once, and numbers have their shortest text. "
-        "Redis 7.0 refuses most of these commands, and writes 17 digits. As in Valkey, `server` is another name for "
-        "`redis`; `SERVER_NAME` is raftkv, and `VALKEY_VERSION` 7.2.5. Settings of `cjson` last for one script",
-        "INFO names Redis 7.4",
+        "newer behavior in scripts",
+        "blocking commands and WAIT return immediately, and numbers use their shortest representation; Redis 7.0 "
+        "rejects most of these commands and prints 17 digits. As in Valkey, `server` is an alias of `redis`; "
+        "SERVER_NAME is raftkv, and VALKEY_VERSION is 7.2.5. cjson settings last for one script",
+        "raftkv reports Redis 7.4",
     ),
     KeyDifference(
-        "the steps of a script",
-        "a call is a step, also a tail call. In a coroutine, a call takes 5 steps or more, and a `resume` with its "
-        "`yield` 4. Translating takes about 400 steps for each line: the text of `loadstring` or `load`, and the whole "
-        "script when it first resumes a coroutine. More than 150 calls must not be in flight at that moment. "
-        "After its first 100 keys, most commands of a script count up to 32 microseconds for each small collection",
-        "all members must end a script at the same place",
+        "step accounting in scripts",
+        "a call or tail call costs one step. In a coroutine, a call costs at least 5, and a resume with its yield 4. "
+        "Compilation costs about 400 per line, for `loadstring`, `load`, and the whole script when it first resumes a "
+        "coroutine; the call depth must then be at most 150. After a script's first 100 keys, most commands cost up "
+        "to 32 steps per small collection",
+        "all members must abort a script at the same point",
     ),
     KeyDifference(
-        "the functions of Lua 5.1",
-        "all that Redis has are there, except `string.dump`, which raises an error. `collectgarbage` and `gcinfo` "
-        "return constants, and `tostring` shows no addresses. About 100 coroutines may run nested. "
-        "`error(text, 2)` may name another line after a tail call. An error in a loaded text ends with the line of the "
-        "script. As in Redis, there are no `io`, `debug`, `package`, `require`, `module`, `dofile`, "
-        "`loadfile`, `print`, `getfenv` and `setfenv`",
-        "scripts are not translated to Lua's bytecode, and memory and addresses differ between members",
+        "the Lua 5.1 library",
+        "as in Redis, except that `string.dump` raises an error, `collectgarbage` and `gcinfo` return constants, and "
+        "`tostring` shows no addresses. Coroutines nest about 100 deep. `error(text, 2)` may report a different line "
+        "after a tail call, and an error in a loaded chunk ends with the script's line number. Like Redis, raftkv "
+        "omits io, debug, package, require, module, dofile, loadfile, print, getfenv and setfenv",
+        "scripts are not compiled to Lua bytecode, and memory usage and addresses differ between members",
     ),
     KeyDifference(
         "scripts in a cross-shard transaction while memory is full",
@@ -410,18 +403,18 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "EVAL_RO",
-        "the script is not kept for EVALSHA",
+        "the script is not cached for EVALSHA",
         "a read does not change the state",
     ),
     KeyDifference(
         "scripts cached by EVAL",
-        "the 500 that were used last are kept. Those of SCRIPT LOAD stay until SCRIPT FLUSH. A script may have 256 KiB",
-        "scripts are a part of the replicated state, and some applications send a new one each time",
+        "the 500 most recently used are kept. Scripts from SCRIPT LOAD stay until SCRIPT FLUSH. A script is limited "
+        "to 256 KiB",
+        "the script cache is replicated, and some applications generate a script per call",
     ),
     KeyDifference(
-        "variables that the functions of a library share",
-        "have the same values at the beginning of each FCALL. In Redis, each server keeps its own values until it "
-        "restarts. Use keys for values that must last",
+        "library-level variables in functions",
+        "are reset for each FCALL; Redis keeps them until a restart. Store persistent values in keys",
         "a member that restarts must get the same results as the others",
     ),
     KeyDifference(
@@ -435,145 +428,143 @@ DIFFERENCES: Final = (
         "a debugger would stop all members",
     ),
     KeyDifference(
-        "patterns",
-        "at most 8 KiB; refused for very long names if a long part between two stars has wildcards",
-        "the cost can be the product of the lengths of name and pattern, as for LCS",
+        "glob patterns",
+        "limited to 8 KiB, and rejected for very long names if a long section between two `*` contains wildcards",
+        "matching time can be the product of both lengths",
     ),
     KeyDifference(
-        "error texts that quote arguments",
-        "bytes that are not UTF-8 appear as U+FFFD, and long arguments are cut",
-        "an error is text, and members send it to each other as text",
+        "error messages that quote arguments",
+        "invalid UTF-8 appears as U+FFFD, and long arguments are truncated",
+        "members exchange errors as text",
     ),
     KeyDifference(
-        "commands with several mistakes",
-        "sometimes the error names another one of them, as for LMPOP with `COUNT 0 COUNT 1`. XADD accepts `LIMIT 0` "
-        "without MAXLEN or MINID",
-        "all members must give the same reply, also those of released versions",
+        "commands with several invalid arguments",
+        "the error may report a different one, as for LMPOP with COUNT 0 COUNT 1. XADD accepts LIMIT 0 without MAXLEN "
+        "or MINID",
+        "replies must match across raftkv versions",
     ),
     KeyDifference(
-        "options with a NUL inside",
-        "are unknown",
+        "options that contain a NUL",
+        "are not recognized",
         "Redis compares them as C strings, up to the NUL",
     ),
     KeyDifference(
         "SUBSCRIBE, PSUBSCRIBE, PUBLISH",
-        "at most 100000 subscriptions for a client, 10000 different patterns, 100 of them with ? or [ behind a star, "
-        "and 1024 bytes for the name of a channel",
-        "each message is compared with all patterns, and every member counts the subscribers of all names",
+        "limited to 100000 subscriptions per client, 10000 distinct patterns (100 with `?` or `[` after a `*`), and "
+        "1024 bytes per channel name",
+        "each message is matched against all patterns, and every member counts all subscribers",
     ),
     KeyDifference(
         "MONITOR",
-        "shows the commands of this member's clients, but not those that scripts call; cuts words after 64 KiB, "
-        "and earlier if there are many",
-        "members do not tell each other what their clients do, scripts run on every member, and quoting takes long",
+        "shows commands from this member's clients, but not from scripts. Arguments are truncated at 64 KiB, or "
+        "earlier if there are many",
+        "members do not share client activity, scripts run on every member, and quoting is expensive",
     ),
     KeyDifference(
         "CLIENT PAUSE",
-        "holds the clients of this member; CLIENT UNPAUSE is always executed",
-        "a long pause can be ended",
+        "pauses only this member's clients; CLIENT UNPAUSE is never paused",
+        "a long pause must be cancellable",
     ),
     KeyDifference(
-        "commands that take time, in a transaction",
-        "RAFT.* commands are refused. A command that would wait for others is an error in EXEC's reply, and so is one"
-        " that begins or ends more than 2000 subscriptions",
-        "a transaction waits for nothing, and neither does it in Redis",
+        "long-running commands in a transaction",
+        "RAFT.* commands are rejected. A command that would wait, or that changes more than 2000 subscriptions, "
+        "returns an error in EXEC's reply",
+        "transactions never block, as in Redis",
     ),
     KeyDifference(
         "BLPOP, BRPOP, BLMOVE, BRPOPLPUSH, BLMPOP, BZPOPMIN, BZPOPMAX, BZMPOP, XREAD, XREADGROUP",
-        "a command that is longer than 1 MiB cannot wait; each word counts 256 bytes more than its length",
+        "a command above 1 MiB, counting 256 extra bytes per argument, cannot block",
         "members keep the commands of all blocked clients in memory",
     ),
     KeyDifference(
         "BLPOP and the others, when SORT or ZUNIONSTORE replaces a value of another type",
-        "the clients that wait for this key are served. In Redis they stay blocked, although there is an element",
-        "nobody should wait in vain",
+        "clients blocked on the key are served; in Redis, they stay blocked",
+        "an element is available",
     ),
     KeyDifference(
         "XREADGROUP with BLOCK, when XGROUP SETID makes old entries new again",
-        "the blocked clients get them at once; in Redis only after the next XADD",
-        "nobody should wait in vain",
+        "blocked clients receive them immediately; in Redis, only after the next XADD",
+        "entries are available",
     ),
     KeyDifference(
         "XREAD and XREADGROUP with BLOCK, when a transaction adds an entry and deletes it again",
-        "the client stays blocked; in Redis it gets a reply without entries",
-        "it waits for entries",
+        "the client stays blocked; Redis returns an empty reply",
+        "there is no entry to deliver",
     ),
     KeyDifference(
         "stream IDs that begin with a space, as in `' 1-1'`",
         "refused; Redis ignores the space",
-        "such an ID is a mistake of the client",
+        "such an ID indicates a client bug",
     ),
     KeyDifference(
         "DUMP of a stream from which entries were deleted",
-        "deleted entries are left out; Redis only marks them",
+        "deleted entries are omitted; Redis keeps tombstones",
         "they would take memory",
     ),
     KeyDifference(
         "RESTORE of a stream that has more than 1000 entries in one node",
-        "the node is cut into several",
-        "to read one entry means to read its node",
+        "the node is split",
+        "reading an entry decodes its whole node",
     ),
     KeyDifference(
         "XREADGROUP, XAUTOCLAIM",
-        "deliver at most 100,000 entries of a stream at a time, also with a larger COUNT or without one. The next call "
-        "continues from there",
-        "each member executes the command, and to deliver a million entries takes seconds",
+        "deliver at most 100,000 entries per stream and call, regardless of COUNT. The next call continues from there",
+        "delivering a million entries would stall every member for seconds",
     ),
     KeyDifference(
         "XREADGROUP, XCLAIM, XAUTOCLAIM that deliver nothing, XINFO CONSUMERS",
-        "as in newer versions of Redis, they create the consumer and reset its `idle`. `inactive` tells for how long "
-        "it has got no entry",
-        "INFO names Redis 7.4",
+        "create the consumer and reset its `idle`, as in newer Redis versions. `inactive` is the time since its last "
+        "delivery",
+        "raftkv reports Redis 7.4",
     ),
     KeyDifference(
         "XREADGROUP with CLAIM",
-        "entries that were delivered in the same millisecond come in the order of their IDs. If it meets more than 100 "
-        "pending entries that were deleted, it removes them as XAUTOCLAIM does; a waiting client may then get null",
-        "otherwise each member would look at them again with each call",
+        "entries delivered in the same millisecond are ordered by ID. If it finds more than 100 deleted pending "
+        "entries, it removes them as XAUTOCLAIM does, and a blocked client may get null",
+        "otherwise every call would scan them again",
     ),
     KeyDifference(
         "XADD with ACKED",
         "stops trimming after about 10,000 entries that are still pending. XTRIM does not",
-        "if a consumer acknowledges nothing, each XADD would walk through the whole stream",
+        "if a consumer never acknowledges, each XADD would scan the whole stream",
     ),
     KeyDifference(
         "XADD with IDMP or IDMPAUTO",
-        "forgets a message exactly after its time, and frees its memory during later such commands. IDMPAUTO does not "
-        "recognise messages in a stream that was restored from Redis, nor the other way round",
-        "all members must forget at the same moment, and IDMPAUTO uses another hash function",
+        "an idempotency ID expires exactly on time, and later such commands free its memory. IDMPAUTO does not detect "
+        "duplicates in a stream restored from Redis, or vice versa",
+        "expiration must be deterministic, and IDMPAUTO uses a different hash function",
     ),
     KeyDifference(
         "XREAD and XREADGROUP with MAXSIZE",
-        "bytes are counted as in RESP2, and without the two numbers of CLAIM. A MAXSIZE above 4 MB is lowered to "
-        "4 MB. If no entry of a stream has room, the reply leaves the stream out; Redis may name it without entries",
-        "all members count the bytes, and must deliver the same entries. An empty list would tell a consumer that "
-        "nothing is pending",
+        "sizes are counted as in RESP2, excluding the two numbers that CLAIM adds. MAXSIZE is capped at 4 MB. A "
+        "stream is omitted if none of its entries fit; Redis may list it as empty",
+        "all members must deliver the same entries, and an empty list would imply that nothing is pending",
     ),
     KeyDifference(
         "XCLAIM, XNACK",
         "refused with more than 50,000 IDs",
-        "each entry may be in another node of the stream, and each member has to read them all",
+        "each ID may require every member to read a different stream node",
     ),
     KeyDifference(
         "BITCOUNT, BITPOS, LPOS, LREM, SCAN, HSCAN, SSCAN, ZSCAN, HELLO, ACL DRYRUN; timeouts, -NOPERM",
-        "refuse wrong arguments in the order and with the words of Redis 8",
-        "INFO names Redis 7.4",
+        "use the validation order and error messages of Redis 8",
+        "raftkv reports Redis 7.4",
     ),
     KeyDifference(
         "XREADGROUP, XGROUP CREATE, XGROUP SETID, XINFO GROUPS",
-        "as in Redis 8, a client that waits gets -NOGROUP or -WRONGTYPE when its stream is gone, and `lag` does not "
-        "count entries that were trimmed unread",
-        "INFO names Redis 7.4",
+        "as in Redis 8, a blocked client gets -NOGROUP or -WRONGTYPE when its stream is removed, and `lag` excludes "
+        "trimmed entries",
+        "raftkv reports Redis 7.4",
     ),
     KeyDifference(
         "GEOPOS, ZSCAN",
-        "numbers have their shortest text, as in Redis 8",
-        "INFO names Redis 7.4",
+        "numbers use their shortest representation, as in Redis 8",
+        "raftkv reports Redis 7.4",
     ),
     KeyDifference(
         "PUBLISH of a client that has subscribed to the channel",
         "as in Redis 8, its message follows the reply to PUBLISH or EXEC",
-        "INFO names Redis 7.4",
+        "raftkv reports Redis 7.4",
     ),
     KeyDifference(
         "XSETID",
@@ -587,17 +578,17 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "CLIENT UNBLOCK",
-        "replies when it is certain whether the client was served meanwhile",
+        "replies once it is known whether the client was already served",
         "an entry that serves the client may be in flight",
     ),
     KeyDifference(
         "WATCH",
-        "valid for 10 minutes, and for 16384 keys at a time; after that EXEC answers null",
+        "limited to 10 minutes and 16384 keys at a time, after which EXEC returns null",
         "watched keys are part of the replicated state; if one is dropped, its transaction fails",
     ),
     KeyDifference(
         "COMMAND DOCS",
-        "summaries and complexities have other texts",
+        "summaries and complexities are worded differently",
         "they describe raftkv",
     ),
 )
@@ -658,29 +649,29 @@ _AS_IN_7: Final = "as in Redis 7.0"
 _STORED: Final = "scripts can store the reply, so it must be the same on members of all versions"
 NEWER_DIFFERENCES: Final = (
     KeyDifference(
-        "HEXPIRE, HTTL, HGETEX, HSETEX and their relatives",
-        "are those of Redis 8, and HSETEX also has Valkey's NX and XX. Valkey has other error texts, checks in another "
-        "order, accepts later times, wants options before the fields, and rounds seconds to the nearest. Its commands "
-        "without options take any word for FIELDS",
-        "Redis had them first",
+        "HEXPIRE, HTTL, HGETEX, HSETEX and related commands",
+        "follow Redis 8, and HSETEX also has Valkey's NX and XX. Valkey differs in error messages and validation "
+        "order, accepts later times, requires options before fields, and rounds to the nearest second. Its commands "
+        "without options accept any token for FIELDS",
+        "Redis introduced them",
     ),
     KeyDifference(
-        "ended fields of a hash",
-        "no command sees them, and entries remove them at once. There HLEN and EXISTS may count them for a while",
-        "the state must not depend on who reads it",
+        "expired hash fields",
+        "are removed immediately; in Redis and Valkey, HLEN and EXISTS may count them for a while",
+        "reads must not change the state",
     ),
     KeyDifference(
-        "a small hash whose fields have times to live",
-        "keeps the order of its fields; Redis sorts them by their ends. It is `listpackex`; in Valkey `hashtable`",
+        "a small hash with field TTLs",
+        "keeps insertion order; Redis sorts by expiration time. The encoding is `listpackex`; in Valkey, `hashtable`",
         "all hashes have insertion order",
     ),
     KeyDifference(
-        "DUMP of a hash whose fields have times to live",
-        "has the form of Redis 7.4, which Valkey cannot restore. Without any such field, it has the form of Redis 7.0",
-        "Redis and Valkey have no common form. RESTORE reads both",
+        "DUMP of a hash with field TTLs",
+        "uses the Redis 7.4 format, which Valkey cannot restore. Other hashes use the Redis 7.0 format",
+        "Redis and Valkey share no format. RESTORE reads both",
     ),
     KeyDifference(
-        "a time in the past for fields, in Valkey",
+        "a field expiration time in the past, in Valkey",
         "sends `hdel`. HSETEX counts as a change for WATCH, and may make a hash a `hashtable`. Valkey sends "
         "`hexpired`, and ignores new fields",
         "as in Redis 8",
@@ -692,85 +683,86 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "DUMP, FUNCTION DUMP",
-        "the payload has version 10 and the forms of Redis 7.0, also for streams and for the texts of scores. "
-        "Only what Redis 7.0 cannot have gets a newer form: fields that expire, IDMP, XNACK. In the old form, a "
-        "consumer's `active-time` becomes its `seen-time`",
+        "use RDB version 10 and the Redis 7.0 formats, including for streams and scores. Only field TTLs, IDMP and "
+        "XNACK need newer formats. In the old format, a consumer's `active-time` becomes its `seen-time`",
         "every server from Redis 7.0 on can restore it",
     ),
     KeyDifference(
         "OBJECT ENCODING, OBJECT REFCOUNT",
-        "a short list is `quicklist`, and a small set of words is `hashtable`; there both are `listpack`. A string is "
-        "`embstr` up to 44 bytes; there the limit depends on the key. Small integers are shared",
-        "as in Redis 7.0: snapshots do not tell whether such a value was ever large",
+        "a short list is `quicklist` and a small set of strings `hashtable`, where newer servers report `listpack`. A "
+        "string is `embstr` up to 44 bytes, regardless of its key. Small integers are shared",
+        "as in Redis 7.0: snapshots do not record whether a value was ever large",
     ),
     KeyDifference(
         "scores",
-        "have the shortest text, for which Redis takes more digits about once in 300 numbers. Redis 7.0 has 17 digits",
+        "use the shortest representation. Redis prints more digits for about one number in 300, and Redis 7.0 prints "
+        "17",
         "it is the same number",
     ),
     KeyDifference(
         "XINFO",
-        "lacks `nacked-count`. Fields about producers come after IDMP or XCFGSET",
+        "lacks `nacked-count`. Producer fields appear only once IDMP or XCFGSET has been used",
         _AS_IN_7,
     ),
     KeyDifference(
         "`entries-read` and `lag` of a group, in Valkey",
-        "may be other numbers after entries were trimmed or deleted",
-        "this is what Redis does",
+        "may differ after entries are trimmed or deleted",
+        "as in Redis",
     ),
     KeyDifference(
-        "XREADGROUP with BLOCK that waits in vain",
-        "does not create the consumer, and does not reset its `idle`; there it does both",
-        "waiting writes nothing to the log",
+        "XREADGROUP with BLOCK that times out",
+        "neither creates the consumer nor resets its `idle`; newer servers do both",
+        "blocking writes nothing to the log",
     ),
     KeyDifference(
-        "some error texts of scripts",
-        "have the words of Redis 7.0, with the same code. Valkey's errors of scripts do not name the script, and its "
-        "`error_reply` keeps the line ends around a text without a code",
-        _STORED,
+        "some script error messages",
+        "use Redis 7.0's wording, with the same code. Valkey omits the script's name, and its `error_reply` keeps "
+        "line breaks around a message without a code",
+        "scripts can store the reply, so it must match across raftkv versions",
     ),
     KeyDifference(
         "BITCOUNT and GETEX, in Valkey",
         "BITCOUNT needs an end if it has a start. GETEX looks at the key before it checks the time",
-        "this is what Redis does",
+        "as in Redis",
     ),
     KeyDifference(
         "SCAN with an unknown TYPE, in Valkey",
         "matches nothing; Valkey refuses it",
-        "this is what Redis does",
+        "as in Redis",
     ),
     KeyDifference(
         "LINDEX with -9223372036854775808",
-        "the index is out of range. There it can mean the first element",
+        "the index is out of range; newer servers may return the first element",
         "no list is that long",
     ),
     KeyDifference(
         "LSET and LREM with a number that needs more than 32 bits",
-        "use the whole number. There only its lowest 32 bits may count, so that `LSET l 4294967296 x` replaces the "
-        "first element of a short list",
+        "use all 64 bits. Newer servers may truncate to 32, so that `LSET l 4294967296 x` replaces the first element "
+        "of a short list",
         _AS_IN_7,
     ),
     KeyDifference(
         "ZADD and GEOADD that name members and do not add them, as with XX",
-        "a small sorted set stays a `listpack`. There it becomes a `skiplist` if the command names more members than a "
-        "`listpack` may have, and in Valkey also if one of them is too long",
+        "a small sorted set stays a `listpack`. Newer servers convert it to a `skiplist` if the command lists too "
+        "many members, and Valkey also if one is too long",
         _AS_IN_7,
     ),
     KeyDifference(
         "a negative offset after LIMIT of a large sorted set, LTRIM that removes nothing, in Valkey",
-        "the range is empty; there it may have members. LTRIM counts as a change; there it does not",
+        "the range is empty, and LTRIM counts as a change. Valkey may return members, and does not count the LTRIM",
         _AS_IN_7,
     ),
     KeyDifference(
-        "SET with IFEQ or a relative, in Redis 8.8",
-        "NX or XX after such a condition is a syntax error; there only before it. A malformed digest with GET has one "
-        "reply, the error; there it has two",
+        "SET with IFEQ or a similar condition, in Redis 8.8",
+        "NX or XX is a syntax error on either side of the condition; in Redis, only before it. A malformed digest "
+        "with GET returns one error; Redis sends two replies",
         "Redis documents that the conditions exclude each other, and a command has one reply",
     ),
     KeyDifference(
         "MSETEX and SET with IFEQ, in Valkey",
-        "MSETEX sends `expire` before `set`, and has other words for a wrong number of keys. IFEQ may be repeated",
-        "this is what Redis does",
+        "MSETEX emits `expire` before `set`, and has a different error message for a wrong key count. IFEQ may be "
+        "repeated",
+        "as in Redis",
     ),
     KeyDifference(
         "SUNIONCARD with APPROX",
@@ -778,15 +770,15 @@ NEWER_DIFFERENCES: Final = (
         "the exact number is a correct estimate",
     ),
     KeyDifference(
-        "BYPOLYGON with corners far to the east and far to the west",
-        "finds all places between them on the map; Valkey misses those far from the date line",
-        "a search must not miss places",
+        "BYPOLYGON with vertices far to the east and west",
+        "finds all locations between them; Valkey misses those far from the date line",
+        "a search must be complete",
     ),
     KeyDifference(
-        "notifications and WATCH with a deadline in the past",
-        "SET, EXPIRE and their relatives send `del`; Valkey sends `expired`. MSETEX sends `new` once for a repeated "
-        "key. SET of a missing key counts for WATCH; there it does not",
-        "the key is stored, and removed at once",
+        "notifications and WATCH with an expiration time in the past",
+        "SET, EXPIRE and their variants emit `del`; Valkey emits `expired`. MSETEX emits `new` once for a repeated "
+        "key. SET of a missing key triggers WATCH, unlike on newer servers",
+        "the key is stored, then deleted immediately",
     ),
     KeyDifference(
         "scores such as 0x10 or with a space in front, MULTI inside MULTI, RESTORE of version 0, in Valkey",
@@ -795,9 +787,10 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "COMMANDLOG, HOTKEYS, CLUSTER SLOT-STATS",
-        "large commands are logged only after a limit is set. Short commands share the time of their log entry, and "
-        "the reply of EXEC counts for no key. The size of a huge reply is estimated. No memory is counted by slot",
-        "measuring single commands makes all of them slower",
+        "large commands are logged only once a threshold is set. Short commands share their log entry's execution "
+        "time, and EXEC's reply is attributed to no key. Huge reply sizes are estimated. Memory is not tracked per "
+        "slot",
+        "per-command measurement slows down all commands",
     ),
     KeyDifference(
         "ACL LIST, ACL GETUSER, in Valkey",
@@ -806,18 +799,18 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "ACL rules for databases, in Valkey",
-        "MOVE and COPY also need the right for the database that they read. A wrong number does not hide a denial. "
-        "ACL DRYRUN names the database and not the user",
-        "nobody may read a database that the rules forbid",
+        "MOVE and COPY also need permission on the source database. An invalid database number does not mask a "
+        "denial. ACL DRYRUN names the database instead of the user",
+        "database restrictions must also cover reads",
     ),
     KeyDifference(
         "CLIENT KILL and CLIENT LIST with the same filter twice",
-        "a client must match both; there only the last one counts",
+        "a client must match both; newer servers use only the last",
         "no client is killed that a filter has excluded",
     ),
     KeyDifference(
-        "the filter ID of clients, in Valkey",
-        "needs a number; there it does not. CLIENT LIST finds no client for a number below 1; there it is an error",
+        "the client filter ID, in Valkey",
+        "requires a number, unlike in Valkey. CLIENT LIST returns no client for an ID below 1; Valkey returns an error",
         _AS_IN_7,
     ),
     KeyDifference(
@@ -826,14 +819,14 @@ NEWER_DIFFERENCES: Final = (
         "its reply tells whether a guess of the value was right",
     ),
     KeyDifference(
-        "a time limit of BLPOP, XREAD and their relatives that ends after 2**63 milliseconds",
-        "the client waits; there the limit is out of range",
-        "programs send such numbers for a wait without end",
+        "a blocking timeout that ends after `2**63` milliseconds",
+        "the client blocks; newer servers reject it as out of range",
+        "applications use such values to block indefinitely",
     ),
     KeyDifference(
-        "a client that waits, when its user loses permission to the key",
-        "gets -NOPERM at once, and ACL LOG does not show it; there only when the key has an element. If an entry "
-        "serves it in this moment, its connection ends",
+        "a blocked client whose key permission is revoked",
+        "gets -NOPERM immediately, without an ACL LOG entry; on newer servers, only once the key has an element. If "
+        "it is being served at that instant, it is disconnected",
         "another member may serve the client",
     ),
     KeyDifference(
@@ -847,36 +840,35 @@ NEWER_DIFFERENCES: Final = (
         "the sections Threads, Hotkeys, Keysizes, TLS and Scripting. `rdb_changes_since_last_save` counts the "
         "commands in the log since the last snapshot began, and a transaction as one. `lazyfree_pending_objects` "
         "counts parts of large values. `total_watched_keys` and `total_blocking_keys` count up to 20,000",
-        "raftkv has no such things, or to count them would slow down all commands",
+        "these do not apply to raftkv, or counting them would slow down all commands",
     ),
     KeyDifference(
         "CONFIG SET of set-max-listpack-entries, slowlog-entry-max-argc and other newer settings",
-        "accepted and shown, but without an effect. Those that promise something, such as hide-user-data-from-log, "
-        "locale-collate and stream-idmp-duration, take only their default. `loglevel nothing` still logs errors. "
-        "`log-format` has raftkv's values, and cluster-slot-stats-enabled only `yes` and `no`",
-        "some applications set them at their start",
+        "accepted and reported, but ignored. Those that would imply a guarantee, such as hide-user-data-from-log, "
+        "locale-collate and stream-idmp-duration, accept only their default. `loglevel nothing` still logs errors. "
+        "log-format takes raftkv's values, and cluster-slot-stats-enabled only yes or no",
+        "some applications set them at startup",
     ),
     KeyDifference(
         "COMMAND INFO of older commands",
         "has the flags of Redis 7.0, such as `noscript` of BLPOP. WAIT is not in the category `@blocking`",
-        "rules of users must mean the same on members of all versions",
+        "ACL rules must mean the same across raftkv versions",
     ),
     KeyDifference(
-        "a client that waits for several keys, when one transaction or script changes more than one of them",
-        "is served from the key that was ready first. There its whole command runs again: XREAD and XREADGROUP return"
-        " all streams with new entries, and BLPOP and its relatives reply -WRONGTYPE if an earlier key has another "
-        "type",
-        "as in Redis 7.0: the work for a waiting client must not grow with the number of its keys",
+        "a client blocked on several keys that one transaction or script changes",
+        "is served from the first key that became ready. Newer servers rerun the command: XREAD and XREADGROUP return "
+        "all streams with new entries, and blocking pops return -WRONGTYPE if an earlier key has another type",
+        "as in Redis 7.0: serving a blocked client must not take longer with more keys",
     ),
     KeyDifference(
         "CLIENT NO-TOUCH",
         "has no effect, and no client has the flag `T`",
-        "members note the use of keys for all clients together",
+        "accesses are recorded in batches, not per client",
     ),
     KeyDifference(
         "CLUSTER GETSLOTMIGRATIONS, CLUSTER MIGRATION",
         "the lists of migrations are always empty",
-        "slots move by `raftkv move`",
+        "use `raftkv move`",
     ),
     KeyDifference(
         "CLIENT CAPA",
@@ -885,7 +877,7 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "CLUSTERSCAN",
-        "other cursors; the first call already finds keys; not possible inside MULTI",
+        "cursor values differ, and the first call already returns keys; not allowed inside MULTI",
         "any member scans all slots",
     ),
     KeyDifference(
@@ -894,9 +886,9 @@ NEWER_DIFFERENCES: Final = (
         "a majority has synced each write before its reply",
     ),
     KeyDifference(
-        "RESTORE of a damaged payload, in Valkey",
-        "an error. Some of these payloads end the process of Valkey 9.1",
-        "no payload may break a member",
+        "RESTORE of a corrupt payload, in Valkey",
+        "returns an error; some such payloads crash Valkey 9.1",
+        "a payload must not crash a member",
     ),
 )
 """Further differences from Redis 8 and Valkey 9. "There" means these servers."""

@@ -1,11 +1,12 @@
 """Makes docs/reference/redis-compatibility.md: `python -m tests.support.compatibility` prints it.
 
 redis_commands.txt lists every command of Redis 7.0 with its group and version. Commands in raftkv's table are marked as
-done, or as different if differences.py says so. All others are refused for a reason given there, or not written yet.
+compatible, or as different if differences.py says so. All others are unsupported for a stated reason, or missing.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -37,11 +38,11 @@ def entries() -> list[Entry]:
         container = name.partition("|")[0]
         reason = LEFT_OUT.get(name) or LEFT_OUT.get(container)
         if reason is not None:
-            found.append(Entry(group, name, "refused", reason))
+            found.append(Entry(group, name, "unsupported", reason))
         elif name not in ours:
-            found.append(Entry(group, name, "not yet"))
+            found.append(Entry(group, name, "missing"))
         else:
-            found.append(Entry(group, name, "different" if name in different else "done"))
+            found.append(Entry(group, name, "different" if name in different else "compatible"))
     return found
 
 
@@ -84,8 +85,9 @@ def _newer_commands(old: set[str]) -> list[str]:
 
 def document() -> str:
     every = entries()
-    states = ["done", "different", "not yet", "refused"]
-    counts = ", ".join(f"{sum(each.state == state for each in every)} {state}" for state in states)
+    states = ["compatible", "different", "missing", "unsupported"]
+    totals = Counter(each.state for each in every)
+    counts = ", ".join(f"{totals[state]} {state}" for state in states if totals[state])
     lines = [
         "# Redis compatibility",
         "",
@@ -95,7 +97,7 @@ def document() -> str:
         "Those of Redis 7.2, 7.4, 8 and Valkey 9 are under [Newer commands](#newer-commands). raftkv also has",
         "SENTINEL and [its own commands](raft-commands.md).",
         "",
-        "*Done* commands give the same replies as redis-server 7.0 in differential tests, in RESP2 and RESP3.",
+        "*Compatible* commands give the same replies as redis-server 7.0 in differential tests, in RESP2 and RESP3.",
         "*Different* ones have [intentional differences](#all-differences).",
     ]
     for group in sorted({each.group for each in every}):
