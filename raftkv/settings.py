@@ -568,7 +568,7 @@ class StorageSettings:
     fsync: Literal["always", "off"] = _setting(
         "always",
         "always: an acknowledged write survives a power failure. off: it survives only a process crash, so use this"
-        " only for tests.",
+        " only for tests and caches.",
     )
     segment_bytes: int = _setting(
         64 * MIB,

@@ -11,7 +11,7 @@ from raftkv.settings import FIRST_GROUP, Settings
 QUIET_MS: Final = 2000
 """Members that start together find each other within this time, and a late one catches up with a small cluster."""
 
-SEE: Final = "see 'When disks are emptied' in docs/operations/troubleshooting.md"
+SEE: Final = "see 'Wiped disks' in docs/operations/troubleshooting.md"
 
 
 class BootstrapLog:

@@ -49,7 +49,7 @@ CONNECTED_ALREADY: Final = "connected already"
 
 OTHER_DATA: Final = (
     "the members have different data: a majority had lost its data and has begun anew, while another member still has"
-    " the old data (see 'When a majority has begun anew' in docs/operations/troubleshooting.md)"
+    " the old data (see 'When a majority has bootstrapped again' in docs/operations/troubleshooting.md)"
 )
 WHICH_DATA: Final = (
     "choose which data to keep. Until then, both stay as they are, and only members with a majority serve clients. To"
