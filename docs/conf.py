@@ -32,6 +32,7 @@ highlight_language = "text"
 smartquotes = False  # would turn the two hyphens of a flag into a dash
 default_role = "code"
 autodoc_member_order = "bysource"
+autodoc_type_aliases = {"Reply": "Reply"}  # its expansion would fill a screen
 toc_object_entries_show_parents = "hide"
 
 html_theme = "furo"

@@ -99,12 +99,13 @@ def python() -> Iterator[str]:
             yield autodoc(f"autofunction:: raftkv.{name}")
     yield "## raftkv.config"
     yield autodoc("autofunction:: raftkv.config.load")
-    already_shown = ", ".join(name for name in raftkv.__all__ if name[0].isupper())
+    already_shown = [name for name in raftkv.__all__ if name[0].isupper()]
+    excluded = ", ".join([*already_shown, "main"])
     for module in WHOLE_MODULES:
         is_old_name = module.startswith("raftkv.machines.")
         if not is_old_name:
             yield f"## {module}"
-            yield autodoc(f"automodule:: {module}", ":members:", f":exclude-members: {already_shown}")
+            yield autodoc(f"automodule:: {module}", ":members:", f":exclude-members: {excluded}")
 
 
 def autodoc(directive: str, *options: str) -> str:

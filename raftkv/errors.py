@@ -1,11 +1,11 @@
-"""All errors that raftkv raises, in four families. The family says what is certain, and what to do next.
+"""The exceptions of raftkv. Their four base classes tell you whether a request was executed, and what to do next.
 
 ``NotDone``         the request was not executed, and never will be. Try again, perhaps at another member.
-``OutcomeUnknown``  the request may have been executed, or not. Read the data before you decide.
+``OutcomeUnknown``  the request may have been executed, or not. Read the data before retrying.
 ``YourFault``       the command, the input or a setting is wrong. The same request will fail again.
-``Fatal``           this process must stop: its disk failed, or raftkv itself has an error.
+``Fatal``           this process must stop: its disk failed, or raftkv itself has a bug.
 
-A program can catch only these four. Their subclasses add details.
+Catching these four is sufficient. Their subclasses add details.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class RaftkvError(Exception):
 
 
 class NotDone(RaftkvError):
-    """The request was not executed, and never will be. It is safe to try again."""
+    """The request was not executed, and never will be. It is safe to retry."""
 
 
 class NotLeader(NotDone):
@@ -40,21 +40,21 @@ class NoLeaderFound(NotDone):
 
 
 class UnstableLeader(NotDone):
-    """The leader is new. It may change the members only after it has committed an entry of its own term (ExRaft calls
-    this `no_commit`). Try again in a moment."""
+    """A new leader cannot change the membership until it has committed an entry in its term (ExRaft's `no_commit`).
+    Retry shortly."""
 
 
 class UnstableConfig(NotDone):
-    """Another change of the members is not finished yet. Try again when it is."""
+    """Another membership change is in progress. Retry when it completes."""
 
 
 class HandingOver(NotDone):
-    """Another member is about to become the leader, so this leader takes no new requests. Try again in a moment."""
+    """A leadership transfer is in progress. Retry shortly."""
 
 
 class LeaseInForce(NotDone):
-    """This member must not start an election yet: the leader reads by lease (`raft.lease_drift_percent_max`), which is
-    safe only while nobody else can become the leader. Let the leader hand over instead, or try again later."""
+    """An election would violate the leader's read lease (`raft.lease_drift_percent_max`). Transfer leadership instead,
+    or retry later."""
 
     def __init__(self, leader_id: int | None) -> None:
         whose = "a leader it no longer knows" if leader_id is None else f"member {leader_id}"
@@ -75,7 +75,7 @@ class Overloaded(NotDone):
 
 
 class OutcomeUnknown(RaftkvError):
-    """The request may have been executed, or may still be. Read the data before you decide."""
+    """The request may have been executed, or may still be. Read the data before retrying."""
 
 
 class YourFault(RaftkvError):
@@ -113,12 +113,11 @@ class LastServer(YourFault):
 
 
 class InvalidMembership(YourFault):
-    """The cluster cannot have these members. The message says why: too few voters, for example, or a number that was
-    removed before."""
+    """The membership is invalid, for example because it has too few voters or reuses a removed ID."""
 
 
 class NotVoter(YourFault):
-    """Only another voter can become the leader. The named member is not a voter, or there is no other voter."""
+    """The target of a leadership transfer is not a voter, or there is no other voter."""
 
 
 class ConfigError(YourFault):
@@ -130,12 +129,12 @@ class ConfigError(YourFault):
 
 
 class Unavailable(ConfigError):
-    """Something that a setting names is not there at the moment: a port or a data directory is in use, this machine
-    does not have an address yet, or the disk with a file is not mounted. The same setting may work later."""
+    """A configured resource is temporarily unavailable: a port or data directory is in use, an address is not assigned
+    yet, or a disk is not mounted."""
 
 
 class ProtocolError(YourFault):
-    """The other side of a connection does not follow the protocol. The connection is closed."""
+    """The remote end violated the protocol, and the connection is closed."""
 
 
 class Fatal(RaftkvError):
@@ -143,20 +142,19 @@ class Fatal(RaftkvError):
 
 
 class StorageFailed(Fatal):
-    """A write or a sync failed, so nobody knows what is on the disk. raftkv never tries again: the system may have
-    dropped the data from its cache, and then a second sync would succeed without writing them. (PostgreSQL learned this
-    as "fsyncgate".)"""
+    """A write or fsync failed, so the disk's contents are unknown. It is never retried, because the kernel may have
+    dropped the dirty pages and would then report success (PostgreSQL's "fsyncgate")."""
 
 
 class StorageFull(NotDone):
-    """The disk has no space for all writes of an append. The append can be repeated later, without the first `done`
+    """The disk filled up during an append. The first `done` writes are durable, and the rest can be retried.
     writes: these are durable."""
 
     done = 0
 
 
 class StorageCorrupt(Fatal):
-    """The log on disk cannot be used: it is damaged before its end, incomplete, or from another member."""
+    """The log is corrupt before its tail, is incomplete, or belongs to another member."""
 
 
 class MachineTooOld(Fatal):
@@ -184,7 +182,7 @@ class ReplayNeeded(WrongMachine):
 
 
 class Removed(Fatal):
-    """This member was removed from its cluster, and its number cannot be used again. Its data stay on the disk."""
+    """This member was removed from its cluster, and its ID cannot be reused. Its data stays on disk."""
 
     def __init__(self, member_id: int, cluster_id: str) -> None:
         super().__init__(
@@ -196,16 +194,15 @@ class Removed(Fatal):
 
 
 class StateDiffers(Fatal):
-    """This member has other data than the majority, so nobody may read them."""
+    """This member's data has diverged from the majority's, and must not be served."""
 
 
 class BrokenInvariant(Fatal):
-    """raftkv itself has an error. The message has the numbers that contradict each other."""
+    """An internal invariant was violated, which is a bug in raftkv. The message gives the conflicting values."""
 
 
 class NonDeterministic(Fatal):
-    """With `machine.strict`, a state machine was stopped before a call whose result would differ between members.
-    Correct the state machine: `method` made the call `call`, and should use `instead`."""
+    """`machine.strict` trapped a nondeterministic call: `method` called `call`, and should use `instead`."""
 
     def __init__(self, method: str, call: str, instead: str) -> None:
         super().__init__(f"{method} called {call}, so members would differ; use {instead}")
@@ -217,9 +214,8 @@ class MemberFailed(Fatal):
 
 
 ONE_MEMBER_ALONE: Final = (Fatal, MemoryError, RecursionError)
-"""Exceptions that one member can have while the others do not. If a member answered a write with such an exception, the
-other members would have executed the write, and this one would not. So the member restarts, and applies the entry
-again."""
+"""Exceptions that may occur on only one member. Turning one into an error reply would make that member diverge, so it
+restarts and replays the entry instead."""
 
 if not TYPE_CHECKING:  # a type checker would accept any name
 

@@ -68,7 +68,7 @@ def find(module: str, name: str) -> Any:
 
 def attribute(name: str) -> Any:
     """For a class body: the attribute `name` by its old name."""
-    return property(attrgetter(name))
+    return property(attrgetter(name), doc=f"An alias of `{name}`, for backward compatibility.")
 
 
 def keep_attributes(old_owner: type, *new_owners: type) -> None:

@@ -55,12 +55,12 @@ class ClientOptions:
 
 
 class Client:
-    """Sends commands to a raftkv cluster. Made by `connect`, which describes the options.
+    """An asynchronous client for a raftkv cluster. Create it with `connect`, which describes the options.
 
-    Any number of tasks may use one client at the same time. Replies are Python values: `bytes`, `int`, `float`, `bool`,
-    `None`, `list` (also for sets), `dict`. An error inside a list is an exception object in its place.
+    Tasks can share a client. Replies are Python values: bytes, int, float, bool, None, list (also for sets) or dict. An
+    error nested in a list is returned as an exception object.
 
-    **Exceptions** are in `raftkv.errors`. Their classes say what is certain:
+    The exception's class (see `raftkv.errors`) tells you whether the command was executed:
 
     `CommandError`
         The command is wrong, or does not fit the data (WRONGTYPE). The same command will fail again. `code` is the
@@ -70,19 +70,18 @@ class Client:
         (`Overloaded`), or the command never left this process. The client has already tried for `retry_for_ms`. You
         may try again.
     `OutcomeUnknown`
-        The write was sent, and no answer came. It may have been done, or may still be done. Read before you repeat it.
+        The write was sent, and no answer came. It may have been done, or may still be done. Read before you retry it.
         With `exactly_once` this is rare: only if the session has ended meanwhile, or the reply is not kept any more, or
         no member answered for `retry_for_ms`.
 
-    **What is repeated.** Commands that were certainly not done, and reads that got no answer. A write that was sent and
-    got no answer is repeated only with `exactly_once`. Then it carries a number: the members execute it once, and a
-    repeat gets the first reply.
+    **Retries.** The client retries unanswered reads, and commands that were definitely not executed. It retries an
+    unanswered write only with `exactly_once`, which adds a sequence number so that the retry gets the original reply.
 
-    **Stale reads.** `GET` is never stale. For a fast answer that may be old, ask for it: ``call("DIRTYGET", key)``, or
-    ``call("DIRTYGET", key, "MAXLAG", 500)`` for a value that has everything acknowledged more than 500 ms ago.
+    **Stale reads.** GET is linearizable. For a faster but possibly stale read, use ``call("DIRTYGET", key)``. Add
+    ``"MAXLAG", 500`` to bound the staleness to 500 ms.
 
-    **Not possible:** commands that change the connection, since all tasks share it: MULTI, WATCH, SELECT (see the
-    option `db`), SUBSCRIBE and so on. They raise ValueError. Use another Redis client for them.
+    **Unsupported commands.** Tasks share the connection, so commands that change its state raise ValueError: MULTI,
+    WATCH, SELECT (use the `db` option), SUBSCRIBE and so on. Use another Redis client for them.
     """
 
     def __init__(self, addresses: Sequence[str], nursery: trio.Nursery, options: ClientOptions) -> None:
@@ -104,19 +103,19 @@ class Client:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The client addresses of all members that are known so far."""
+        """The client addresses of all members discovered so far."""
         return tuple(self._addresses)
 
     @property
     def leader(self) -> str:
-        """The client address of the leader, as last heard. Empty if it is unknown."""
+        """The client address of the last known leader, or an empty string."""
         return self._leader
 
     async def call(self, *args: Argument) -> Any:
         """Execute one command, and return its reply: ``await client.call("SET", "greeting", "hello")``.
 
-        Arguments are `str`, `bytes`, `int` or `float`. For a time limit use trio's: ``with trio.fail_after(1): ...``. A
-        write that was cancelled may still be executed.
+        Arguments are str, bytes, int or float. For a timeout, use ``with trio.fail_after(1): ...``. A cancelled write
+        may still be executed.
 
         Raises CommandError, NotDone, OutcomeUnknown (see `Client`), and TypeError or ValueError for wrong arguments.
         """
@@ -126,11 +125,10 @@ class Client:
         return outcome
 
     async def call_many(self, commands: Sequence[Command]) -> list[Any]:
-        """Execute many commands in one go: ``await client.call_many([("INCR", "a"), ("INCR", "b")])``.
+        """Execute a pipeline: ``await client.call_many([("INCR", "a"), ("INCR", "b")])``.
 
-        Returns one outcome for each command: its reply, or the exception that `call` would raise. The commands are sent
-        in this order. A command that has to be repeated is executed after later ones. This is no transaction:
-        commands of other clients may come in between.
+        Returns each command's reply, or the exception that `call` would raise. Commands are sent in order, but a
+        retried command runs after later ones. The pipeline is not atomic: other clients' commands may interleave.
         """
         pending = [PendingCommand(args) for args in commands]
         count = NUMBERS_MAX if self._options.exactly_once else max(len(pending), 1)
@@ -308,7 +306,7 @@ class Client:
             return self._session
 
     async def close(self) -> None:
-        """Close the client before its ``async with`` body ends, which closes it anyway."""
+        """Close the client early. Leaving the `async with` block also closes it."""
         if self._session is not None and not self._session.has_ended:
             with trio.move_on_after(CLOSE_S_MAX) as scope:
                 scope.shield = True  # here, and not in a scope within: that one would ignore this time limit
@@ -333,29 +331,28 @@ async def connect(
     silence_ms_max: int = 30_000,
     exactly_once: bool = False,
 ) -> AsyncIterator[Client]:
-    """Make a client for a cluster, for as long as the ``async with`` body runs::
+    """Open a client for the duration of an `async with` block::
 
         async with raftkv.connect(["10.0.0.1:7001", "10.0.0.2:7001"], exactly_once=True) as client:
             await client.call("INCR", "visits")
 
-    addresses: client addresses (host:port) of some members. The client finds the other members through them. Name at
-        least two, in case one is down.
-    password, user: how to log in. Without a user, the password is the members' `client.requirepass`.
-    tls: an `ssl.SSLContext` with your certificates, to use TLS. True: one that trusts the same CAs as this
-        machine, and shows no certificate.
+    addresses: seed addresses (``host:port``), from which the client discovers the other members. Give at least two, in
+        case one is down.
+    password, user: the credentials. Without a user, the password is `client.requirepass`.
+    tls: an `ssl.SSLContext` that enables TLS. True uses the system's CAs and no client certificate.
     db: the number of the database that all commands use.
-    exactly_once: repeat writes that got no answer, without doing them twice. Each write costs a little more. At most 64
-        writes are in flight at a time, further ones wait.
-    retry_for_ms: how long a call goes on trying after its first attempt has failed. 0: one attempt.
-    silence_ms_max: a member that owes a reply and sends nothing for this long counts as gone. Must be longer than the
-        slowest command or script of any client. The default is that of the members' `raft.stall_ms_max`.
-    pool_size: the number of connections to the leader. One is enough for most programs: it carries many calls at once.
+    exactly_once: retry unanswered writes without executing them twice. This adds a little overhead, and limits the
+        writes in flight to 64.
+    retry_for_ms: how long to retry after the first failure. 0 disables retries.
+    silence_ms_max: the read timeout, after which a member is considered down. It must exceed the slowest command or
+        script of any client. The default matches `raft.stall_ms_max`.
+    pool_size: the number of connections to the leader. One is usually enough, because calls are multiplexed.
     requests_max: calls in flight on one connection. Further calls wait.
 
-    The client connects at the first call, so an unreachable cluster shows there, as NoLeaderFound. Leaving the body
-    closes all connections. Calls that other tasks still have in flight then end with NotDone or OutcomeUnknown.
+    The client connects lazily, so an unreachable cluster raises `NoLeaderFound` at the first call. Leaving the block
+    closes all connections, and pending calls fail with `NotDone` or `OutcomeUnknown`.
 
-    Raises ValueError for no addresses, or a wrong one.
+    Raises ValueError if `addresses` is empty or invalid.
     """
     if not addresses:
         raise ValueError("at least one address is needed")

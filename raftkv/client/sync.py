@@ -16,13 +16,11 @@ from raftkv.wire.arguments import Argument
 
 
 class SyncClient:
-    """Sends commands to a raftkv cluster, and blocks the calling thread until the reply is there. Made by
-    `connect_sync`.
+    """A blocking client for a raftkv cluster. Create it with `connect_sync`.
 
-    Any number of threads may use one client at the same time. Replies, exceptions, repeated commands, stale reads: all
-    is as described at `Client`. A call ends after `retry_for_ms` plus the time that a silent member may take
-    (`silence_ms_max`), so lower these options for shorter calls. Ctrl-C ends a call at once. A write that was
-    interrupted may still be executed.
+    The client is thread-safe. Replies, exceptions, retries and stale reads work as in `Client`. A call takes at most
+    `retry_for_ms` plus `silence_ms_max`, so lower those options for a shorter timeout. Ctrl-C interrupts a call
+    immediately, but an interrupted write may still be executed.
     """
 
     def __init__(self, client: Client, token: trio.lowlevel.TrioToken) -> None:
@@ -32,12 +30,12 @@ class SyncClient:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The client addresses of all members that are known so far."""
+        """The client addresses of all members discovered so far."""
         return self._client.addresses
 
     @property
     def leader(self) -> str:
-        """The client address of the leader, as last heard. Empty if it is unknown."""
+        """The client address of the last known leader, or an empty string."""
         return self._client.leader
 
     def call(self, *args: Argument) -> Any:
@@ -49,8 +47,7 @@ class SyncClient:
         return self._run(self._client.call, *args)
 
     def call_many(self, commands: Sequence[Command]) -> list[Any]:
-        """Execute many commands in one go. Returns one outcome for each: its reply, or the exception that `call`
-        would raise. See `Client.call_many`."""
+        """Execute a pipeline, and return each command's reply or exception. See `Client.call_many`."""
         outcomes: list[Any] = self._run(self._client.call_many, commands)
         return outcomes
 
@@ -67,14 +64,13 @@ class SyncClient:
 
 @contextmanager
 def connect_sync(addresses: Sequence[str], **options: Any) -> Iterator[SyncClient]:
-    """Make a client for a cluster, for as long as the ``with`` body runs::
+    """Open a client for the duration of a `with` block::
 
         with raftkv.connect_sync(["10.0.0.1:7001", "10.0.0.2:7001"], exactly_once=True) as client:
             client.call("INCR", "visits")
 
-    The arguments, options and errors are those of `connect`. Leaving the body closes the client, its connections and
-    its thread. Calls that other threads still have in flight then end with NotDone or OutcomeUnknown. A program that
-    ends without leaving the body does not wait for the thread.
+    Arguments and errors are as for `connect`. Leaving the block closes the connections and stops the client's thread,
+    and pending calls fail with `NotDone` or `OutcomeUnknown`. The thread does not prevent the program from exiting.
     """
     started, abandoned = threading.Event(), threading.Event()
     clients: list[SyncClient] = []

@@ -12,8 +12,11 @@ from raftkv.commands.replies import Error, printable, wrong_arity
 
 
 class Kind(enum.IntEnum):
-    """How a command is executed. The order matters: a pipeline with several kinds is treated like its lowest
-    kind."""
+    """How a command is executed. A pipeline that mixes kinds is treated as its lowest kind.
+
+    WRITE goes through the log, READ is linearizable, and DIRTY reads possibly stale local data. LOCAL is handled by the
+    connection, and ADMIN by the leader.
+    """
 
     WRITE = 0  # goes through the log; every member executes it
     READ = 1  # linearizable, without an entry in the log
@@ -24,8 +27,7 @@ class Kind(enum.IntEnum):
 
 KINDS = tuple(Kind)
 WRITE, READ, DIRTY, LOCAL, ADMIN = KINDS
-"""The same objects, for hot functions: to find `Kind.WRITE` takes as long as to call a small function, and `Kind(0)` as
-long as to parse a command."""
+"""An alias of the `Kind` member, which avoids the slow enum lookup on the hot path."""
 
 
 Scope = Literal[
@@ -45,7 +47,7 @@ Merge = Literal["first", "sum", "by key", "concatenate", "random", "pages", "min
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
-    """The spec of a command. COMMAND, COMMAND DOCS, the check of arity and the help texts are all made from it.
+    """The specification of a command, which drives COMMAND, COMMAND DOCS, arity checks and help.
 
     arity: number of arguments as Redis counts them, including the name. A negative number means at least that many.
     keys: positions of the keys in argv: (first, last, step). A negative `last` counts from the end. (0, 0, 0) means no
@@ -74,8 +76,8 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """The version of the machine that added this command (`StateMachine.version`)."""
 
     new_options: tuple[int, Callable[[list[bytes]], bool]] | None = None
-    """A later version that added options, and whether a line has one of them. Such a line is refused like a new
-    command. The function must say no to each line that was correct without these options."""
+    """The version that added options, and a predicate that detects them in argv. Such a call is rejected like a new
+    command. The predicate must be false for every call that was valid without these options."""
 
     deprecated_since: str = ""
     replaced_by: str = ""
@@ -83,33 +85,30 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     # Where a command may be used. `frontend/access.py` is the one place that asks.
 
     before_login: bool = False
-    """Whether clients may send this command before they have logged in."""
+    """Whether the command is allowed before authentication."""
 
     while_subscribed: bool = False
-    """Whether a RESP2 client with subscriptions may send this command. It could not tell other replies from
-    messages."""
+    """Whether the command is allowed in RESP2's subscribed mode, where replies could be mistaken for messages."""
 
     in_transaction: Literal["queued", "at once", "refused"] = "queued"
     """What happens to this command between MULTI and EXEC."""
 
     is_quick: bool = False
-    """A connection's own command that takes microseconds, and neither changes anything for other commands nor depends
-    on them. The dispatcher answers it at once in the middle of a pipeline. All others wait for the commands before
-    them."""
+    """Whether this is a fast connection command that is independent of other commands. It is answered immediately
+    within a pipeline, whereas the others wait for preceding commands."""
 
     quick_with: frozenset[bytes] = frozenset()
-    """With one of these arguments as its only argument, the command can be answered in the middle of a pipeline,
-    too."""
+    """The command also counts as quick if its only argument is one of these."""
 
     is_system: bool = False
     """Whether raftkv's own replicated state executes this command, and not the machine (`group/system/machine.py`)."""
 
     wait_ms: Callable[[list[bytes]], int | None] | None = None
-    """For a command whose client may have to wait for a key. Reads from the arguments how many milliseconds the client
-    wants to wait. 0 means for ever, and None that it does not want to wait at all. Raises Refused."""
+    """For a blocking command, parses the timeout in milliseconds from argv. 0 blocks indefinitely, and None does not
+    block. Raises `Refused`."""
 
     takes_many_words: bool = False
-    """Whether a connection's own command may have more than `ARGS_MAX` arguments."""
+    """Whether this connection command may exceed ARGS_MAX arguments."""
 
     scope: Scope = "keys"
     merge: Merge = "first"
@@ -117,13 +116,13 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     # How much work a command is. Only the Redis machine uses this (`redis/handlers/costs.py`).
 
     cost: Callable[..., Any] | None = None
-    """Computes how much work a call will be, from the arguments and the sizes of the values. None: the length of the
-    command line tells it."""
+    """Computes a call's cost from its arguments and the sizes of the values. If None, the cost follows the length of
+    argv."""
 
     cost_use: Literal["spent first", "spent by handler", "upper limit"] = "spent first"
-    """Who takes the units of `cost` from the budget (`redis/engine/limits.py`). "spent first": the machine, before it
-    calls the handler. "spent by handler": the handler takes the same number of units itself, because it has found the
-    value anyway. "upper limit": the handler usually needs far fewer units, and takes only those."""
+    """How `cost` is charged to the budget (`redis/engine/limits.py`). "spent first": by the machine, before the handler
+    runs. "spent by handler": by the handler, which looks up the value anyway. "upper limit": the handler charges only
+    what it uses, which is usually far less."""
 
     by_word: Mapping[bytes, Command] = {}
     """The subcommands by their own name, in lower and in upper case. Made from `subcommands`."""
@@ -149,7 +148,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
         return (self.subcommands and len(argv) > 1 and self.subcommand(argv[1])) or self
 
     def version_for(self, argv: list[bytes]) -> int:
-        """Return the version of the machine that this line needs, with its subcommand and its options."""
+        """Return the machine version that this call requires, given its subcommand and options."""
         spec = self.meant(argv)
         if spec.new_options is not None and spec.takes(len(argv)) and spec.new_options[1](argv):
             return spec.new_options[0]
@@ -183,6 +182,5 @@ _Spec = TypeVar("_Spec", bound=Command)
 
 
 def command_table(rows: Iterable[_Spec]) -> dict[bytes, _Spec]:
-    """Return the name of each command -> its spec. Each name is there in lower and in upper case, so that most look-ups
-    need no conversion."""
+    """Index specs by name, in both lowercase and uppercase so that most lookups need no conversion."""
     return {spelling: spec for spec in rows for spelling in (spec.name.encode(), spec.name.upper().encode())}

@@ -45,7 +45,7 @@ def signed_size(number: int, sizes: Iterable[int]) -> int | None:
 
 
 def shortest_text(number: float) -> bytes:
-    """Return the shortest text that is read back as this double, in the form that Redis has since version 7.2."""
+    """Return the shortest representation that round-trips to this double, formatted as in Redis 7.2 and later."""
     if number.is_integer() and abs(number) <= 2**62:
         return b"%.0f" % number
     text = repr(number)

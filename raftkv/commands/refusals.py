@@ -21,9 +21,8 @@ _is_code: Final = re.compile(r"[A-Z][A-Z0-9_]{2,}").fullmatch
 class Refused(Exception):
     """A handler raises this to refuse a command. The client gets `reply`, and the command has changed nothing.
 
-    `reply` may be a text. Its first word is the error's code if it has at least three characters, all of them capital
-    letters, digits or underscores, with a letter first: Refused("NOTFOUND no such account"). Any other text gets the
-    code ERR: Refused("A lock is held").
+    `reply` may be a string. Its first word is the error code if it matches ``[A-Z][A-Z0-9_]{2,}``, as in
+    ``Refused("NOTFOUND no such account")``. Otherwise the code is ERR.
     """
 
     text = old_names.attribute("reply.text")
@@ -77,7 +76,8 @@ IS_SPREAD: Final = "is spread over groups"
 
 
 def needs_whole(database: int) -> Error:
-    """The reply to what reaches out of one slot of a spread database: to all its keys, or to another database."""
+    """The error for a command that is confined to one slot of a sharded database, but needs all keys or another
+    database."""
     return Error(
         f"ERR database {database} {IS_SPREAD}, and this needs more than one of its slots, or another"
         " database, at once. It was not carried out. Send single commands, or move the database to one group"

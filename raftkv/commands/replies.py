@@ -42,8 +42,7 @@ class NullArray(msgspec.Struct, frozen=True, gc=False):
 
 
 class LazyItems:
-    """The items of a very long array. They are produced one by one while the reply is being sent. A complete list would
-    stop the member for too long.
+    """The items of a very long array, generated while the reply is sent so that the event loop is not blocked.
 
     count: how many items there are.
     begin: returns a new iterator over the items. It must produce the same items each time, even if the state has
@@ -68,7 +67,7 @@ class LazyItems:
 
 
 class Sliceable(Protocol):
-    """A long string that never changes. Its slices are bytes."""
+    """A long immutable string whose slices are bytes."""
 
     def __len__(self) -> int: ...
 
@@ -78,8 +77,7 @@ class Sliceable(Protocol):
 class Excerpt:
     """A bulk string that is the part of `source` from `start` up to, but not including, `stop`.
 
-    The part is copied piece by piece while the reply is being sent. So a thousand clients that read one long string do
-    not need memory for a thousand copies.
+    It is streamed in chunks, so concurrent readers of a long string do not each need a copy.
     """
 
     __slots__ = ("_length", "_source", "_start")
@@ -148,8 +146,7 @@ class Verbatim(msgspec.Struct, frozen=True, gc=False):
 
 
 class SpelledDouble(msgspec.Struct, frozen=True, gc=False):
-    """A RESP3 double (RESP2: bulk string) with its own spelling. Coordinates have 17 digits after the point, and a
-    float would print others."""
+    """A preformatted RESP3 double (RESP2: bulk string), such as a coordinate with 17 decimal places."""
 
     text: bytes
 
@@ -201,16 +198,16 @@ Reply = (
 
 
 def as_replies(items: list[bytes] | list[StreamEntry]) -> list[Reply]:
-    """Return `items` itself as a list of replies. This only satisfies the type checker, which would demand a copy. To
-    copy a million items would stop the member for 10 ms. Nobody else may use the list afterwards."""
+    """Cast `items` to a list of replies without copying, which would take 10 ms per million items. The reply takes
+    ownership of the list."""
     return cast(list[Reply], items)
 
 
 OK: Final = Simple("OK")
 NULL_ARRAY: Final = NullArray()
 NO_ANSWER: Final = Error("NOANSWER the machine has no answer to this command")
-"""The reply of a machine that does not want to answer (ExRaft's ``:noreply``). A Redis client must get some reply.
-Otherwise it would take each later reply for the one before."""
+"""The equivalent of ExRaft's `:noreply`. RESP requires a reply to every command, or later replies would be
+mismatched."""
 
 
 def wrong_arity(name: str) -> Error:

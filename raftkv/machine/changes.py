@@ -1,4 +1,4 @@
-"""What a machine may offer so that clients hear of changed keys (`StateMachine.changes_part`)."""
+"""The optional interface for invalidations and keyspace notifications (`StateMachine.changes_part`)."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ class Changes:
     def report_changes(self, keys: Container[bytes] | None) -> None:
         """Call `Context.note_change` for each change of these keys from now on. None: for no key.
 
-        Clients of this member have cached the keys. So they are not a part of the state, and they stay when `restore`
-        replaces the state. The container may change at any time.
+        These keys are cached by this member's clients, so they are not replicated and survive `restore`. The container
+        may change at any time.
         """
         raise Unsupported("the machine does not tell which keys change")
 
     def report_events(self, flags: str, on_read: Callable[[bytes, bytes], None]) -> None:
-        """Publish what happens to keys from now on (`Context.publish`), as Redis's setting notify-keyspace-events says.
-        "": publish nothing. Only this member does so, for its own clients.
+        """Publish keyspace notifications (`Context.publish`) to this member's clients. `flags` has the format of
+        `notify-keyspace-events`, and an empty string disables them.
 
         on_read: takes channel and message of an event that a read has caused.
         """

@@ -1,7 +1,6 @@
 """Hash a state whose parts have no fixed order: hash each part, and add up the hashes (`StateMachine.digests`).
 
-The sum finds differences that come from bugs and broken memory. It does not protect against somebody who chooses the
-parts on purpose, and does not need to.
+The sum detects divergence from bugs and faulty RAM. It is not meant to resist deliberate collisions.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ class Hasher(Protocol):
 
 
 def new_hash(data: bytes = b"") -> Hasher:
-    """Begin the hash of one part that comes piece by piece. Give the finished hash to `hash_number`."""
+    """Start an incremental hash of one part. Pass the result to `hash_number`."""
     return hashlib.blake2b(data, digest_size=32)
 
 

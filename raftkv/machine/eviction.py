@@ -1,8 +1,7 @@
-"""The contract for machines that can delete some of their data to make room (`maxmemory-policy` of Redis).
+"""The optional interface for eviction (`maxmemory-policy`).
 
-The leader decides how many bytes have to go (`group/parts/eviction.py`), and the machine chooses what goes. Its choice
-is a command, which travels through the log. So all members delete the same, although each of them knows something else
-about the use of the data.
+The leader decides how many bytes to free (`group/parts/eviction.py`), and its machine chooses the data. The choice is
+replicated as a command, so all members evict the same data although their access statistics differ.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ class EvictionSettings(msgspec.Struct, frozen=True):
 
 
 class Deletion(msgspec.Struct, frozen=True):
-    """A command that makes room.
+    """A command that evicts data.
 
     argv: the internal command. Every member executes it.
     freed_bytes: about how much memory it will free.
@@ -37,13 +36,13 @@ class Deletion(msgspec.Struct, frozen=True):
 
 
 class Evictor(ABC):
-    """Chooses what to delete. Nothing that it knows is a part of the replicated state."""
+    """Chooses what to evict. Its own state is not replicated."""
 
     version: ClassVar[int]
     """The machine version that all members need, because the deletions are commands of this version."""
 
     is_on: bool
-    """Whether the settings allow deletions."""
+    """Whether eviction is enabled."""
 
     @abstractmethod
     def follow_settings(self, settings: EvictionSettings) -> None:
@@ -51,33 +50,32 @@ class Evictor(ABC):
 
     @abstractmethod
     def choose(self, wanted_bytes: int) -> Deletion | None:
-        """Choose what to delete, to free about `wanted_bytes`, or less if that would be too much for one entry. Return
-        None if nothing may be deleted."""
+        """Choose data that frees about `wanted_bytes`, or as much as fits into one entry. Return None if nothing is
+        eligible."""
 
     @abstractmethod
     def data_bytes(self) -> int:
         """Estimate how much memory all data take."""
 
     def forget_sizes(self) -> None:  # noqa: B027
-        """Much was written, so `data_bytes` must not rely on an earlier sample."""
+        """Discard the sample behind `data_bytes`, because heavy writes have outdated it."""
 
     @abstractmethod
     def held_bytes(self) -> int:
-        """Return about how much memory is no longer used by the state, but will only be free in a while. Deleting more
-        would not make it free any sooner."""
+        """Estimate the memory that is waiting to be freed. Further eviction would not release it sooner."""
 
     @abstractmethod
     def idle_blocks(self) -> int:
-        """Return how many small objects are no data: they are left over from deleted data, or note its use. The gauge
-        must not take them for data (`runtime/memory.py`)."""
+        """Count the small objects that await freeing or hold access statistics, so that `runtime/memory.py` does not
+        count them as data."""
 
     @abstractmethod
     def take_reads(self) -> list[int]:
         """Return what was read here since the last call, for `on_reads_elsewhere` of the other members."""
 
     def on_time(self, now_ms: int) -> None:  # noqa: B027
-        """The running time, before `on_reads_elsewhere`. This member may have executed nothing for long."""
+        """Update the running time before `on_reads_elsewhere`, because this member may have been idle."""
 
     @abstractmethod
     def on_reads_elsewhere(self, reads: Iterable[int]) -> None:
-        """Another member tells what was read there in the last second."""
+        """Record the reads that another member served in the last second."""

@@ -44,28 +44,28 @@ behaviour `StateMachine` is the model for this class.)
 `Command`, `Kind` and `command_table` are in `raftkv.commands.command`, the replies in `raftkv.commands.replies`, and
 `parse_integer` is in `raftkv.commands.numbers`. To try the machine, run ``raftkv dev --machine counter:Counter``.
 
-A machine for real use also has `snapshot` and `restore`: see `register.py`. Most users need none of this. They derive
-from `declared.machine.Machine`, which makes all these methods from a few decorated ones.
+A production machine also needs `snapshot` and `restore`: see `register.py`. Most users should subclass `raftkv.Machine`
+instead, which implements all of these methods.
 
 **Be deterministic.** The state after an entry must depend only on the state before and on the entry. A machine never
 looks at a clock, at the module `random`, at the order of a set, at files or at environment variables. Time and random
 numbers come with the entry: `Context.time_ms`, `Context.date_ms`, `Context.random`.
 
-**Do not block.** All methods run in the member's main thread. While one of them runs, the member serves nobody.
+**Do not block.** All methods run on the member's event loop, so all its clients wait for them.
 
 Which method is called when, and on which member::
 
     init                    every member, first of all. After a restart again; then the log or a snapshot follows
     is_command              the leader, before a write goes into the log
     handle_write            every member, in log order, when the entry is committed. After a restart again
-    handle_system_write     every member, in log order: news from raftkv itself
+    handle_system_write     every member, in log order: raftkv's own entries
     handle_read             the one member that answers the read
     run_effect              the leader, after the entry that asked for the effect
     transition              every member, when its own role changes
-    snapshot                any member, to shorten its log or to bring another member up to date
+    snapshot                any member, to compact its log or to bring another member up to date
     restore                 a member that starts with a snapshot or receives one
     digests                 every member, when the members compare their states (RAFT.VERIFY)
-    terminate               every member, at its end
+    terminate               every member, at shutdown
 
 **Errors.** If a client did something wrong, return a `replies.Error`. It is a reply like any other, the same on all
 members. An exception means that the machine has a bug. Its effect depends on the method:
@@ -73,14 +73,13 @@ members. An exception means that the machine has a bug. Its effect depends on th
 - `init`, `handle_write`, `handle_system_write`: the member stops, because nobody knows which changes are half done. It
   may start again (setting `supervision.restart`) and applies its log again. If the entry itself causes the exception,
   all members stop at this entry each time. The log names the entry, and `raftkv recover --without-entry` skips it.
-- `handle_read`, `is_command`: the client gets an error, and the log has the reason.
-- `transition`, `terminate`, `run_effect`, `deadline_ms`, `snapshot`, `digests`: the log has the reason, and nothing
+- `handle_read`, `is_command`: the client gets an error, and the exception is logged.
+- `transition`, `terminate`, `run_effect`, `deadline_ms`, `snapshot`, `digests`: the exception is logged, and nothing
   else happens.
 
-A machine can keep one bad command from stopping the members. It catches the exception of this command inside
-`handle_write`, and answers `context.contain(argv, error)`. The client gets an error, the log gets the traceback, and
-the members compare their states. The changes that the command has already made stay, so do this only if the machine can
-go on with them. The Redis machine does it for each command.
+To keep a failing command from stopping all members, catch its exception in `handle_write` and reply with
+`context.contain(argv, error)`, as the Redis machine does. The client gets an error, the traceback is logged, and the
+members compare their states. Partial changes are not rolled back, so do this only if the machine tolerates them.
 
 A member that starts again creates a new machine object, calls `init`, and restores the state from snapshot and log.
 
@@ -115,17 +114,18 @@ IN_DATABASE_0: Final[Mapping[int, int]] = {}
 """All commands of a batch are for database 0."""
 
 DEFERRED: Final = Error(ENTRY_FULL.text)
-"""`handle_write` may return this very object for the last commands of an entry, if the others were much work. It must
-then leave out the same commands on every member. raftkv puts them into a later entry (`group/deferral.py`)."""
+"""`handle_write` may return this sentinel for an entry's trailing commands once its work budget is spent. The choice
+must be deterministic. raftkv resubmits them in a later entry (`group/deferral.py`)."""
 
 PUT_OFF: Final = DEFERRED
-"""Its name up to version 0.3.0."""
+"""An alias of `DEFERRED`, for programs written for 0.3.0 and earlier."""
 
 
 class ForeignOrigin(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A member of another group applies no entry, so all members keep its replies (`sharding/outcomes.py`).
+    """A forwarding member in another shard. It does not apply this log, so all members here retain its replies
+    (`sharding/outcomes.py`).
 
-    stop: the position behind its last command in the entry.
+    stop: the position after its last command in the entry.
     received: it has the outcomes of all entries up to this one.
     """
 
@@ -192,11 +192,10 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
-    """An action outside the state, such as sending a mail. The leader performs it after the entry is committed, by
-    `StateMachine.run_effect`.
+    """A side effect, such as sending an email. The leader runs it with `StateMachine.run_effect` after the commit.
 
     name, arguments: what to do. Their meaning is up to the machine.
-    before_reply: the client's reply waits until the effect has ended, successfully or not.
+    before_reply: the client's reply waits until the effect finishes, successfully or not.
     durable: False: the effect runs at most once; it is lost if the leader dies. True: it runs at least once. It stays
         in the replicated outbox until it has run without an exception, and a new leader runs it again. MessagePack must
         be able to encode its arguments.
@@ -209,23 +208,21 @@ class Effect(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Context:
-    """Everything that a machine may know about the entry that it applies. It is the same on every member, and the same
-    when a member applies the log again. `wants_replies` is the one exception.
+    """The context of the log entry being applied. Except for `wants_replies`, it is identical on all members and in
+    every replay.
 
     index, term: the entry's place in the log.
-    time_ms: running time in milliseconds. It began as Unix time, and goes on evenly whatever happens to the members'
-        clocks. It is never lower than in an earlier entry. Use it for everything that ends after a while, such as
-        leases.
-    date_ms: Unix time in milliseconds. It may go back when somebody corrects a clock. Use it for dates that people or
-        other programs read or give.
+    time_ms: the running time, a monotonic clock in milliseconds that starts from Unix time and ignores system clock
+        changes. Use it for TTLs and leases.
+    date_ms: Unix time in milliseconds, which a clock correction can move backwards. Use it for timestamps that are
+        exchanged with clients.
     members: ids of the cluster's members as of this entry, ascending.
     databases: position of a command in this batch -> number of its database, if that is not 0 (see `Batch`).
     session: the exactly-once session that sent the commands; 0: none.
-    version: the machine version (`StateMachine.version`) that all members have as of this entry. If a new version
-        changes what a command does, apply the change only from that version on. Otherwise an old log would lead to
-        another state.
-    waiters: see `Batch`. Serve those whose command can be executed now: before the first command of the batch, and
-        after each command. Leave the others alone, they go on waiting.
+    version: the `StateMachine.version` that all members support as of this entry. Make any change in a command's
+        behavior conditional on it, so that old logs replay to the same state.
+    waiters: the blocked clients (see `Batch`). Serve those that can proceed, before the first command and after each
+        command. The others stay blocked.
     memory_is_full: whether the leader was above `maxmemory` when it proposed the entry. Always False before the version
         `StateMachine.checks_memory_since`.
     wants_replies: False if no client waits for the replies on this member. This is the usual case on followers. The
@@ -295,11 +292,11 @@ class Context:
         `add_effect`."""
 
         self.served: list[tuple[int, Reply]] = []
-        """(ticket of a waiting client, its reply), in the order of the calls of `serve`."""
+        """(ticket of a blocked client, its reply), in the order of the calls of `serve`."""
 
         self.removed: list[bytes] = []
-        """Append keys here that this entry has removed or changed although no client's command names them, such as
-        expired ones. The leader then asks whether their waiting clients can be answered (`Waiting.can_serve`)."""
+        """Append keys that this entry changed implicitly, such as expired ones. The leader then checks whether clients
+        blocked on them can be served (`Waiting.can_serve`)."""
 
         self.changed: list[tuple[bytes | None, int]] = []
         """(key, origin), in the order of the calls of `note_change`."""
@@ -326,31 +323,31 @@ class Context:
         self._whole: Context | None = None
 
     def add_effect(self, position: int, effect: Effect) -> None:
-        """Ask for `effect` on behalf of the command at `position` of this batch. The leader performs it after the entry
-        is committed. Raises TypeError if the effect is durable and MessagePack cannot encode its arguments, and
-        msgspec.ValidationError if its name is no text."""
+        """Request `effect` for the command at `position` in this batch. The leader runs it after the commit. Raises
+        TypeError if MessagePack cannot encode a durable effect's arguments, and msgspec.ValidationError if its name is
+        not a string."""
         if effect.durable:
             msgspec.msgpack.decode(msgspec.msgpack.encode(effect), type=Effect)
         self.effects.append((self._first + position, effect))
 
     def serve(self, ticket: int, reply: Reply) -> None:
-        """Answer a client whose command came in an earlier entry and is still waiting.
+        """Reply to a blocked client.
 
-        `ticket` names the client. The waiting command brought it. Every member calls this method, and the member with
-        the client's connection sends the reply.
+        `ticket` identifies the client (`Waiter.ticket`). Every member calls this method, and the one that holds the
+        connection sends the reply.
         """
         self.served.append((ticket, reply))
 
     def note_change(self, key: bytes | None) -> None:
-        """Tell the clients of this member that a key has changed. None: any key may have changed. Call this for the
-        keys that `Changes.report_changes` was given. The state must not depend on these keys."""
+        """Invalidate `key` for this member's clients, or all keys if it is None. Call this for the keys passed to
+        `Changes.report_changes`. The state must not depend on which keys are tracked."""
         self.changed.append((key, self.origin))
 
     def publish(self, channel: bytes, message: bytes, *, to_shard: bool = False) -> None:
         """Send `message` to the clients that have subscribed to `channel`. `to_shard`: like SPUBLISH.
 
-        Every member calls this method, and sends the message to its own clients. Nobody gets it a second time when a
-        member applies the entry again after a restart. The state must not depend on who listens.
+        Every member calls this method, and delivers the message to its own subscribers. A replay after a restart does
+        not redeliver it. The state must not depend on the subscribers.
         """
         self.published.append((channel, message, to_shard))
 
@@ -358,8 +355,8 @@ class Context:
         """Return the reply to a command that raised an unexpected exception. Call this in the `except` block around
         that command.
 
-        The reply must be the same on all members. So it has the type of the exception but not its text, which may
-        contain a memory address. Raises `error` again if it may have happened on this member only.
+        To stay deterministic, the reply contains the exception's type but not its message, which may include a memory
+        address. Re-raises `error` if it could be specific to this member.
         """
         if isinstance(error, ONE_MEMBER_ALONE):
             raise error
@@ -419,11 +416,10 @@ class Context:
 
 
 class ReadContext(msgspec.Struct, frozen=True, gc=False):
-    """Everything that a machine may know when it answers reads.
+    """The context in which a machine executes reads.
 
-    now_ms: running time now (see `Context.time_ms`). Use it only for replies that contain a remaining time. Whether
-        something has ended depends on the time of the last applied entry. Otherwise a client could see a key vanish and
-        come back.
+    now_ms: the current running time (see `Context.time_ms`). Use it only to report remaining TTLs. Decide expiration by
+        the last applied entry's time, or an expired key could reappear.
     databases: as in `Context`. `scopes` is its old name.
     date_ahead_ms: date minus running time, as of the last applied entry.
     index: the last applied entry.
@@ -442,7 +438,7 @@ class ReadContext(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def date_ms(self) -> int:
-        """The date now: see `Context.date_ms`."""
+        """The current wall-clock time. See `Context.date_ms`."""
         return self.now_ms + self.date_ahead_ms
 
 
@@ -452,8 +448,8 @@ setattr(ReadContext, "scopes", old_names.attribute("databases"))  # noqa: B010
 
 
 class StateMachine(ABC):
-    """The replicated state and its commands. The text at the top of this file has the rules for determinism, threads
-    and exceptions, and an example."""
+    """The low-level interface of a state machine. See the module `raftkv.machine.interface` for an example, and for the
+    rules on determinism, threads and exceptions."""
 
     name: ClassVar[str]
     """The log stores this name. A member refuses to open the log of another machine."""
@@ -480,13 +476,13 @@ class StateMachine(ABC):
     """The first version of the machine that reads `Context.memory_is_full` (see `checks_memory`). None: none does."""
 
     evictor: Evictor | None = None
-    """Chooses data to delete when memory is full. None: the machine never deletes data by itself."""
+    """Chooses data to evict when memory is full. None disables eviction."""
 
     waiting_part: Waiting | None = None
-    """Lets clients wait for keys. None: no command waits."""
+    """Implements blocking commands, if the machine has any."""
 
     changes_part: Changes | None = None
-    """Tells clients which keys change. None: the machine does not."""
+    """Implements invalidations and keyspace notifications, if the machine supports them."""
 
     inspection_part: Inspection = Inspection()
     """For the Redis machine only."""
@@ -497,15 +493,15 @@ class StateMachine(ABC):
         return machine
 
     def same_everywhere(self) -> str:
-        """Return the name, and what else must be the same on all members. Members that return different texts refuse
-        each other."""
+        """Return the name and any configuration that must match on all members. Members that differ reject each
+        other."""
         return self.name
 
     def steps_of(self, argv: list[bytes], database: int) -> int:
         """Estimate how many microseconds a command will take in the present state. Return 0 for short commands.
 
-        Only the commands in `long_commands` may take long. Members let a pipeline of long commands into the log piece
-        by piece, so that the commands of other clients come in between.
+        Only `long_commands` may be slow. A pipeline of them is split across log entries, so that other clients'
+        commands can interleave.
         """
         return 0
 
@@ -515,8 +511,8 @@ class StateMachine(ABC):
         return [argv]
 
     def use_meter(self, meter: Meter) -> None:
-        """Count things with this meter from now on. The member already counts all commands, and measures them together.
-        A machine may measure long commands by themselves."""
+        """Record statistics in this meter. The member already counts commands and times them in batches, but a machine
+        may time long commands individually."""
         return
 
     def settings(self) -> Mapping[str, int | bytes]:
@@ -525,8 +521,7 @@ class StateMachine(ABC):
         return {}
 
     def init(self) -> None:
-        """Prepare the machine. This is called once, before any other method. An exception stops the start of the
-        member."""
+        """Initialize the machine. Called once, before any other method. An exception aborts startup."""
         return
 
     def is_command(self, argv: list[bytes]) -> bool | Error:
@@ -560,38 +555,38 @@ class StateMachine(ABC):
 
     @abstractmethod
     def handle_read(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
-        """Answer commands of kind READ or DIRTY from the present state. This must not change the state.
+        """Execute READ or DIRTY commands, without changing the state.
 
-        Do not return a list of many thousand items: the member serves nobody while it builds the list. Return a
-        `replies.LazyItems` over data that does not change any more.
+        Building a list of many thousand items blocks the event loop. Return `replies.LazyItems` over immutable data
+        instead.
         """
 
     def handle_system_write(self, kind: str, content: Any, context: Context) -> None:
-        """Take note of something that raftkv itself put into the log.
+        """Handle an entry that raftkv itself has appended.
 
-        The one `kind` today is "config". Its `content` is the list of member ids. It comes after each election and
-        after each change of the members. Ignore a kind that you do not know.
+        The only kind is "config", which carries the member IDs after each election and membership change. Ignore
+        unknown kinds.
         """
         return
 
     def transition(self, role: str) -> None:
-        """Take note of this member's new role: "follower", "candidate" or "leader". The role differs between members,
-        so it must not change the state."""
+        """Handle a role change to "follower", "candidate" or "leader". Roles are local, so this must not change the
+        state."""
         return
 
     def run_effect(self, effect: Effect, effect_id: str) -> Any:
         """Perform an effect that a write asked for. Only the leader does this, after the entry is committed.
 
-        You may return an awaitable; raftkv awaits it under trio. An exception is logged, and a durable effect is then
-        tried again. `effect_id` is the same each time a durable effect runs, so the receiver can recognise a repeat.
+        You may return an awaitable, which runs under trio. An exception is logged, and a durable effect is retried with
+        the same `effect_id`, so the receiver can deduplicate it.
         """
         return None
 
     def snapshot(self) -> Iterator[bytes]:
         """Yield the whole state as slices of bytes. Each slice should take a few milliseconds at most.
 
-        Writes go on between two slices. Still, all slices together must be the state at the first call of `next`. So
-        the machine must keep old values that are overwritten before they are written out.
+        Writes continue between slices, but the snapshot must reflect the state at the first `next`. The machine must
+        therefore preserve overwritten values until they are serialized (copy-on-write).
         """
         raise Unsupported(f"the machine {self.name!r} has no snapshots")
 
@@ -599,8 +594,8 @@ class StateMachine(ABC):
         """Replace the whole state by a snapshot. The slices are the same, and in the same order, as `snapshot` made
         them.
 
-        Drop the old state first, or the member needs memory for both. Nobody uses the state meanwhile, nor after an
-        exception.
+        Free the old state first, or the member needs memory for both. The state is not accessed during the restore, or
+        after it fails.
         """
         raise Unsupported(f"the machine {self.name!r} has no snapshots")
 
@@ -616,11 +611,10 @@ class StateMachine(ABC):
         return
 
     def deadline_ms(self) -> int | None:
-        """Return the running time at which the next thing ends by time alone, such as a lease. None: nothing does.
+        """Return the running time of the next expiration, such as that of a lease, or None.
 
-        When this time has come, the leader commits an empty batch with the new time before it answers any read. So all
-        members let the thing end at the same entry. raftkv asks once after each entry and after `restore`; between
-        these calls the answer must not change.
+        At that time, the leader commits an empty batch before serving reads, so all members expire the item at the same
+        entry. Called after each entry and after `restore`; the result must not change in between.
         """
         return None
 
@@ -630,18 +624,16 @@ class StateMachine(ABC):
         the same index."""
 
     def digests(self) -> Iterator[int]:
-        """Yield numbers whose sum modulo 2**256 stands for the whole state. RAFT.VERIFY compares this sum between
-        members while they go on serving.
+        """Yield hashes whose sum modulo 2**256 is a digest of the state, which RAFT.VERIFY compares online.
 
-        The sum must be equal on all members at the same index, even if they hold their data in another order. As in
-        `snapshot`, all numbers belong to the state at the first call of `next`, and each should take about a
-        millisecond at most. By default there is one number, made from `state_hash`. The member serves nobody while it
-        is computed.
+        The sum must match on all members at the same index, regardless of storage order. As in `snapshot`, it reflects
+        the state at the first `next`, and each step should take at most about a millisecond. The default yields one
+        number from `state_hash`, blocking the event loop meanwhile.
         """
         yield int.from_bytes(self.state_hash(), "big")
 
     def count_types(self, items_max: int) -> Mapping[str, int]:
-        """Look at up to `items_max` items of the data, and return how many there are of each type. For INFO."""
+        """Sample up to `items_max` items, and count them by type for INFO."""
         return {}
 
     def info(self) -> dict[str, dict[str, str]]:

@@ -1,7 +1,7 @@
 """The smallest useful machine: one register with three commands. Copy it to begin a machine of your own.
 
 ``SET value`` writes the register. ``GET`` reads it linearizably. ``DIRTYGET`` reads the value that this member has now,
-which may be old.
+which may be stale.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a machine may offer so that clients can wait, as with BLPOP (`StateMachine.waiting_part`).
+"""The optional interface for blocking commands such as BLPOP (`StateMachine.waiting_part`).
 
 The spec of such a command has `wait_ms`. The machine serves the clients that an entry names (`Context.waiters`,
 `Context.serve`). `tests/frontend/test_events.py` has a small example.
@@ -12,7 +12,7 @@ from raftkv.commands.replies import Reply
 
 
 class Waiter(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaults=True):
-    """A client whose command waits until it can be executed, such as BLPOP on an empty list.
+    """A blocked client, such as one that sent BLPOP for an empty list.
 
     ticket: names the client in the whole cluster (`Context.serve`).
     database: the number of the database that the client has selected.
@@ -31,43 +31,41 @@ class Waiter(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaul
 
 
 class Waiting:
-    """Answers the questions of raftkv about waiting commands. None of these methods may change the state."""
+    """Queries about blocking commands. None of these methods may change the state."""
 
     def awaited_keys(self, command: list[bytes]) -> list[bytes]:
-        """Return the keys that a waiting command waits for (`Waiter.command`). A change of any of them may end the
-        waiting."""
+        """Return the keys that `Waiter.command` blocks on. A change to any of them may unblock it."""
         return []
 
     def awaited_kind(self, command: list[bytes]) -> bytes:
-        """Name what a waiting command wants from its keys, such as elements of a list.
+        """Return the kind of data that a blocking command needs, such as list elements.
 
-        Commands with the same answer and a common key compete: the client that has waited longest is served first. If
-        this key does not have what one of them wants, it does not have it for the others either.
+        Commands that need the same kind from the same key are served in FIFO order. If the key cannot serve one of
+        them, it must be unable to serve the others.
         """
         return b""
 
     def can_serve(self, waiter: Waiter) -> bool:
-        """Whether the command of this waiting client could be executed in the present state."""
+        """Whether the current state can serve this blocked client."""
         return False
 
     def due_ms(self, waiter: Waiter) -> int | None:
-        """Return the running time from which an entry would serve this client, though nothing else changes. None: time
-        alone does not serve it."""
+        """Return the running time at which this client can be served without any other change, or None."""
         return None
 
     def can_answer(self, command: list[bytes], database: int, *, leads: bool = True) -> bool:
-        """Whether a client that has just sent this command need not wait, as far as the present state tells. The answer
-        may also be an error, for example because a key has the wrong type. A client that waits already is not told of
-        such a key, and goes on waiting. `leads` is always true: version 0.2.0 had another value for it.
+        """Whether a new command can be answered without blocking, possibly with an error such as WRONGTYPE. A client
+        that is already blocked stays blocked instead of getting that error. `leads` is always true, and exists for
+        compatibility with 0.2.0.
         """
         return False
 
     def give_back(self, command: list[bytes], reply: Reply) -> list[bytes] | None:
-        """Return the command that puts back what a waiting client was given, because the client was gone before the
-        reply came. None: nothing is lost."""
+        """Return the command that requeues what was popped for a client that has since disconnected, or None if nothing
+        was consumed."""
         return None
 
     def later_reads(self, command: list[bytes], database: int) -> dict[bytes, list[bytes]]:
-        """Return how to go on with a waiting read that has found nothing in the present state: key -> the command to
-        read with when this key has changed. Only for commands of kind READ that have `Command.wait_ms`."""
+        """For a blocking read that found nothing, map each key to the command to run when it changes. Called only for
+        READ commands with `Command.wait_ms`."""
         return {}

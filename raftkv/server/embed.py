@@ -61,12 +61,12 @@ async def open_server(
     settings: Settings | Mapping[str, Any] | None = None,
     restart: Literal["on-failure", "never"] | None = None,
 ) -> AsyncIterator[EmbeddedServer]:
-    """Serve one member for as long as the body runs.
+    """Run a member for the duration of an `async with` block.
 
-    machine: a StateMachine class, or another function that makes a state machine; or a name that `machine.class`
-        accepts, such as "redis"; or a state machine itself, which then cannot be restarted.
+    machine: a `StateMachine` class or factory, or a name that `machine.class` accepts, such as "redis". An instance
+        also works, but the member then cannot restart.
     data: the member's directory. It is created if it is missing.
-    id: the member's number, or "auto" (see `node.id`).
+    id: the member's ID, or "auto" (see `node.id`).
     port: the port for Redis clients. 0, the default, takes any free port: see `server.port`.
     peer_port: the port for the other members. The default is the port of this member's address in `members`.
     members: the peer addresses of all members, this one included. Without it, the member is alone. For several members
@@ -75,9 +75,8 @@ async def open_server(
         object, for example from `raftkv.config.load`. The arguments above override it.
     restart: what happens when the machine or raftkv raises an exception (`supervision.restart`).
 
-    The body begins when the log is read and the ports are open. If you need a leader, wait for `server.await_leader()`.
-    The member stops at the end of the body. It also stops after an exception, and after a cancellation, which does not
-    wait for clients.
+    The block is entered once the log is loaded and the ports are open; call `server.await_leader()` if you need a
+    leader. The member stops when the block exits. On cancellation, it does not wait for clients.
 
     Raises ConfigError if a setting is wrong or a port is taken, and Fatal (StorageCorrupt, StorageFailed, MemberFailed)
     if the member has to stop. A member that fails while the body runs cancels the body first, and then raises.
@@ -177,8 +176,8 @@ async def run_server(
 def local_members(count: int) -> Iterator[dict[int, str]]:
     """Return peer addresses on the loopback interface for members 1 to `count`, for `open_server(members=...)`.
 
-    The ports are reserved while the context lasts: they are bound but not listening. The system gives them to nobody
-    else, and members can still use them because they ask to reuse the address.
+    The ports stay bound, without listening, until the context exits. This reserves them, while members can still bind
+    them with SO_REUSEADDR.
     """
     with contextlib.ExitStack() as stack:
         members = {}

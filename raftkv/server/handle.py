@@ -38,7 +38,7 @@ _ROLES = {Role.PRE_CANDIDATE: "candidate"}
 
 
 class EmbeddedServer:
-    """One running member. Made by `raftkv.open_server` only."""
+    """A running member, as returned by `raftkv.open_server`."""
 
     def __init__(self, supervisor: Supervisor, ports: Listeners) -> None:
         self.port = ports.client_port
@@ -57,8 +57,8 @@ class EmbeddedServer:
     # ---- commands
 
     async def write(self, *argv: Argument) -> Value:
-        """Execute a command of kind WRITE on all members, and return its reply. If this member is not the leader, it
-        passes the command on to the leader (client.routing = "forward", the default).
+        """Execute a WRITE command and return its reply. By default (`client.routing`), a follower forwards it to the
+        leader.
 
         Raises CommandError for an error reply of the machine or an unknown command. Raises NotDone, NoLeaderFound or
         NotLeader if the command was certainly not executed, and OutcomeUnknown if it may have been. After a
@@ -72,9 +72,8 @@ class EmbeddedServer:
         return await self._call(Kind.READ, encode_arguments(argv))
 
     async def read_dirty(self, *argv: Argument) -> Value:
-        """Answer a command of kind READ or DIRTY from this member's memory, which may be older than the leader's.
-        Raises CommandError and DirtyReadDisabled, and NotDone if this member cannot guarantee the age that
-        MAXLAG asks for."""
+        """Execute a READ or DIRTY command on local data, which may be stale. Raises `CommandError`,
+        `DirtyReadDisabled`, or `NotDone` if the MAXLAG bound cannot be met."""
         await trio.lowlevel.checkpoint()
         calls, command = self._calls, encode_arguments(argv)
         calls.check(command, Kind.DIRTY, Kind.READ)
@@ -101,7 +100,7 @@ class EmbeddedServer:
 
     @property
     def id(self) -> int:
-        """The number of this member."""
+        """This member's ID."""
         return self._supervisor.member_id
 
     @property
@@ -121,7 +120,7 @@ class EmbeddedServer:
         return _ROLES.get(role, role.value)
 
     def leader(self) -> int | None:
-        """The id of the leader, as far as this member knows. None if it knows none, or does not run."""
+        """The leader's ID, or None if it is unknown or this member is stopped."""
         member = self._supervisor.member
         return None if member is None else member.replica.leader_id
 
@@ -136,9 +135,9 @@ class EmbeddedServer:
         return leader_id
 
     async def trigger_election(self) -> None:
-        """Make this member stand for election, whoever leads now. A leader gives up its leadership, and usually wins
-        the next term again. A candidate continues as it is. Returns before the election is decided. Raises
-        LeaseInForce if leaders read by lease and this member still hears one."""
+        """Start an election, even if there is a leader, and return without awaiting the result. A leader steps down and
+        usually wins the next term; a candidate is unaffected. Raises `LeaseInForce` if lease reads are enabled and the
+        leader is reachable."""
         await trio.lowlevel.checkpoint()
         member = self._member
         member.replica.trigger_election()
@@ -153,9 +152,9 @@ class EmbeddedServer:
         The new member first receives the log as a learner. It becomes a voter when it has caught up, and then this
         method returns.
 
-        Raises NotLeader, NoLeaderFound, UnstableLeader or UnstableConfig if nothing was done. Raises YourFault if the
-        number or address is wrong, or if the number belonged to a removed member. Raises OutcomeUnknown if the leader
-        is lost or this member stops meanwhile: the change may still be completed.
+        Raises `NotLeader`, `NoLeaderFound`, `UnstableLeader` or `UnstableConfig` if nothing changed, and `YourFault`
+        for an invalid address or an invalid or removed ID. Raises `OutcomeUnknown` if leadership is lost or this member
+        stops, because the change may still complete.
         """
         await trio.lowlevel.checkpoint()
         is_member = self.members.get(server_id) == address
@@ -216,15 +215,14 @@ class EmbeddedServer:
         return status | {"restarts": self._supervisor.restarts}
 
     async def ping(self) -> Literal["pong"]:
-        """Wait until the event loop has done one full turn. If this returns, the member runs and is not stuck. Raises
-        ServerStopped."""
+        """Check that the member is responsive, by waiting for one turn of its event loop. Raises `ServerStopped`."""
         await self._calls.ping()
         return "pong"
 
     async def stop(self, reason: str = NORMAL) -> None:
-        """Accept no new clients, answer the commands that are in flight, finish the work with the disk, and stop.
-        Returns when all this is done. The machine gets the `reason`, which is logged unless it is "normal".
-        The body goes on, and its further calls raise ServerStopped."""
+        """Shut down gracefully: stop accepting clients, and finish in-flight commands and disk writes. `reason` is
+        passed to the machine, and logged unless it is "normal". The `async with` block continues, but further calls
+        raise `ServerStopped`."""
         if not self._stopping:
             self._stopping = True
             self._supervisor.on_stopping(reason)

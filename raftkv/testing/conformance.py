@@ -1,9 +1,7 @@
-"""Checks whether your own state machine does what raftkv needs. Run this suite before you put a machine into
-production.
+"""Conformance tests for custom state machines. Run them before deploying a machine.
 
-All members of a cluster execute the same log, and must reach the same state. A machine that looks at the clock, or
-that depends on the order of a set, works in every small test and later lets the members differ. This suite finds such
-mistakes.
+All members must reach the same state from the same log. A machine that reads the clock or depends on set order can pass
+unit tests, yet diverge in production. This suite detects such nondeterminism.
 
 In a test, with a machine `Votes` in the file votes.py:
 
@@ -18,9 +16,9 @@ On the command line, in the folder of votes.py:
     python -m raftkv.testing.conformance votes:Votes
     python -m raftkv.testing.conformance votes:Votes --seed 7 --entries 500
 
-The suite makes a log of random commands from the machine's own command table, and applies it to a new machine. Then it
-repeats the log in other ways. Each time the replies, the effects and `state_hash()` must be the same after every entry.
-A failure names one of these rules, the entry, and the command line that repeats it:
+The suite generates a random log from the machine's command table, and replays it in several ways. Replies, effects and
+`state_hash()` must match after every entry. A failure reports the entry, the command that reproduces it, and one of
+these rules:
 
   nothing from outside                     a handler used a clock, randomness, a file, the network or the like
   the same log gives the same              two machines in this process
@@ -68,7 +66,7 @@ from raftkv.testing.conformance_run import ContractBroken, MachineFactory, new_m
 from raftkv.testing.failure import RuleBroken
 
 ENTRIES: Final = 120
-"""The number of log entries when nothing else is asked for."""
+"""The default number of log entries."""
 
 
 class ConformanceFailed(AssertionError):
@@ -114,7 +112,7 @@ def check(
     processes: int = 2,
     track: Callable[[Sequence[Callable[[], None]]], Iterable[Callable[[], None]]] = iter,
 ) -> None:
-    """Check a state machine. Returns when it keeps all rules; raises ConformanceFailed at the first one that it breaks.
+    """Check a state machine, and raise `ConformanceFailed` at the first violation.
 
     factory     makes a new machine at each call: the class, or a function without arguments. For `processes` it must be
                 defined at the top level of a module, so that another process can import it.
@@ -124,7 +122,7 @@ def check(
                 `[b"poll.vote", b"lunch", b"ann", b"pizza"]`. Half of the commands then come from this function. Use
                 it for commands that random arguments seldom get right.
     strict      also stop each forbidden call at once, as the setting `machine.strict` does. The failure then names it.
-    processes   how many other processes repeat the log. 0 is faster, and finds less.
+    processes   how many other processes replay the log. 0 is faster, and finds less.
     track       gets the list of all checks and yields them one by one. A progress bar can be put in here.
     """
     once = _OncePerBug()

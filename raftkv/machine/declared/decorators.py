@@ -52,7 +52,7 @@ def write(
     since: str = "1.0.0",
     memory: MemoryUse | None = None,
 ) -> Any:
-    """Make the method a command that may change the state. It goes through the log, and every member executes it.
+    """Declare a write command, which every member executes from the log.
 
     name: the command's name, if it differs from the method's: ``@write(name="lock.acquire")``.
     version: the version of the machine that added this command (see `StateMachine.version`).
@@ -68,21 +68,20 @@ def write(
 def read(
     function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
 ) -> Any:
-    """Make the method a command that reads the state, linearizably and without an entry in the log. The options are
-    those of `write`, except `memory`."""
+    """Declare a linearizable read, which needs no log entry. Takes the options of `write`, except `memory`."""
     return _marking(function, CommandMark(Kind.READ, name, version, since))
 
 
 def dirty(
     function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
 ) -> Any:
-    """Make the method a command that any member answers at once from its own state, which may be old. The options are
-    those of `write`, except `memory`."""
+    """Declare a dirty read, which any member serves from its possibly stale local state. Takes the options of `write`,
+    except `memory`."""
     return _marking(function, CommandMark(Kind.DIRTY, name, version, since))
 
 
 def effect(function: Function | None = None, /, *, durable: bool = False, before_reply: bool = False) -> Any:
-    """Make the method an action outside the state, such as sending a mail.
+    """Declare a side effect, such as sending an email.
 
     If a write handler calls the method, it only requests the effect. The leader runs the method after the entry is
     committed (docs/guides/effects.md). MessagePack must be able to encode the arguments of a durable effect.
@@ -90,7 +89,7 @@ def effect(function: Function | None = None, /, *, durable: bool = False, before
     time a durable effect runs.
 
     durable: the effect runs at least once, even if the leader dies. Otherwise it runs at most once.
-    before_reply: the client's reply waits until the effect has ended.
+    before_reply: the client's reply waits until the effect finishes.
     """
     return _marking(function, EffectMark(durable, before_reply))
 

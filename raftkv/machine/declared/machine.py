@@ -73,7 +73,7 @@ class _Handler(msgspec.Struct, frozen=True):
 
 
 class Machine(StateMachine):
-    """Base class of declared machines.
+    """Base class for state machines that declare their commands with decorators.
 
     A subclass may have an `__init__` with options (setting `machine.options`). See `replicated_options`.
     Attributes that are not part of the state must begin with an underscore, and handlers must not change them.
@@ -86,8 +86,8 @@ class Machine(StateMachine):
     """The context of the command that is being executed."""
 
     time_ms: int
-    """Running time of the newest entry, in milliseconds. Use it for everything that ends after a while. For dates there
-    is `context.date_ms`."""
+    """The latest entry's running time in milliseconds, for TTLs and leases. For wall-clock time, use
+    `context.date_ms`."""
 
     _handlers: ClassVar[dict[bytes, _Handler]] = {}
     _effects: ClassVar[dict[str, tuple[Callable[..., Any], bool]]] = {}
@@ -165,12 +165,12 @@ class Machine(StateMachine):
     # ---- to be overridden
 
     def setup(self) -> None:
-        """Override this to fill the state of a new cluster. It must do the same on every member."""
+        """Override this to initialize the state of a new cluster. It must be deterministic."""
         return
 
     def on_time(self) -> None:
-        """Override this to remove what has ended. It is called at the start of an entry whose time has reached
-        `deadline_ms()`. Afterwards `deadline_ms()` should return a later time."""
+        """Override this to remove expired items. It runs at the start of an entry whose time has reached
+        `deadline_ms()`, which should return a later time afterwards."""
         return
 
     # ---- StateMachine

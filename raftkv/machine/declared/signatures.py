@@ -32,7 +32,7 @@ Convert = Callable[[bytes], Any]
 
 
 class DeclarationError(RaftkvError, TypeError):
-    """The class cannot be a machine as it is written. The text says where and why."""
+    """The class is not a valid machine. The message gives the location and the reason."""
 
 
 NOT_A_BOOL: Final = Error("ERR value is not 0 or 1")

@@ -36,7 +36,7 @@ SLICE_ITEMS: Final = 1000
 
 
 class StateError(Exception):
-    """The machine's code uses its state in a way that would differ between members."""
+    """The machine uses its state in a way that could make members diverge."""
 
 
 class UndoLog:
@@ -146,8 +146,8 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         return self.between()
 
     def between(self, first: K | None = None, stop: K | None = None) -> Iterator[K]:
-        """Iterate over the keys from `first` up to, but not including, `stop`. Raises StateError if keys come or go
-        during the iteration; iterate over a list of the keys then."""
+        """Iterate over the keys from `first` (inclusive) to `stop` (exclusive). Raises StateError if keys are added or
+        removed meanwhile; copy them to a list first in that case."""
         changes = self._changes
         for key in self._keys.irange(first, stop, (True, False)):
             yield key
@@ -210,13 +210,13 @@ class Map(MutableMapping[K, V], Generic[K, V]):
     # ---- the whole
 
     def begin_walk(self) -> MapWalk:
-        """Begin to read the present items in slices. Until `end_walk`, each change costs O(log n)."""
+        """Start an incremental, point-in-time iteration. Until `end_walk`, each change costs O(log n)."""
         walk = MapWalk(self._keys, self._values)
         self._walks.append(walk)
         return walk
 
     def end_walk(self, walk: MapWalk) -> None:
-        """Stop keeping old values for this walk. Calling this twice is harmless."""
+        """Release the old values kept for this iteration. Idempotent."""
         if walk in self._walks:
             self._walks.remove(walk)
 
