@@ -63,15 +63,14 @@ class Client:
     The exception's class (see `raftkv.errors`) tells you whether the command was executed:
 
     `CommandError`
-        The command is wrong, or does not fit the data (WRONGTYPE). The same command will fail again. `code` is the
-        first word of the error. Nothing was done, unless the text says so, or a script has written before it
-    failed. `NotDone`
-        Certainly not done, now or later: there is no leader (`NoLeaderFound`), the cluster is overloaded
-        (`Overloaded`), or the command never left this process. The client has already tried for `retry_for_ms`. You
-        may try again.
+        The command is invalid or does not match the data (WRONGTYPE), so a retry will fail too. `code` is the error's
+        first word. Nothing changed, unless the message says so or a script wrote before failing.
+    `NotDone`
+        The command was not executed and never will be: there is no leader (`NoLeaderFound`), the cluster is overloaded
+        (`Overloaded`), or it was never sent. The client has retried for `retry_for_ms`, and further retries are safe.
     `OutcomeUnknown`
-        The write was sent, and no answer came. It may have been done, or may still be done. Read before you retry it.
-        With `exactly_once` this is rare: only if the session has ended meanwhile, or the reply is not kept any more, or
+        The write was sent but not answered, so it may have been executed or may still be. Read before retrying. With
+        `exactly_once`, this happens only if the session expired, the reply was discarded, the retry was rejected, or
         no member answered for `retry_for_ms`.
 
     **Retries.** The client retries unanswered reads, and commands that were definitely not executed. It retries an
