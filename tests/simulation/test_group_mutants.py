@@ -31,7 +31,7 @@ from tests.simulation import test_directed_groups as directed
 from tests.simulation.directing import IMPATIENT
 from tests.simulation.text_mutants import put_back
 
-pytestmark = [pytest.mark.long, pytest.mark.deep]
+pytestmark = pytest.mark.long
 
 
 def wrap(patch, owner, name: str, wrapper) -> None:
@@ -256,6 +256,7 @@ DIRECTED = [
 ]
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(("mutant", "kind", "rules"), RANDOM, ids=[each[0].__name__ for each in RANDOM])
 def test_a_random_run_finds_the_bug(mutant, kind, rules, monkeypatch) -> None:
     mutant(monkeypatch)
@@ -280,6 +281,7 @@ def test_a_directed_run_finds_the_bug(mutant, test, monkeypatch) -> None:
     assert "grouped" not in [frame.name for frame in raised.traceback]
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("kind", [with_moves, with_failovers, with_aimed_faults])
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_a_random_run_finds_nothing_without_a_bug(kind, seed: int) -> None:

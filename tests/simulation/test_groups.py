@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import product
 
 import pytest
 
@@ -19,7 +20,9 @@ BY_THE_CLOCK = {"Health", "empty GroupOutcome"}
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("groups", "seed"), [(2, 3), (2, 4), (2, 7), (4, 8), pytest.param(16, 1, marks=DEEP)])
+@pytest.mark.parametrize(
+    ("groups", "seed"), [*product([2], range(1, 17)), *product([4], range(1, 9)), pytest.param(16, 1, marks=DEEP)]
+)
 def test_seed(groups: int, seed: int) -> None:
     assert run(seed, groups).operations["ok"] > 0
 

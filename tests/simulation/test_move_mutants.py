@@ -216,7 +216,6 @@ def test_each_bug_fits_the_text_of_its_function() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.deep
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_directed_run_finds_the_bug(name: str, monkeypatch) -> None:
     *change, test = MUTANTS[name]
