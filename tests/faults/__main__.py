@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import argparse
 import gc
-import os
 import shlex
 import shutil
 import tempfile
@@ -89,7 +88,6 @@ def main(argv: list[str] | None = None) -> None:
         flags=tuple(options.flags),
     )
     directory = Path(tempfile.mkdtemp(prefix="raftkv-faults-"))
-    os.environ.setdefault("XDG_STATE_HOME", str(directory / "state"))
     pace = {"seconds": options.seconds, "seed": options.seed, "requests": options.requests}
     try:
         counts = run(directory, options.workloads, topology, options.faults, **pace)

@@ -54,6 +54,7 @@ FAULTS = {
     "kill-archiver": Fault(failures.kill_archiver, Need.ARCHIVE),
     "empty-disk": Fault(failures.empty_disk, Need.REPLICAS),
     "pause": Fault(failures.pause),
+    "stutter": Fault(failures.stutter),
     "pause-and-lead": Fault(failures.pause_and_lead),
     "pause-across-failover": Fault(failures.pause_across_failover, Need.REPLICAS),
     "partition": Fault(failures.partition, Need.REPLICAS),

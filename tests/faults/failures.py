@@ -62,6 +62,14 @@ def pause(bed: Testbed) -> None:
         time.sleep(bed.random.uniform(0.5, 1.5))
 
 
+def stutter(bed: Testbed) -> None:
+    """Pause members twenty times, each time too briefly for an election."""
+    for _ in range(20):
+        with paused(bed, _choose_victim(bed, bed.any_shard())):
+            time.sleep(0.15)
+        _sleep_up_to(bed, 0.3)
+
+
 def pause_and_lead(bed: Testbed) -> None:
     """Pause a member for up to six seconds, and then make it the leader."""
     member = bed.random.choice(list(bed.cluster))

@@ -26,7 +26,7 @@ def test_options_get_the_types_of_their_fields():
         ("locks --faults upgrade", "upgrade needs --release"),
         ("locks --faults upgrade --release 0000000", "release 0000000"),
         ("journal", "journal needs --archive"),
-        ("change-stream --shards 2", "needs an unsharded database"),
+        ("change-stream --shards 2 --unsplit --faults split", "leave out --unsplit"),
     ],
 )
 def test_an_impossible_run_is_refused(line, error, capsys):

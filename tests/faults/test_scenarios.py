@@ -114,8 +114,8 @@ def test_queues_and_locks_survive_resharding(tmp_path):
 
 @deep
 def test_a_change_stream_moves_with_its_database(tmp_path):
-    topology = Topology(shards=2, is_split=False)
-    assert run(tmp_path, [ChangeStream()], topology, ["move-database", "kill-leader"] * 2)["changes recorded"]
+    faults = ["move-database", "kill-leader", "split", "add-shard"]
+    assert run(tmp_path, [ChangeStream()], Topology(shards=2), faults)["changes recorded"]
 
 
 # ---- rolling upgrades

@@ -1,7 +1,8 @@
 """Writers change keys at all members, and a consumer group reads the change stream.
 
 Each change sets a key of its own, and increments a counter that is not recorded. Writers retry it with RAFT.ONCE until
-they have the counter's value. So the position of each change in the log is known.
+they have the counter's value. So the position of each change in the log is known. The keys are in the database of
+shard 1's stream, which is database 1 if database 0 is sharded.
 """
 
 from __future__ import annotations
@@ -27,9 +28,9 @@ class ChangeStream(Workload):
     changes: int = 2000
 
     def validate(self, topology, faults):
-        starts_split = topology.shards > 1 and topology.is_split
-        if starts_split or SPLITTING_FAULTS.intersection(faults):
-            raise InvalidRun("a change stream needs an unsharded database. Use --unsplit and the fault move-database")
+        moves_database = "move-database" in faults or SPLITTING_FAULTS.intersection(faults)
+        if moves_database and not topology.is_split:
+            raise InvalidRun("leave out --unsplit: the change stream would switch databases at the first move")
 
     def flags(self, seconds):
         return "--snapshot-log-bytes-max", "2097152"  # so that members also start from snapshots
@@ -39,15 +40,17 @@ class ChangeStream(Workload):
         self._unanswered = {}
         self._received = {}
         with self.bed.admin() as client:
+            self._database = client.status().get("stream_db", 0)
+            client("SELECT", self._database)
             client("XGROUP", "CREATE", "changes", "group", "0", "MKSTREAM")
             client("CONFIG", "SET", "notify-stream", "changes orders:*", "notify-stream-max-len", 0)
             self._sessions = [client("RAFT.SESSION", "OPEN", "TTL", 600_000) for _ in range(WRITERS)]
 
     def clients(self):
-        return map(self._write, self.bed.connect(WRITERS, roams=True), self._sessions)
+        return map(self._write, self.bed.connect(WRITERS, roams=True, database=self._database), self._sessions)
 
     def consumers(self):
-        return map(self._read, self.bed.connect(roams=True))
+        return map(self._read, self.bed.connect(roams=True, database=self._database))
 
     def _write(self, connection, session):
         numbers = count(1)
@@ -88,17 +91,19 @@ class ChangeStream(Workload):
             if unanswered:
                 self._send(connection, unanswered)
                 return False
-        return has_group_caught_up(self.bed, "changes")
+        return has_group_caught_up(self.bed, "changes", self._database)
 
     def check(self):
         with self.bed.admin() as client:
+            client("SELECT", self._database)
             stream = client("XRANGE", "changes", "-", "+")
         changes = len(self._positions)
         assert sorted(self._positions.values()) == list(range(1, changes + 1)), "a change was not made exactly once"
         assert len(stream) == changes, f"the stream has {len(stream)} entries for {changes} changes"
         for key, position in self._positions.items():
             _, fields = stream[position - 1]
-            assert fields == [b"event", b"set", b"key", key, b"db", b"0"], f"entry {position} is {fields}, not {key}"
+            expected = [b"event", b"set", b"key", key, b"db", b"%d" % self._database]
+            assert fields == expected, f"entry {position} is {fields}, not {key}"
         received = sorted(entry for entries in self._received.values() for entry in entries.items())
         assert received == sorted(map(tuple, stream)), "the group has not given each entry to exactly one reader"
         self.bed.count("changes recorded", changes)

@@ -20,8 +20,9 @@ IDLE_MS = 1000
 """An entry that is pending for so long is given to another consumer."""
 
 
-def has_group_caught_up(bed, stream):
+def has_group_caught_up(bed, stream, database=0):
     with bed.admin() as client:
+        client("SELECT", database)
         [group] = map(named, client("XINFO", "GROUPS", stream))
     return group["pending"] == 0 and group["lag"] == 0
 

@@ -14,7 +14,7 @@ from math import inf
 from raftkv.group.log_time import ROUNDING_MS
 from tests.faults.connection import failed
 
-TTL_MS = 400
+TTL_MS = 200
 
 
 @dataclass
@@ -43,20 +43,22 @@ class Leases:
         number = next(self._numbers)
         deadline_s = time.monotonic() + (TTL_MS - ROUNDING_MS) / 1000
         lease = Lease((f"lease:{number}:a", f"lease:b:{number}"), deadline_s)
-        if failed(connection.transact(*(("SET", key, 1, "PX", TTL_MS) for key in lease.keys))):
+        if any(map(failed, connection.ask_all([("SET", key, 1, "PX", TTL_MS) for key in lease.keys]))):
             return None
         self._all.append(lease)
         self._latest[connection.number] = lease
         return lease
 
     def observe(self, connection, clients):
-        """Poll the lease of the next member's client, because a fault may hold up that member."""
+        """Poll the lease of the next member's client, because a fault may hold up that member. Each key needs its own
+        observer, because the read of a locked key waits."""
+        position = connection.number // clients
         neighbor = (connection.number + 1) % clients
         while True:
             lease = self._latest.get(neighbor)
-            if lease and connection.ask("PTTL", lease.keys[0]) == -1:
+            if lease and connection.ask("PTTL", lease.keys[position]) == -1:
                 lease.mark_seen()
-            yield 0.005
+            yield 0.02
 
     def check(self, client):
         """Return how many leases were renewed in time."""

@@ -36,7 +36,7 @@ class Migration(Workload):
         bed.log(f"the redis-server has {self._redis('DBSIZE')} keys")
         self._writer = bed.enter_context(ExitStack())
         self._writer.enter_context(writing(port, self.keys, PAUSE_S))
-        self._at = ",".join(f":{member.port}" for member in bed.cluster)
+        self._at = f":{bed.shards[0].wait_leader().port}"
         self._import = bed.enter_context(begin("import", f"redis://127.0.0.1:{port}", "--at", self._at))
         bed.callback(self._import.kill)
         output = ""
@@ -50,7 +50,7 @@ class Migration(Workload):
         self._import.send_signal(signal.SIGINT)
         output = finish(self._import, timeout_s=None)
         self.bed.log(f"the import has ended:\n{output}")
-        assert "refused" not in output
+        assert "refused" not in output, output
         time.sleep(SHORT_LIVED_S)  # a key must not expire between two looks at it
         with self.bed.admin() as client:
             self.bed.count("keys imported", assert_same_data(self._redis, client))

@@ -92,8 +92,8 @@ class Transfers(Workload):
         bed = self.bed
         tasks = [self._work(connection, bed.new_random()) for connection in bed.connect()]
         if self.ttls:
-            observers = bed.connect()
-            tasks += [self._leases.observe(connection, len(observers)) for connection in observers]
+            clients = len(tasks)
+            tasks += [self._leases.observe(connection, clients) for connection in bed.connect(2 * clients)]
         return [*tasks, self._back_up(bed.new_random())]
 
     def _work(self, connection, random):
@@ -101,7 +101,7 @@ class Transfers(Workload):
         if self.scripts:
             actions.append(self._add_by_script)
         if self.ttls:
-            actions.append(self._add_and_renew)
+            actions += [self._add_and_renew] * 3
         while True:
             random.choice(actions)(connection, random)
             yield PAUSE_S
@@ -140,7 +140,7 @@ class Transfers(Workload):
         lease = self._leases.take(connection)
         if lease is None:
             return
-        margin_s = random.uniform(0, random.choice((0.03, 0.3)))
+        margin_s = random.uniform(0, 0.15)
         time.sleep(max(0, lease.deadline_s - margin_s - time.monotonic()))
         if replies := self._add(connection, random, *(("PERSIST", key) for key in lease.keys)):
             lease.mark_seen()
