@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.integration.cluster import Client, Member, ReplyError, free_ports, wait_until
-from tests.integration.past import wait_archived
 from tests.redis_machine.casework import words
+from tests.support.archives import wait_archived
 from tests.support.forked import run_raftkv
 
 LINES = r"""

@@ -28,7 +28,7 @@ from raftkv.sharding.transactions.entries import Commit, Decide, Resolve
 from tests.integration.cluster import Member, free_ports, wait_until
 from tests.integration.groups import PATIENCE_S
 from tests.integration.old_data import YEARS_MS
-from tests.integration.past import wait_archived
+from tests.support.archives import wait_archived
 
 PEER_PORTS = {1: 10_801, 2: 10_802}
 """The logs contain the peer addresses, so the ports are fixed. `free_ports` never returns them."""

@@ -19,7 +19,7 @@ from raftkv.storage.archive import archives_in
 from raftkv.storage.files import Files
 from raftkv.storage.stores import Directory
 from tests.integration.cluster import Cluster, Member, wait_until
-from tests.integration.past import persistence, restored, wait_archived
+from tests.support.archives import persistence, restored, wait_archived
 from tests.support.forked import run_raftkv
 
 pytestmark = pytest.mark.processes

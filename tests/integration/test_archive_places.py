@@ -11,8 +11,8 @@ from raftkv.storage.archive_place import ArchivePlace
 from raftkv.storage.files import Files
 from raftkv.storage.stores import Directory
 from tests.integration.cluster import Cluster, wait_until
-from tests.integration.past import persistence, wait_archived
 from tests.integration.test_archive import flags, raftkv, values_at
+from tests.support.archives import persistence, wait_archived
 from tests.support.keys import new_key
 
 

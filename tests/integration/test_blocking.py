@@ -10,8 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cluster import Cluster, Member
-from tests.integration.jobs import KillOnce, account_for
+from tests.integration.cluster import Cluster
 from tests.redis_machine.waiting import CLIENTS, Heard, RealSide, Step, as_sent, play_all
 from tests.support.redis_server import RespConnection, start_redis_server
 
@@ -65,14 +64,6 @@ def redis_port() -> Iterator[int]:
 def test_clients_at_all_members_are_served_as_by_a_redis_server(cluster: Cluster, redis_port: int) -> None:
     _, served = play_all(range(4), lambda: MembersSide(cluster), lambda: RealSide(redis_port))
     assert served > 20
-
-
-def test_no_job_is_lost_when_the_leader_dies(cluster: Cluster, leader: Member) -> None:
-    kill_once = KillOnce(cluster, leader)
-    account = account_for(cluster, "BLMOVE", 600, kill_once)
-    assert kill_once.killed
-    assert account.acknowledged  # only what was on its way at the kill is uncertain
-    assert account.acknowledged + account.uncertain == 600
 
 
 def test_the_program_of_the_documentation_works(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:

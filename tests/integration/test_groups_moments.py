@@ -10,18 +10,14 @@ from random import Random
 import pytest
 
 from raftkv.archive.replay import entries_in
-from raftkv.cli.archive import machine_maker
-from raftkv.cli.past import state_at
-from raftkv.cli.source import opened
 from raftkv.sharding.entries import is_change
 from raftkv.sharding.moves.entries import Done, Fill, Give, Take
-from raftkv.storage.archive import archives_in, archives_of_other_groups, read_log
+from raftkv.storage.archive import read_log
 from raftkv.storage.files import Files
-from raftkv.storage.stores import Directory
 from tests.integration.cluster import ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
-from tests.integration.past import restored
 from tests.integration.test_archive import flags, raftkv
+from tests.support.archives import archives, restored, values_in
 
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.deep]
 
@@ -57,17 +53,6 @@ def check(values: dict[bytes, bytes]) -> None:
     assert counted == sorted(counted, reverse=True)
     assert counted[0] - counted[-1] <= 1
     assert values == dict(zip(KEYS, KEYS, strict=True))
-
-
-def values_in(path: Path, until: str = "") -> dict[bytes, bytes]:
-    """A snapshot in which a key stands twice cannot be loaded."""
-    with opened(str(path), None) as source:
-        return dict(state_at(source, until, "", machine_maker("", None)).machine.keyspace.databases[0].values)
-
-
-def archives(directory: Path) -> dict:
-    [first] = archives_in(Directory(Files()), str(directory))
-    return {1: first} | {group: each for group, [each] in archives_of_other_groups(first).items()}
 
 
 def entries_of_moves(directory: Path) -> dict[type, list[str]]:

@@ -11,10 +11,10 @@ import pytest
 
 from raftkv.migration.rdb_file import RdbFile, RdbLibrary
 from tests.integration.cluster import Client, Cluster, wait_until
-from tests.integration.move import begin, finish, writing
 from tests.migration.content import SHORT_LIVED_S, assert_equal, content, fill
 from tests.migration.files import key, rdb
 from tests.redis_machine.rdb.made import payload, string
+from tests.support.migrating import begin, finish, writing
 from tests.support.redis_server import encode_command, start_redis_server
 
 pytestmark = [pytest.mark.processes, pytest.mark.redis, pytest.mark.long]

@@ -15,8 +15,8 @@ import pytest
 
 from tests.integration.cluster import Client, Member, free_ports, wait_until
 from tests.integration.old_data import answer, read_keys
-from tests.integration.past import restored
 from tests.integration.test_backup import raftkv
+from tests.support.archives import restored
 
 pytestmark = pytest.mark.processes
 

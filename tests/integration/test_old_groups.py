@@ -23,7 +23,7 @@ from tests.integration.old_groups import (
     two_groups,
     wait_connected,
 )
-from tests.integration.past import restored
+from tests.support.archives import restored
 
 pytestmark = [pytest.mark.processes, pytest.mark.parametrize("version", ["46b5b564"])]
 

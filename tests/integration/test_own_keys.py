@@ -10,10 +10,10 @@ import pytest
 
 from raftkv.migration.rdb_file import Key, RdbFile
 from tests.integration.cluster import Client, Cluster
-from tests.integration.past import wait_archived
 from tests.migration.files import key, rdb, store
 from tests.migration.test_append_only import commands, copy, write_set
 from tests.redis_machine.rdb.made import payload, string
+from tests.support.archives import wait_archived
 from tests.support.forked import run_raftkv
 from tests.support.redis_server import start_redis_server
 

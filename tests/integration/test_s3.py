@@ -1,4 +1,4 @@
-"""Backups and the archive in a real S3 server, encrypted. `test_past.py` also kills the server."""
+"""Backups and the archive in a real S3 server, encrypted. `tests/faults/` also kills the server."""
 
 import gc
 import os
@@ -10,8 +10,8 @@ import pytest
 from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import PIECE_BYTES
 from tests.integration.cluster import Cluster, wait_until
-from tests.integration.past import persistence, restored, wait_archived
 from tests.integration.test_archive import flags, raftkv
+from tests.support.archives import persistence, restored, wait_archived
 from tests.support.keys import new_key
 from tests.support.s3 import S3Server
 

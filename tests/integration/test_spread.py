@@ -1,4 +1,4 @@
-"""A spread database with real members: small runs of `spread.py` and `transfers.py`, and clients of Redis Cluster."""
+"""A spread database with real members: clients of Redis Cluster."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from redis.cluster import RedisCluster
 
 from raftkv.commands.keys import SLOTS
-from tests.integration import spread, transfers
+from tests.faults.topology import PATIENT
 from tests.integration.groups import PATIENCE_S, GroupedCluster
 from tests.integration.test_node_client import SCRIPTS
 from tests.support.node import install
@@ -20,30 +20,10 @@ from tests.support.node import install
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.long
-def test_each_of_four_groups_gets_its_part_of_the_keys(tmp_path):
-    assert max(spread.run(tmp_path, 2000, groups=4, members=1)) <= 0.3
-
-
-@pytest.mark.long
-@pytest.mark.deep
-def test_leaders_are_killed_at_each_step_of_a_move(tmp_path):
-    spread.run(tmp_path, 5000, kills=True)
-
-
-@pytest.mark.long
-@pytest.mark.deep
-def test_transfers_keep_their_sum_in_reads_backups_and_restores(tmp_path):
-    transfers.run(tmp_path, 15)
-
-
-# ---- clients of Redis Cluster
-
-
 @pytest.fixture(scope="module")
 def groups(tmp_path_factory):
     directory = tmp_path_factory.mktemp("spread")
-    with GroupedCluster(directory, (1, 1), "--client-routing", "redirect", *spread.PATIENT) as cluster:
+    with GroupedCluster(directory, (1, 1), "--client-routing", "redirect", *PATIENT) as cluster:
         yield cluster
 
 
@@ -56,7 +36,7 @@ def moving(cluster):
     def keep_moving():
         while not is_over.is_set():
             for target, first in ((2, SLOTS // 2), (2, 0), (1, SLOTS // 2), (1, 0)):
-                spread.move(cluster, target, first, first + SLOTS // 2 - 1)
+                cluster.move_slots(target, first, first + SLOTS // 2 - 1)
             rounds.append(None)
 
     def numbers():
@@ -100,14 +80,14 @@ def test_redis_cli(groups):
         for number in numbers:
             output = run("redis-cli", "-c", "-p", groups.members[1].port, text=lines).splitlines()
             assert [line for line in output if not line.startswith("-> Redirected")] == [str(number)] * 20
-    spread.move(groups, 2, 0, 99)
+    groups.move_slots(2, 0, 99)
     assert "All 16384 slots covered" in run("redis-cli", "--cluster", "check", f"127.0.0.1:{groups.members[2].port}")
 
 
 @pytest.mark.long
 @pytest.mark.deep
 def test_redis_benchmark(groups):
-    spread.move(groups, 2, SLOTS // 2, SLOTS - 1)
+    groups.move_slots(2, SLOTS // 2, SLOTS - 1)
     port = groups.members[1].port
     command = [
         "redis-benchmark",

@@ -14,7 +14,7 @@ from raftkv.storage.archive import archives_in, unreadable
 from raftkv.storage.files import Files
 from raftkv.storage.stores import store_of
 from tests.integration.cluster import Cluster
-from tests.integration.past import wait_archived
+from tests.support.archives import wait_archived
 from tests.support.forked import run_raftkv
 from tests.support.mock_s3 import MockS3, error
 

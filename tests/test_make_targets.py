@@ -1,0 +1,44 @@
+"""Every check is run by a make target. pytest finds the tests, so this is about the programs in tests/."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from raftkv.testing.simulator.scenario import draw_scenario
+
+ROOT = Path(__file__).parents[1]
+MAKEFILE = (ROOT / "Makefile").read_text("utf-8")
+
+NO_CHECKS = {
+    "tests.dashboard_pictures": "takes the manual's pictures",
+    "tests.integration.old_data": "writes a release's fixtures",
+    "tests.integration.old_groups": "writes a release's fixtures",
+    "tests.integration.killed_at": "a child process of tests",
+    "tests.redis_machine.both_forms": "a child process of tests",
+}
+"""Neither are the programs in tests/support/."""
+
+
+def programs() -> set[str]:
+    found = set()
+    for path in (ROOT / "tests").rglob("*.py"):
+        if path.stem == "__main__" or "\nif __name__ ==" in path.read_text("utf-8"):
+            module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
+            found.add(module.removesuffix(".__main__"))
+    return {module for module in found if not module.startswith("tests.support.")}
+
+
+def modules_run_by_make() -> set[str]:
+    recipes = "\n".join(re.findall(r"(?m)^\t.*", MAKEFILE))
+    scripts = [(ROOT / name).read_text("utf-8") for name in re.findall(r"\.ci/[\w-]+", recipes)]
+    return set(re.findall(r"\btests(?:\.\w+)+", "\n".join([recipes, *scripts])))
+
+
+def test_every_check_has_a_make_target() -> None:
+    assert programs() - modules_run_by_make() == set(NO_CHECKS), "add the program to a target, or to NO_CHECKS"
+
+
+def test_sim_long_has_sharded_clusters_by_default() -> None:
+    [first] = re.findall(r"(?m)^sim-long: SEED = (\d+)", MAKEFILE)
+    assert {draw_scenario(int(first) + offset).groups for offset in range(16)} == {1, 2, 4}
