@@ -32,7 +32,7 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.redis.math import geohash, hll
 from raftkv.redis.rdb import listpack
 from raftkv.redis.scripting.host import sha_of
-from raftkv.redis.types import rope
+from raftkv.redis.types.string import rope
 from raftkv.testing.simulator.simulation import run as simulate
 from tests.redis_machine.casework import START_MS, context
 

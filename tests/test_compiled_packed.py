@@ -22,10 +22,10 @@ from raftkv.redis.engine.packed import packed, packed_from, unpacked
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Packed
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.types.hash import Hash
-from raftkv.redis.types.list import List
-from raftkv.redis.types.set import Set
-from raftkv.redis.types.sorted_set import NameRange, ScoreRange, SortedSet
+from raftkv.redis.types.hash.value import Hash
+from raftkv.redis.types.list.value import List
+from raftkv.redis.types.set.value import Set
+from raftkv.redis.types.zset.value import NameRange, ScoreRange, SortedSet
 from tests.redis_machine.casework import MachineClient, context, words
 
 pytestmark = pytest.mark.slow

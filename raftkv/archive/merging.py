@@ -40,7 +40,7 @@ from raftkv.redis.snapshot import (
     has_deadlines,
     records_in,
 )
-from raftkv.redis.types.stream import Stream
+from raftkv.redis.types.stream.value import Stream
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import groups_in, shard_state, transactions_in

@@ -26,7 +26,7 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.rdb.payload import WrongFooter, value_of
 from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES
-from raftkv.redis.types.expiring_hash import DATE_MS_MAX, ExpiringHash
+from raftkv.redis.types.hash.expiring import DATE_MS_MAX, ExpiringHash
 
 SLEEP_MS: Final = 1 << 45
 """Twice this is the first date that a field cannot have."""

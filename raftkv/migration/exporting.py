@@ -23,7 +23,6 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldWriter, encoded_length, encoded_string
-from raftkv.redis.rdb.streams import simplify
 from raftkv.redis.rdb.write import write_value
 from raftkv.redis.snapshot import (
     STRING_TYPE,
@@ -37,8 +36,9 @@ from raftkv.redis.snapshot import (
     records_in,
     value_from,
 )
-from raftkv.redis.types.expiring_hash import DATE_MS_MAX, FIRST_PIECES
-from raftkv.redis.types.stream import Stream
+from raftkv.redis.types.hash.expiring import DATE_MS_MAX, FIRST_PIECES
+from raftkv.redis.types.stream.rdb import simplify
+from raftkv.redis.types.stream.value import Stream
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
@@ -281,7 +281,7 @@ class _LargeValue:
 
 
 class _ExpiringHash(_LargeValue):
-    """A hash of any size whose fields may have deadlines (rdb/expiring_hashes.py). Expired fields are left out."""
+    """A hash of any size whose fields may have deadlines (types/hash/expiring_rdb.py). Expired fields are left out."""
 
     def __init__(self, type_number: int, meta: SnapshotMeta) -> None:
         super().__init__("hash")

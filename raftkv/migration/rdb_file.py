@@ -29,7 +29,7 @@ from raftkv.migration.source_file import HOW_TO_GET_ONE, map_file, no_redis_file
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader
-from raftkv.redis.types.expiring_hash import DATE_MS_MAX
+from raftkv.redis.types.hash.expiring import DATE_MS_MAX
 
 _HEADER_BYTES: Final = 9
 _HEADER: Final = re.compile(rb"(REDIS|VALKEY)([0-9]+)")

@@ -20,15 +20,15 @@ from raftkv.commands.replies import stream_id_text
 from raftkv.migration.rdb_file import CUT_DEADLINES, Key, Value
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb import listpack, type_numbers, ziplist
-from raftkv.redis.rdb.expiring_hashes import dated_fields
 from raftkv.redis.rdb.fields import FieldReader, encoded_length, encoded_string
 from raftkv.redis.rdb.payload import payload_of, with_footer
 from raftkv.redis.rdb.read import read_value, text_score
-from raftkv.redis.rdb.streams import read_stream
-from raftkv.redis.types.expiring_hash import DATE_MS_MAX, ExpiringHash
-from raftkv.redis.types.hash import Hash
-from raftkv.redis.types.stream import Stream
-from raftkv.redis.types.stream_groups import ConsumerGroup
+from raftkv.redis.types.hash.expiring import DATE_MS_MAX, ExpiringHash
+from raftkv.redis.types.hash.expiring_rdb import dated_fields
+from raftkv.redis.types.hash.value import Hash
+from raftkv.redis.types.stream.groups import ConsumerGroup
+from raftkv.redis.types.stream.rdb import read_stream
+from raftkv.redis.types.stream.value import Stream
 
 Arguments = list[bytes]
 

@@ -52,7 +52,6 @@ from raftkv.redis.eviction import KeyEvictor, evict
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.blocking import wait_of
 from raftkv.redis.handlers.functions import add_prepared
-from raftkv.redis.handlers.stream_reading import later_reads
 from raftkv.redis.inspection import KeyspaceInspection
 from raftkv.redis.notifications import MISSING, notifying
 from raftkv.redis.read_deadlines import ReadDeadlines
@@ -62,7 +61,8 @@ from raftkv.redis.scripting.growth import is_script_without_flags, script_growth
 from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.serving import Serving, first_ready_key, is_locked
 from raftkv.redis.snapshot import digests_of, keyspace_from, slices_of
-from raftkv.redis.types.rope import String
+from raftkv.redis.types.stream.reading import later_reads
+from raftkv.redis.types.string.rope import String
 from raftkv.redis.wrappers import Use, wrapped
 
 _Handlers = dict[bytes, tuple[Handler, int]]

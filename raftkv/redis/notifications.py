@@ -35,9 +35,9 @@ from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.notifier import IN_ALL, NOT_IN_ALL, KeyEvent, Notifier
 from raftkv.redis.engine.values import type_name
 from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
-from raftkv.redis.handlers import hash_expiry
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
 from raftkv.redis.registry import SPECS
+from raftkv.redis.types.hash import expiry_commands as hash_expiry
 
 MISSING: Final = "m"
 _NOT_RECORDED: Final = "noc"

@@ -21,10 +21,10 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.packed import packed_from
 from raftkv.redis.engine.values import LISTED_MAX, Collection, Packed, Stored
 from raftkv.redis.snapshot import STRING_TYPE, has_deadlines, value_from
-from raftkv.redis.types.expiring_hash import ExpiringHash
-from raftkv.redis.types.list import List
-from raftkv.redis.types.rope import Rope, String, overwritten
-from raftkv.redis.types.stream import Stream
+from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.list.value import List
+from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.types.string.rope import Rope, String, overwritten
 
 _PIECES_OF_MEMBER: Final = {"hash": 2, "set": 1, "zset": 2}
 """For the types whose first piece is their encoding."""

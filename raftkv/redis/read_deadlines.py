@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from raftkv.commands.command import Command, Kind
 from raftkv.redis.engine.database import Keyspace
-from raftkv.redis.types.expiring_hash import ExpiringHash
+from raftkv.redis.types.hash.expiring import ExpiringHash
 
 
 class ReadDeadlines:

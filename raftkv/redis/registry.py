@@ -7,13 +7,18 @@ found by themselves. CONTRIBUTING.md has the recipe for a new command.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from importlib import import_module
 from typing import Final
 
 from raftkv.commands.command import command_table
 from raftkv.commands.specs import Spec, specs_in
 from raftkv.redis import handlers
 
-SPECS: Final = specs_in(handlers)
+_FOLDERS: Final = [
+    import_module(f"raftkv.redis.types.{name}") for name in ("string", "list", "set", "hash", "zset", "stream")
+]
+
+SPECS: Final = tuple(spec for folder in (handlers, *_FOLDERS) for spec in specs_in(folder))
 
 ONLY_HERE: Final = frozenset(spec.name for spec in SPECS if not spec.in_redis)
 """Commands that Redis does not have. Tests that compare with a redis-server leave them out."""

@@ -61,13 +61,13 @@ from raftkv.redis.engine.tables import grown
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
 from raftkv.redis.engine.watches import WatchEntry
-from raftkv.redis.types.expiring_hash import FIRST_PIECES, ExpiringHash
-from raftkv.redis.types.hash import Hash
-from raftkv.redis.types.list import List
-from raftkv.redis.types.rope import ROPE_BYTES_MIN, Rope, String
-from raftkv.redis.types.set import Set
-from raftkv.redis.types.sorted_set import SortedSet
-from raftkv.redis.types.stream import Stream
+from raftkv.redis.types.hash.expiring import FIRST_PIECES, ExpiringHash
+from raftkv.redis.types.hash.value import Hash
+from raftkv.redis.types.list.value import List
+from raftkv.redis.types.set.value import Set
+from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.types.string.rope import ROPE_BYTES_MIN, Rope, String
+from raftkv.redis.types.zset.value import SortedSet
 
 T = TypeVar("T")
 

@@ -13,7 +13,7 @@ from raftkv.commands.replies import OK
 from raftkv.group import proposer
 from raftkv.machine.interface import ReadContext
 from raftkv.redis.engine import database
-from raftkv.redis.types import expiring_hash
+from raftkv.redis.types.hash import expiring as expiring_hash
 from tests.support.cluster import Cluster
 
 SEED = 1

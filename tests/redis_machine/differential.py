@@ -25,8 +25,8 @@ from raftkv.redis.engine.values import Collection
 from raftkv.redis.rdb.payload import value_of
 from raftkv.redis.rdb.type_numbers import HASH, LIST_QUICKLIST_2, SET, SET_INTSET, STREAMS, ZSET_2, ZSET_LISTPACK
 from raftkv.redis.registry import SPECS
-from raftkv.redis.types.stream import Stream
-from raftkv.redis.types.stream_producers import Producers
+from raftkv.redis.types.stream.producers import Producers
+from raftkv.redis.types.stream.value import Stream
 from tests.redis_machine.differences import ENCODINGS_HERE, REENCODED, REENCODING, STORED_DISTANCES, UNORDERED
 from tests.redis_machine.lines import (
     bitmaps,

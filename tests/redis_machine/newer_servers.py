@@ -15,14 +15,14 @@ from typing import Any, Final
 
 from raftkv.commands.replies import Error
 from raftkv.redis.engine.thresholds import Thresholds
-from raftkv.redis.handlers import hash_expiry
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS
 from raftkv.redis.rdb.payload import FOOTER_BYTES, payload_of, value_of, with_footer
 from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES, HASH, HASH_LISTPACK, STREAMS, ZSET_LISTPACK
 from raftkv.redis.registry import COMMANDS
-from raftkv.redis.types.expiring_hash import DATE_MS_MAX
-from raftkv.redis.types.hash import Hash
-from raftkv.redis.types.stream import Stream
+from raftkv.redis.types.hash import expiry_commands as hash_expiry
+from raftkv.redis.types.hash.expiring import DATE_MS_MAX
+from raftkv.redis.types.hash.value import Hash
+from raftkv.redis.types.stream.value import Stream
 from tests.redis_machine.differences import NEWER_FIELDS, OLDER_ERRORS, VALKEY_ERRORS, VALKEY_FIELD_ERRORS
 from tests.redis_machine.servers import PAST, Server
 from tests.redis_machine.words import Argv

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from raftkv.redis.engine import lazy_free
-from raftkv.redis.types import chunked_list
-from raftkv.redis.types.chunked_list import ChunkedList
+from raftkv.redis.types.list import chunked_list
+from raftkv.redis.types.list.chunked_list import ChunkedList
 
 ELEMENT = st.sampled_from([b"a", b"b", b"c"])
 PLACE = st.integers(0, 10**6)

@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.commands.replies import OK, Error, Pairs, Simple
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.types.hash import Hash
+from raftkv.redis.types.hash.value import Hash
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, Case, MachineClient, arity, cases, error, run_on_machine
 
 WRONG_TYPE = Error("WRONGTYPE Operation against a key holding the wrong kind of value")

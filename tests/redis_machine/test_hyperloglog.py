@@ -137,7 +137,7 @@ def test_pfcount_is_cached_and_does_not_change_the_value() -> None:
 def test_adding_many_elements_to_a_long_sparse_value_is_quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each change searches the sparse form from its beginning. Every member would need a minute for a value that was
     made long on purpose, so such a value becomes dense early."""
-    monkeypatch.setattr("raftkv.redis.handlers.hyperloglog._SPARSE_WORK_MAX", 20_000)
+    monkeypatch.setattr("raftkv.redis.types.string.hyperloglog._SPARSE_WORK_MAX", 20_000)
     client, reference = MachineClient(), MachineClient()
     names = [b"%d" % number for number in range(1000)]
     client.call(b"PFADD", b"h", *names)

@@ -6,7 +6,7 @@ import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Simple
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.types.list import List
+from raftkv.redis.types.list.value import List
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, Case, MachineClient, arity, cases, error, run_on_machine
 
 WRONG_TYPE = Error("WRONGTYPE Operation against a key holding the wrong kind of value")

@@ -28,9 +28,9 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Packed, Value
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.types.dict_collection import DictCollection
-from raftkv.redis.types.list import List
-from raftkv.redis.types.stream import ID_MAX, Stream
-from raftkv.redis.types.stream_groups import ConsumerGroup
+from raftkv.redis.types.list.value import List
+from raftkv.redis.types.stream.groups import ConsumerGroup
+from raftkv.redis.types.stream.value import ID_MAX, Stream
 from tests.redis_machine.casework import START_MS, context
 from tests.redis_machine.differential import LINES, sequences
 from tests.redis_machine.words import KEYS, Argv, key, line

@@ -266,7 +266,7 @@ def test_a_polygon_with_many_corners_around_many_places_is_refused(monkeypatch: 
     client = MachineClient()
     client.call(b"GEOADD", b"g", *(arg for number in range(5000) for arg in (b"1", b"1", b"%d" % number)))
     corners = b"0 0 3 0 3 3 0 3".split() * 1000
-    monkeypatch.setattr("raftkv.redis.handlers.geo_search.Search.shape", None)  # to make the polygon is much work
+    monkeypatch.setattr("raftkv.redis.types.zset.geo_search.Search.shape", None)  # to make the polygon is much work
     reply = client.call(b"GEOSEARCH", b"g", b"BYPOLYGON", b"4000", *corners)
     assert reply.text.startswith("ERR 4000 corners are too many for the 5000 places around the polygon")
 

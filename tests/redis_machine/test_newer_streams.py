@@ -14,12 +14,14 @@ from raftkv.commands.replies import NULL_ARRAY, OK, Error, KeyedReplies
 from raftkv.machine.interface import Waiter
 from raftkv.machine.internal_commands import configure_command, exec_command
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
-from raftkv.redis.handlers import costs, stream_reading, streams
+from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.blocking import wait_of
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
-from raftkv.redis.types import stream_groups
-from raftkv.redis.types.stream_groups import Pending, PendingTable
+from raftkv.redis.types.stream import commands as streams
+from raftkv.redis.types.stream import groups as stream_groups
+from raftkv.redis.types.stream import reading as stream_reading
+from raftkv.redis.types.stream.groups import Pending, PendingTable
 from tests.redis_machine.casework import (
     START_MS,
     SYNTAX,

@@ -15,10 +15,10 @@ import pytest
 from raftkv.commands.replies import Excerpt
 from raftkv.machine.digests import HASH_MODULUS
 from raftkv.redis import snapshot
-from raftkv.redis.handlers import bitmaps, strings
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.types import rope
-from raftkv.redis.types.rope import Rope, String, overwritten
+from raftkv.redis.types.string import bitmaps, rope
+from raftkv.redis.types.string import commands as strings
+from raftkv.redis.types.string.rope import Rope, String, overwritten
 from raftkv.wire.resp_encode import WEIGHT_MAX, encode, encode_in_pieces
 from tests.redis_machine.casework import MachineClient
 

@@ -267,7 +267,7 @@ def test_an_unexpected_exception_costs_one_script(client: Client, monkeypatch: p
         raise ZeroDivisionError
 
     client.call(b"RPUSH", b"l", b"0")
-    monkeypatch.setattr("raftkv.redis.handlers.strings.Database.put", fail)
+    monkeypatch.setattr("raftkv.redis.types.string.commands.Database.put", fail)
     budget = client.machine.keyspace.budget
     client.expects_exceptions = True
     reply = client.eval("redis.call('rpush', 'l', 1) pcall(redis.call, 'append', 'a', 1) redis.call('rpush', 'l', 2)")

@@ -9,7 +9,7 @@ import pytest
 from raftkv.commands.replies import OK, Error, SetReply, Simple
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.types.set import Set
+from raftkv.redis.types.set.value import Set
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, Case, MachineClient, cases, error, run_on_machine
 
 WRONG_TYPE = Error("WRONGTYPE Operation against a key holding the wrong kind of value")

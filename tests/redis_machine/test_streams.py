@@ -17,17 +17,19 @@ from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import configure_command
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.handlers import costs, stream_delivery, stream_groups
-from raftkv.redis.handlers.stream_ids import parse_id
+from raftkv.redis.handlers import costs
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.rdb import streams as rdb_streams
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.fields import FieldWriter
 from raftkv.redis.rdb.payload import with_footer
-from raftkv.redis.rdb.streams import _listpack_of, _put_id
-from raftkv.redis.types import stream_groups as stream_groups_type
-from raftkv.redis.types.stream import ID_MAX
-from raftkv.redis.types.stream_groups import Pending, PendingTable
+from raftkv.redis.types.stream import delivery as stream_delivery
+from raftkv.redis.types.stream import group_commands as stream_groups
+from raftkv.redis.types.stream import groups as stream_groups_type
+from raftkv.redis.types.stream import rdb as rdb_streams
+from raftkv.redis.types.stream.groups import Pending, PendingTable
+from raftkv.redis.types.stream.ids import parse_id
+from raftkv.redis.types.stream.rdb import _listpack_of, _put_id
+from raftkv.redis.types.stream.value import ID_MAX
 from tests.redis_machine.casework import START_MS, Case, MachineClient, cases, context, error, run_on_machine
 
 FIRST: Reply = [b"1-1", [b"f", b"a"]]

@@ -87,8 +87,8 @@ def test_a_lazy_reply_equals_a_complete_one(
 ) -> None:
     walked = client.call(*line.split())
     assert is_lazy(walked)
-    for module in ("sets", "hashes", "lists", "zset_ranges"):
-        monkeypatch.setattr(f"raftkv.redis.handlers.{module}.LISTED_MAX", 1 << 30)
+    for module in ("set.commands", "hash.commands", "list.commands", "zset.ranges"):
+        monkeypatch.setattr(f"raftkv.redis.types.{module}.LISTED_MAX", 1 << 30)
     listed = client.call(*line.split())
     assert not is_lazy(listed)
     expected = listed if b"RAND" not in line else walked

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Pairs, Simple
 from raftkv.redis.engine import lazy_free
 from raftkv.redis.engine.thresholds import Thresholds
-from raftkv.redis.handlers.zset_ranges import name_range
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.math.double import parse_double, parse_limit
-from raftkv.redis.types.sorted_set import SortedSet
+from raftkv.redis.types.zset.ranges import name_range
+from raftkv.redis.types.zset.value import SortedSet
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, Case, MachineClient, cases, error, run_on_machine
 
 WRONG_TYPE = Error("WRONGTYPE Operation against a key holding the wrong kind of value")

@@ -58,10 +58,10 @@ from raftkv.redis.engine.thresholds import Thresholds, capped
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
 from raftkv.redis.engine.versions import CAPPED_THRESHOLDS_SINCE, DEFER_SINCE, NEW_OPTIONS_SINCE, NEWEST
 from raftkv.redis.engine.watches import Watches
-from raftkv.redis.types.expiring_hash import ExpiringHash, LivingHash
-from raftkv.redis.types.hash import Hash
+from raftkv.redis.types.hash.expiring import ExpiringHash, LivingHash
+from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.order import PAIR_BYTES, Order
-from raftkv.redis.types.rope import Rope
+from raftkv.redis.types.string.rope import Rope
 
 C = TypeVar("C", bound=Collection)
 _Changed = TypeVar("_Changed", bound=MutableMapping[bytes, None] | None)

@@ -1,6 +1,6 @@
 """Finds the hashes of a database whose fields expire next.
 
-A hash knows the deadlines of its fields (types/expiring_hash.py). The database has an order with one entry for each
+A hash knows the deadlines of its fields (types/hash/expiring.py). The database has an order with one entry for each
 hash that has deadlines: its first deadline, and its key. SET and DEL do not tell the order that a hash is gone. The
 hash does so itself when it is freed. That may be late, for example during a snapshot, so `first` checks each entry.
 
@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Mapping
 
 from raftkv.redis.engine.values import Stored
-from raftkv.redis.types.expiring_hash import ExpiringHash
+from raftkv.redis.types.hash.expiring import ExpiringHash
 from raftkv.redis.types.order import Order
 
 _Entry = tuple[int, bytes]

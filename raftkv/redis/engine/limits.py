@@ -28,7 +28,7 @@ import msgspec
 from raftkv.commands.failures import BUDGET_SPENT
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
-from raftkv.redis.types.rope import EDIT_BYTES_MAX, GROWTH_PER_BYTE, ROPE_BYTES_MIN, String
+from raftkv.redis.types.string.rope import EDIT_BYTES_MAX, GROWTH_PER_BYTE, ROPE_BYTES_MIN, String
 
 REPEATED_COST_MAX: Final = 2_000_000
 """The most cost units that one command may do only because its arguments repeat work."""

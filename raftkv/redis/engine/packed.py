@@ -20,11 +20,11 @@ from typing import Any, Final
 from raftkv import compiled
 from raftkv.redis.engine.key_index import KeyIndex
 from raftkv.redis.engine.values import Collection, Packed
-from raftkv.redis.types.chunked_list import ChunkedList
-from raftkv.redis.types.hash import Hash
-from raftkv.redis.types.list import List
-from raftkv.redis.types.set import Set
-from raftkv.redis.types.sorted_set import SortedSet
+from raftkv.redis.types.hash.value import Hash
+from raftkv.redis.types.list.chunked_list import ChunkedList
+from raftkv.redis.types.list.value import List
+from raftkv.redis.types.set.value import Set
+from raftkv.redis.types.zset.value import SortedSet
 
 UNPACKED_KEYS_MAX: Final = 1024
 """So many collections of a database stay unpacked though they could be packed: a few megabytes at most."""

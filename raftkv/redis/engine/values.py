@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, final
 
 from raftkv import compiled
-from raftkv.redis.types.rope import String
+from raftkv.redis.types.string.rope import String
 
 
 class Collection(ABC):

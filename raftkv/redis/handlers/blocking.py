@@ -24,14 +24,15 @@ from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Collection, type_name
 from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE, SECOND_RELEASE
-from raftkv.redis.handlers import lists, zsets
 from raftkv.redis.handlers.arguments import remembering
-from raftkv.redis.handlers.stream_delivery import XREADGROUP_ARITY, claim_due_ms, read_as_group
-from raftkv.redis.handlers.stream_reading import ReadOptions, read_options
 from raftkv.redis.math.long_double import parse_long_double
-from raftkv.redis.types.list import List
-from raftkv.redis.types.sorted_set import SortedSet
-from raftkv.redis.types.stream import Stream
+from raftkv.redis.types.list import commands as lists
+from raftkv.redis.types.list.value import List
+from raftkv.redis.types.stream.delivery import XREADGROUP_ARITY, claim_due_ms, read_as_group
+from raftkv.redis.types.stream.reading import ReadOptions, read_options
+from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.types.zset import commands as zsets
+from raftkv.redis.types.zset.value import SortedSet
 
 command: Final = Specs("list", acl="list", version=SECOND_RELEASE)
 

@@ -31,12 +31,12 @@ from raftkv.redis.engine.values import LISTED_MAX, Stored, type_name
 from raftkv.redis.engine.versions import DATABASES_COUNT_SINCE, NEWER_REPLIES_SINCE, SMALL_COLLECTIONS_SINCE
 from raftkv.redis.handlers.arguments import asks_for_names, remembering
 from raftkv.redis.rdb import type_numbers
-from raftkv.redis.types.chunked_list import CHUNK_MAX
-from raftkv.redis.types.expiring_hash import ExpiringHash
-from raftkv.redis.types.list import List
-from raftkv.redis.types.rope import EDIT_BYTES_MAX, Rope
-from raftkv.redis.types.stream import Stream
-from raftkv.redis.types.string import STRING_BYTES_MAX
+from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.list.chunked_list import CHUNK_MAX
+from raftkv.redis.types.list.value import List
+from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.types.string.rope import EDIT_BYTES_MAX, Rope
+from raftkv.redis.types.string.value import STRING_BYTES_MAX
 
 
 class Cost(msgspec.Struct, frozen=True, gc=False):

@@ -16,9 +16,9 @@ from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.rdb.payload import WrongFooter, payload_of, value_of
-from raftkv.redis.types.expiring_hash import ExpiringHash
-from raftkv.redis.types.rope import String
-from raftkv.redis.types.stream import Stream
+from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.types.string.rope import String
 
 command: Final = Specs("generic")
 

@@ -24,12 +24,12 @@ from raftkv.redis.engine.values import Packed, Value
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.math.double import SHORT, c_text, parse_double
-from raftkv.redis.types.chunked_list import ChunkedList
-from raftkv.redis.types.hash import Hash
-from raftkv.redis.types.list import List
-from raftkv.redis.types.rope import ROPE_BYTES_MIN, String
-from raftkv.redis.types.set import Set
-from raftkv.redis.types.sorted_set import SortedSet
+from raftkv.redis.types.hash.value import Hash
+from raftkv.redis.types.list.chunked_list import ChunkedList
+from raftkv.redis.types.list.value import List
+from raftkv.redis.types.set.value import Set
+from raftkv.redis.types.string.rope import ROPE_BYTES_MIN, String
+from raftkv.redis.types.zset.value import SortedSet
 
 command: Final = Specs("generic", acl="set sortedset list dangerous", cost=costs.sort, script_steps=10)
 

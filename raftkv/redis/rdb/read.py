@@ -18,15 +18,15 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection, Value
 from raftkv.redis.math.double import leading_double
 from raftkv.redis.rdb import Malformed, intset, listpack, type_numbers, ziplist, zipmap
-from raftkv.redis.rdb.expiring_hashes import dated_fields
 from raftkv.redis.rdb.fields import FieldReader, Unpack
-from raftkv.redis.rdb.streams import read_stream
-from raftkv.redis.types.chunked_list import ChunkedList
-from raftkv.redis.types.expiring_hash import ExpiringHash
-from raftkv.redis.types.hash import Hash
-from raftkv.redis.types.list import List
-from raftkv.redis.types.set import Set
-from raftkv.redis.types.sorted_set import SortedSet
+from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.hash.expiring_rdb import dated_fields
+from raftkv.redis.types.hash.value import Hash
+from raftkv.redis.types.list.chunked_list import ChunkedList
+from raftkv.redis.types.list.value import List
+from raftkv.redis.types.set.value import Set
+from raftkv.redis.types.stream.rdb import read_stream
+from raftkv.redis.types.zset.value import SortedSet
 
 _SCORE_TEXT_MAX: Final = 127
 """Redis reads only this many characters of a score in a listpack."""

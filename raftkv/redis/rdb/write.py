@@ -14,15 +14,15 @@ from typing import Final
 
 from raftkv.redis.engine.values import Value
 from raftkv.redis.rdb import intset, listpack, type_numbers
-from raftkv.redis.rdb.expiring_hashes import write_expiring_hash
 from raftkv.redis.rdb.fields import FieldWriter
-from raftkv.redis.rdb.streams import write_stream
-from raftkv.redis.types.hash import Hash
-from raftkv.redis.types.list import List
-from raftkv.redis.types.rope import String
-from raftkv.redis.types.set import Set
-from raftkv.redis.types.sorted_set import SortedSet
-from raftkv.redis.types.stream import Stream
+from raftkv.redis.types.hash.expiring_rdb import write_expiring_hash
+from raftkv.redis.types.hash.value import Hash
+from raftkv.redis.types.list.value import List
+from raftkv.redis.types.set.value import Set
+from raftkv.redis.types.stream.rdb import write_stream
+from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.types.string.rope import String
+from raftkv.redis.types.zset.value import SortedSet
 
 _NODE_BYTES_MAX: Final = 8192
 """The largest size of a list node with Redis's default list-max-listpack-size (-2)."""

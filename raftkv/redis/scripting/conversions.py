@@ -30,7 +30,7 @@ from raftkv.commands.replies import (
 )
 from raftkv.lua.arguments import to_integer
 from raftkv.lua.values import FIELD_BYTES, TABLE_BYTES, Runtime, Table, Value, shown_key
-from raftkv.redis.types.rope import ROPE_BYTES_MIN
+from raftkv.redis.types.string.rope import ROPE_BYTES_MIN
 
 REPLY_DEPTH_MAX: Final = 100
 """How deep the tables of a result may be nested."""

@@ -20,7 +20,7 @@ from raftkv.group.state import commands_of
 from raftkv.machine.interface import ReadContext
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.raft.messages import Entry
-from raftkv.redis.types.expiring_hash import ExpiringHash
+from raftkv.redis.types.hash.expiring import ExpiringHash
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import Change, decode_change
 from raftkv.sharding.replica import ShardedReplica

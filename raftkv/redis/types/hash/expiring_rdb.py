@@ -1,0 +1,87 @@
+"""Hashes with fields that expire, in five forms. Dates are milliseconds since 1970.
+
+========================  ==========================================================================================
+HASH_WITH_DATES           count, then field, value, date (8 bytes; -1 for none). Valkey writes it
+HASH_WITH_TIMES           first date (8 bytes), count, then time, field, value. The time is a length: 0 for none,
+                          otherwise 1 + the milliseconds after the first date
+HASH_LISTPACK_WITH_DATES  first date, then a listpack of field, value, date (0 for none). Redis relies on its order: by
+                          dates, and fields without one at the end
+CANDIDATE_HASH            count, then date (a length; 0 for none), field, value
+CANDIDATE_HASH_LISTPACK   as HASH_LISTPACK_WITH_DATES, without the first date
+========================  ==========================================================================================
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from raftkv.commands.numbers import parse_integer
+from raftkv.redis.rdb import Malformed, listpack, type_numbers
+from raftkv.redis.rdb.fields import FieldReader, FieldWriter
+from raftkv.redis.types.hash.expiring import DATE_MS_MAX
+from raftkv.redis.types.hash.value import Hash
+
+DatedField = tuple[bytes, bytes, int | None]
+"""(field, value, time at which it expires)"""
+
+_DATE_BYTES: Final = 8
+
+
+def dated_fields(reader: FieldReader, type_number: int) -> Iterator[DatedField]:
+    """Read the fields of a hash, one by one. Dates that Redis would not accept, as Valkey does, become DATE_MS_MAX.
+    Raises Malformed."""
+    if type_number == type_numbers.HASH_WITH_DATES:
+        for _ in range(reader.count()):
+            yield reader.string(), reader.string(), _checked(_date(reader), none=-1)
+    elif type_number in (type_numbers.HASH_WITH_TIMES, type_numbers.CANDIDATE_HASH):
+        first_ms = _date(reader) if type_number == type_numbers.HASH_WITH_TIMES else 1
+        for _ in range(reader.count()):
+            time = reader.length()
+            yield reader.string(), reader.string(), _checked(first_ms + time - 1) if time else None
+    else:
+        if type_number == type_numbers.HASH_LISTPACK_WITH_DATES:
+            _date(reader)
+        elements = reader.members(listpack.unpack)
+        if len(elements) % 3:
+            raise Malformed("the last field is incomplete")
+        for at in range(0, len(elements), 3):
+            yield elements[at], elements[at + 1], _checked(parse_integer(elements[at + 2]), none=0)
+
+
+def _date(reader: FieldReader) -> int:
+    return int.from_bytes(reader.take(_DATE_BYTES), "little", signed=True)
+
+
+def _checked(date_ms: int | None, none: int | None = None) -> int | None:
+    """`none`: the number that stands for no date."""
+    if date_ms is not None and date_ms == none:
+        return None
+    if date_ms is None or date_ms < 0:
+        raise Malformed("the end of a field is not a date")
+    return min(date_ms, DATE_MS_MAX)
+
+
+def write_expiring_hash(writer: FieldWriter, value: Hash) -> int | None:
+    """Write a hash as Redis does, and return the number of its type. If no field has a deadline, write nothing and
+    return None."""
+    deadlines, ahead_ms = value.deadlines, writer.date_ahead_ms
+    dates = {
+        field: max(1, min(deadlines[field] + ahead_ms, DATE_MS_MAX)) for field in value.members if field in deadlines
+    }
+    if not dates:
+        return None
+    first_ms = min(dates.values())
+    writer.put_date(first_ms - ahead_ms)
+    if value.is_compact:
+        pairs = sorted(value.members.items(), key=lambda pair: dates.get(pair[0], DATE_MS_MAX + 1))
+        writer.put_string(
+            listpack.pack(element for pair in pairs for element in (*pair, b"%d" % dates.get(pair[0], 0)))
+        )
+        return type_numbers.HASH_LISTPACK_WITH_DATES
+    writer.put_length(len(value))
+    for field, content in value.members.items():
+        writer.put_length(dates[field] - first_ms + 1 if field in dates else 0)
+        writer.put_string(field)
+        writer.put_string(content)
+    return type_numbers.HASH_WITH_TIMES

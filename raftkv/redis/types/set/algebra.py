@@ -1,0 +1,148 @@
+"""Commands that combine several sets: SINTER, SUNION, SDIFF, and their STORE and CARD forms.
+
+The members of a result have the order of the sets that they come from. This order must not come from a Python set,
+where it differs between processes: the order of a stored result is a part of the state, and must be the same on all
+members of the cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from itertools import chain, islice
+from typing import Any, Final
+
+from raftkv.commands.refusals import NEGATIVE_LIMIT, NO_KEYS, SYNTAX, TOO_MANY_KEYS
+from raftkv.commands.replies import Reply, SetReply
+from raftkv.commands.specs import Specs
+from raftkv.redis.engine.database import Database
+from raftkv.redis.handlers import costs
+from raftkv.redis.handlers.arguments import at_least
+from raftkv.redis.types.set.value import Set, are_integers
+
+command: Final = Specs("set", acl="set")
+
+
+_FILTERS_MAX: Final = 8
+"""How many `filter` objects are nested. They are quick, but thousands of them would overflow the stack."""
+
+Sets = list[Set | None]
+"""The sets in the order of the command line; None for a missing key."""
+
+
+def _intersection(sets: Sets) -> Iterable[bytes]:
+    present = [each for each in sets if each is not None]
+    if len(present) < len(sets):
+        return ()
+    smallest, *others = sorted(present, key=len)
+    return within(smallest.listed(), (each.members for each in others))
+
+
+def within(names: Iterable[bytes], others: Iterable[Mapping[bytes, Any]]) -> Iterable[bytes]:
+    """Return the names that all the others have, in the order of `names`."""
+    rest = _without_repeats(others)
+    for members in rest[:_FILTERS_MAX]:
+        names = filter(members.__contains__, names)
+    if len(rest) <= _FILTERS_MAX:
+        return names
+    return (name for name in names if all(name in members for members in rest[_FILTERS_MAX:]))
+
+
+def _without_repeats(groups: Iterable[Mapping[bytes, Any]]) -> list[Mapping[bytes, Any]]:
+    """Keep each mapping once, however often the client has named its key."""
+    return [*{id(members): members for members in groups}.values()]
+
+
+def _union(sets: Sets) -> Iterable[bytes]:
+    present = {id(each): each for each in sets if each is not None}
+    return dict.fromkeys(chain.from_iterable(each.listed() for each in present.values()))
+
+
+def _difference(sets: Sets) -> Iterable[bytes]:
+    first = sets[0]
+    if first is None:
+        return ()
+    return without(first.listed(), (each.members for each in sets[1:] if each is not None))
+
+
+def without(names: Iterable[bytes], others: Iterable[Mapping[bytes, Any]]) -> Iterable[bytes]:
+    """Return the names that none of the others has, in the order of `names`.
+
+    Each of the others takes as many cost units as the smaller side has members: either its members are removed from the
+    result, or the rest of the result is looked up in it. So thousands of others are not much work.
+    """
+    remaining = dict.fromkeys(names)
+    for members in _without_repeats(others):
+        if len(members) < len(remaining):
+            for member in members:
+                remaining.pop(member, None)
+        else:
+            remaining = dict.fromkeys([member for member in remaining if member not in members])
+    return remaining
+
+
+def _list(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[bytes]) -> Reply:
+    return SetReply([*combine([db.peek_as(name, Set) for name in argv[1:]])])
+
+
+def _store(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[bytes]) -> Reply:
+    """An empty result removes the key."""
+    sets: Sets = [db.fetch_as(name, Set) for name in argv[2:]]
+    members = ever_added = dict.fromkeys(combine(sets))
+    if combine is _difference and _redis_removes(sets):
+        # In this case, Redis first adds all members of the first set to the result, and then removes some. If a
+        # member that is removed later has changed the encoding, the encoding stays changed.
+        assert sets[0] is not None
+        ever_added = dict.fromkeys(sets[0].members)
+        members = dict.fromkeys([member for member in ever_added if member in members])
+    is_small = len(ever_added) <= db.keyspace.thresholds.set_max_intset_entries
+    result = Set(members, is_compact=is_small and are_integers([*ever_added]))
+    if result:
+        db.replace(argv[1], result)
+    elif db.fetch_stored(argv[1]) is not None:
+        db.remove(argv[1])
+    return len(result)
+
+
+def _redis_removes(sets: Sets) -> bool:
+    """Whether Redis would compute this difference by removing the members of the other sets from a copy of the first
+    set. It chooses this way if it expects less work than from looking up each member."""
+    first = sets[0]
+    if first is None:
+        return False
+    present = [each for each in sets if each is not None]
+    return len(first) * len(present) // 2 > sum(map(len, present))
+
+
+_listing: Final = partial(command, arity=-2, flags="readonly", keys="RO access at 1 to -1", cost=costs.sets(1))
+_listing("sinter")(partial(_list, _intersection))
+_listing("sunion")(partial(_list, _union))
+_listing("sdiff")(partial(_list, _difference))
+
+_storing: Final = partial(command, arity=-3, flags="write denyoom", cost=costs.sets(2), replaces=True)
+_storing("sinterstore", keys="RW update; RO access at 2 to -1")(partial(_store, _intersection))
+_storing("sunionstore", keys="OW update; RO access at 2 to -1")(partial(_store, _union))
+_storing("sdiffstore", keys="OW update; RO access at 2 to -1")(partial(_store, _difference))
+
+
+def _count(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[bytes]) -> Reply:
+    """``SINTERCARD numkeys key [key ...] [LIMIT limit]``. A limit of 0 means no limit. SUNIONCARD also takes APPROX,
+    and counts exactly nevertheless."""
+    count = at_least(1, argv[1], NO_KEYS)
+    if count > len(argv) - 2:
+        return TOO_MANY_KEYS
+    names, rest, limit = argv[2 : 2 + count], iter(argv[2 + count :]), 0
+    for arg in map(bytes.upper, rest):
+        if arg == b"LIMIT" and (text := next(rest, None)) is not None:
+            limit = at_least(0, text, NEGATIVE_LIMIT)
+        elif arg != b"APPROX" or combine is not _union:
+            return SYNTAX
+    return len([*islice(combine([db.peek_as(name, Set) for name in names]), limit or None)])
+
+
+_counting: Final = partial(
+    command, arity=-3, flags="readonly", keys="RO access counted at 1", cost=costs.counted_sets(1)
+)
+_counting("sintercard")(partial(_count, _intersection))
+_counting("sunioncard", version=11, in_redis=False)(partial(_count, _union))
+_counting("sdiffcard", version=11, in_redis=False)(partial(_count, _difference))

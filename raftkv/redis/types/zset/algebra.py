@@ -1,0 +1,194 @@
+"""Commands that combine several sorted sets: ZUNION, ZINTER, ZDIFF, their STORE forms, and ZINTERCARD.
+
+The input may also have plain sets. Their members have the score 1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from itertools import islice
+from math import isnan
+from typing import Final, NamedTuple
+
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.refusals import NEGATIVE_LIMIT, SYNTAX, WRONG_TYPE, Refused
+from raftkv.commands.replies import Error, Reply
+from raftkv.commands.specs import Specs
+from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.values import Packed
+from raftkv.redis.handlers import costs
+from raftkv.redis.handlers.arguments import at_least, double, integer
+from raftkv.redis.types.set.algebra import within, without
+from raftkv.redis.types.set.value import Set
+from raftkv.redis.types.zset.ranges import pairs_reply, store_sorted_set
+from raftkv.redis.types.zset.value import SortedSet
+
+command: Final = Specs("sorted-set", acl="sortedset")
+
+_NOT_A_WEIGHT: Final = Error("ERR weight value is not a float")
+_SCORE_IN_PLAIN_SET: Final = 1.0
+
+
+class _Input(NamedTuple):
+    """One of the sets, with its weight."""
+
+    scores: Mapping[bytes, float | None]
+    """Name -> score; a plain set has None or an integer there, which is no score."""
+
+    weight: float
+    is_counted: bool
+    """Whether each member has the score 1, for AGGREGATE COUNT."""
+
+    def weighted(self, name: bytes) -> float:
+        score = None if self.is_counted else self.scores[name]
+        return _without_nan(self.weight * (score if isinstance(score, float) else _SCORE_IN_PLAIN_SET))
+
+
+def _without_nan(value: float) -> float:
+    """Replace NaN, the result of adding or multiplying certain infinities, by 0, as Redis does."""
+    return 0.0 if isnan(value) else value
+
+
+def _sum(left: float, right: float) -> float:
+    return _without_nan(left + right)
+
+
+Aggregate = Callable[[float, float], float]
+_AGGREGATES: Final[dict[bytes, Aggregate]] = {b"SUM": _sum, b"MIN": min, b"MAX": max, b"COUNT": _sum}
+
+
+class _Request(NamedTuple):
+    """What the client asks for. `limit`: stop after this number of members; 0 for all."""
+
+    inputs: list[_Input]
+    aggregate: Aggregate
+    with_scores: bool
+    limit: int
+
+
+def _read_request(db: Database, argv: list[bytes], at: int, allowed: frozenset[bytes]) -> _Request:
+    """Read ``numkeys key [key ...]`` and the options from position `at` on. `allowed`: the options that the command
+    has. Raises Refused."""
+    count = integer(argv[at])
+    if count < 1:
+        raise Refused(Error(f"ERR at least 1 input key is needed for '{argv[0].lower().decode()}' command"))
+    names, args = argv[at + 1 : at + 1 + count], argv[at + 1 + count :]
+    if len(names) < count:
+        raise Refused(SYNTAX)
+    scores_at = {name: _scores(db, name) for name in dict.fromkeys(names)}  # so no key is unpacked twice
+    found = [scores_at[name] for name in names]
+    weights, with_scores, limit = [1.0] * count, False, 0
+    aggregate = b"SUM"
+    position = 0  # to cut off what was read would take hours if an option is repeated a million times
+    while position < len(args):
+        arg, left = args[position].upper(), len(args) - position - 1
+        position += 1
+        if arg not in allowed:
+            raise Refused(SYNTAX)
+        if arg == b"WEIGHTS" and left >= count:
+            weights = [double(text, _NOT_A_WEIGHT) for text in args[position : position + count]]
+            position += count
+        elif arg == b"AGGREGATE" and left and args[position].upper() in _AGGREGATES:
+            aggregate = args[position].upper()
+            if aggregate == b"COUNT" and not db.keyspace.has_new_options:
+                raise Refused(SYNTAX)
+            position += 1
+        elif arg == b"WITHSCORES":
+            with_scores = True
+        elif arg == b"LIMIT" and left:
+            limit = at_least(0, args[position], NEGATIVE_LIMIT)
+            position += 1
+        else:
+            raise Refused(SYNTAX)
+    inputs = [_Input(scores, weight, aggregate == b"COUNT") for scores, weight in zip(found, weights, strict=True)]
+    return _Request(inputs, _AGGREGATES[aggregate], with_scores, limit)
+
+
+def _scores(db: Database, name: bytes) -> Mapping[bytes, float | None]:
+    found = db.peek_stored(name)
+    if found is None:
+        return {}
+    if isinstance(found, (SortedSet, Set, Packed)) and found.type_name in ("zset", "set"):
+        return found.members
+    raise Refused(WRONG_TYPE)
+
+
+# Combine the inputs. The result is name -> score.
+
+
+def _union(request: _Request) -> dict[bytes, float]:
+    result: dict[bytes, float] = {}
+    for each in sorted(request.inputs, key=lambda each: len(each.scores)):
+        for name in each.scores:
+            score = each.weighted(name)
+            result[name] = request.aggregate(result[name], score) if name in result else score
+    return result
+
+
+def _intersection(request: _Request) -> dict[bytes, float]:
+    smallest, *others = sorted(request.inputs, key=lambda each: len(each.scores))
+    result: dict[bytes, float] = {}
+    for name in smallest.scores:
+        score = smallest.weighted(name)
+        for each in others:
+            if name not in each.scores:
+                break
+            score = request.aggregate(score, each.weighted(name))
+        else:
+            result[name] = score
+    return result
+
+
+def _difference(request: _Request) -> dict[bytes, float]:
+    first, *others = request.inputs
+    return {name: first.weighted(name) for name in without(first.scores, (each.scores for each in others))}
+
+
+Combine = Callable[[_Request], dict[bytes, float]]
+_WEIGHING: Final = frozenset({b"WEIGHTS", b"AGGREGATE"})
+_OPTIONS: Final[dict[Combine, frozenset[bytes]]] = {
+    _union: _WEIGHING,
+    _intersection: _WEIGHING,
+    _difference: frozenset(),
+}
+
+
+def _list(combine: Combine, db: Database, argv: list[bytes]) -> Reply:
+    request = _read_request(db, argv, 1, _OPTIONS[combine] | {b"WITHSCORES"})
+    members = combine(request)
+    if not db.keyspace.is_scripting:  # a script counts the bytes when it reads the reply
+        costs.add_bytes(db, members)  # those with the same score are compared
+    pairs = sorted((score, name) for name, score in members.items())
+    return pairs_reply(pairs, with_scores=request.with_scores)
+
+
+def _store(combine: Combine, db: Database, argv: list[bytes]) -> Reply:
+    return store_sorted_set(db, argv[1], combine(_read_request(db, argv, 2, _OPTIONS[combine])))
+
+
+def _count_option(at: int) -> tuple[int, Callable[[list[bytes]], bool]]:
+    """Return `new_options` for AGGREGATE COUNT. `at`: the position of the number of keys."""
+    return 11, lambda argv: b"COUNT" in map(bytes.upper, argv[at + 1 + (parse_integer(argv[at]) or 0) :])
+
+
+_reading: Final = partial(command, arity=-3, flags="readonly", keys="RO access counted at 1")
+_reading("zunion", cost=costs.sorted_set_union(1), new_options=_count_option(1))(partial(_list, _union))
+_reading("zinter", cost=costs.sorted_set_intersection(1), new_options=_count_option(1))(partial(_list, _intersection))
+_reading("zdiff", cost=costs.counted_sets(count_position=1))(partial(_list, _difference))
+
+_storing: Final = partial(
+    command, arity=-4, flags="write denyoom", keys="OW update; RO access counted at 2", replaces=True
+)
+_storing("zunionstore", cost=costs.sorted_set_union(2), new_options=_count_option(2))(partial(_store, _union))
+_storing("zinterstore", cost=costs.sorted_set_intersection(2), new_options=_count_option(2))(
+    partial(_store, _intersection)
+)
+_storing("zdiffstore", cost=costs.counted_sets(count_position=2))(partial(_store, _difference))
+
+
+@_reading("zintercard", cost=costs.sorted_set_intersection(count_position=1))
+def zintercard(db: Database, argv: list[bytes]) -> Reply:
+    request = _read_request(db, argv, 1, frozenset({b"LIMIT"}))
+    smallest, *others = sorted([each.scores for each in request.inputs], key=len)
+    return len([*islice(within(smallest, others), request.limit or None)])
