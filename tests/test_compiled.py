@@ -20,7 +20,6 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 import raftkv.frontend.fast_path  # noqa: F401 - has a compiled function
-import raftkv.redis.machine as machine_module
 from raftkv import compiled
 from raftkv.commands.replies import OK, Error, Excerpt, NullArray, Pairs, SetReply, Simple
 from raftkv.machine.interface import IN_DATABASE_0
@@ -35,6 +34,7 @@ from raftkv.redis.scripting.host import sha_of
 from raftkv.redis.types.string import rope
 from raftkv.testing.simulator.simulation import run as simulate
 from tests.redis_machine.casework import START_MS, context
+from tests.support.handler_tables import READ_HANDLERS, SILENT_HANDLERS, WRITE_HANDLERS
 
 pytestmark = pytest.mark.slow
 
@@ -56,9 +56,9 @@ def test_free_threaded_python_is_named_as_the_reason(monkeypatch) -> None:
 
 def test_the_machine_calls_get_and_set_directly() -> None:
     """`_run` knows them by their identity. A function around them would make each GET or SET twice as slow."""
-    for table in (machine_module._WRITE_HANDLERS, machine_module._SILENT_HANDLERS):
+    for table in (WRITE_HANDLERS, SILENT_HANDLERS):
         assert table[b"SET"][0] is compiled.NATIVE_VERSIONS["set_"][1]
-    assert machine_module._READ_HANDLERS[b"GET"][0] is compiled.NATIVE_VERSIONS["get"][1]
+    assert READ_HANDLERS[b"GET"][0] is compiled.NATIVE_VERSIONS["get"][1]
 
 
 def outcome(function: Callable[..., Any], *arguments: Any) -> Any:
@@ -250,7 +250,7 @@ def a_machine(which: int) -> Callable[..., Any]:
     caller.execute = MethodType(compiled.NATIVE_VERSIONS["execute"][which], caller)
     tables = [
         {name: (ours.get(handler, handler), arity) for name, (handler, arity) in table.items()} | {b"BOOM": (boom, 1)}
-        for table in (machine_module._READ_HANDLERS, machine_module._WRITE_HANDLERS)
+        for table in (READ_HANDLERS, WRITE_HANDLERS)
     ]
 
     def execute(index: int, writes: bool, commands: list[list[bytes]], databases: dict[int, int]) -> Any:

@@ -19,16 +19,17 @@ from __future__ import annotations
 import hashlib
 import itertools
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 import msgspec
 
 from raftkv.commands.command import Command
 from raftkv.commands.glob import may_be_slow
+from raftkv.commands.specs import CATEGORIES
 
 Find = Callable[[bytes], Command | None]
-"""Returns the spec of a command by its name, in any case."""
+"""Returns the spec of a command by its name, in any case. See also `rule_finder`."""
 
 READ: Final = 1
 WRITE: Final = 2
@@ -38,11 +39,6 @@ _MARKS: Final = {READ: b"%R~", WRITE: b"%W~", BOTH: b"~"}
 ALL_KEYS: Final = ((b"*", BOTH),)
 ALL_CHANNELS: Final = (b"*",)
 
-CATEGORIES: Final = (
-    *("keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo"),
-    *("stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting"),
-)
-"""All categories of commands, in the order of ACL CAT."""
 
 ELSEWHERE: Final = frozenset(
     b"bgrewriteaof failover latency memory migrate module pfdebug pfselftest psync replconf replicaof restore-asking"
@@ -281,11 +277,26 @@ def limits_databases(texts: Iterable[bytes]) -> bool:
     return any(b" db=" in text or b" resetdbs" in text for text in texts)
 
 
+def added_categories(specs: Iterable[Command]) -> dict[str, Command]:
+    """Return the categories of these commands that Redis does not have, each with one of its commands."""
+    with_subcommands = [each for spec in specs for each in (spec, *spec.subcommands)]
+    found = {name[1:]: spec for spec in with_subcommands for name in spec.categories if name.startswith("@")}
+    return {name: spec for name, spec in found.items() if name not in CATEGORIES}
+
+
+def rule_finder(commands: Mapping[bytes, Command]) -> Find:
+    """Return the `Find` that checks rules. For an added category such as "@json", it finds one of its commands."""
+    categories = {f"@{name}".encode(): spec for name, spec in added_categories(commands.values()).items()}
+    targets = {**commands, **categories}
+    return lambda name: targets.get(name.lower())
+
+
 def _checked_target(rule: bytes, find: Find | None) -> bytes:
     """Return which commands a rule is about: "get", "config|set", "select|0" or "@read"."""
     target = rule[1:]
     if target.startswith(b"@"):
-        if find is not None and target[1:].lower().decode(errors="replace") not in CATEGORIES:
+        is_standard = target[1:].lower().decode(errors="replace") in CATEGORIES
+        if find is not None and not is_standard and find(target) is None:
             raise BadRule(rule, UNKNOWN)
         return target.lower()
     name, bar, argument = target.rpartition(b"|")

@@ -13,7 +13,7 @@ Each group has a running time of its own. So the times in keys are shifted, and 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import closing, suppress
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
@@ -28,19 +28,11 @@ from raftkv.datadir.backup import TAKE_ANOTHER
 from raftkv.errors import YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
 from raftkv.group.system.state import SystemState
+from raftkv.redis.engine.values import later
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.parcels import later, shift_fields, shift_stream
-from raftkv.redis.snapshot import (
-    Record,
-    ShortStrings,
-    SnapshotEnd,
-    SnapshotHead,
-    ValuePieces,
-    WatchedKeys,
-    has_deadlines,
-    records_in,
-)
-from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.registry import BUILT_IN
+from raftkv.redis.snapshot import Record, ShortStrings, SnapshotEnd, SnapshotHead, ValuePieces, WatchedKeys, records_in
+from raftkv.redis.types.registry import Registry
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import groups_in, shard_state, transactions_in
@@ -60,12 +52,14 @@ class DoNotFit(YourFault):
 
 
 class GroupSnapshot(NamedTuple):
-    """The state of one group. table: None if it knows of no other group. slices: may be called several times."""
+    """The state of one group. table: None if it knows of no other group. slices: may be called several times.
+    registry: has the types of its values."""
 
     meta: SnapshotMeta
     table: GroupTable | None
     transactions: TransactionTable
     slices: Callable[[], Slices]
+    registry: Registry = BUILT_IN
 
     @property
     def date_ahead_ms(self) -> int:
@@ -166,9 +160,11 @@ def _merged(
         keys = 0
         for group, snapshot in found.items():
             own = shares[group]
-            shifter = _Shifter(snapshot.date_ahead_ms - first.date_ahead_ms)
+            shifter = _Shifter(snapshot.date_ahead_ms - first.date_ahead_ms, snapshot.registry)
             is_open = bool(snapshot.transactions.prepared)
-            for kind, data in settled(snapshot.meta, snapshot.slices, committed) if is_open else snapshot.slices():
+            for kind, data in (
+                settled(snapshot.meta, snapshot.slices, committed, snapshot.registry) if is_open else snapshot.slices()
+            ):
                 kept: list[Record] = []
                 for record in records_in(data) if kind == MACHINE else ():
                     if isinstance(record, SnapshotHead):
@@ -266,7 +262,8 @@ def _shares(
 class _Shifter:
     """Adds `shift_ms` to all running times in the records of one snapshot."""
 
-    def __init__(self, shift_ms: int) -> None:
+    def __init__(self, shift_ms: int, registry: Registry) -> None:
+        self._registry = registry
         self._shift_ms = shift_ms
         self._held: list[ValuePieces] = []
         """The records so far of a value that has times inside."""
@@ -280,21 +277,16 @@ class _Shifter:
         """The records of a value follow each other."""
         if record.deadline_ms is not None:
             record.deadline_ms = later(record.deadline_ms, self._shift_ms)
-        is_stream = record.type_name == Stream.type_name
-        if not self._shift_ms or not (self._held or is_stream or has_deadlines(record.type_name, record.content)):
+        if not self._shift_ms:
+            yield record
+            return
+        codec = self._registry.type_named(record.type_name).codec
+        if not self._held and not codec.has_times(record.content):
             yield record
             return
         self._held.append(record)
         if not record.more:
             held, self._held = self._held, []
-            shifted = iter(self._shifted([piece for each in held for piece in each.content], is_stream=is_stream))
+            shifted = iter(codec.shifted([piece for each in held for piece in each.content], self._shift_ms))
             for each in held:
                 yield replace(each, content=list(islice(shifted, len(each.content) if each.more else None)))
-
-    def _shifted(self, pieces: list[bytes], *, is_stream: bool) -> Iterable[bytes]:
-        if not is_stream:
-            shift_fields(pieces, self._shift_ms)
-            return pieces
-        stream = Stream.from_pieces(pieces)
-        shift_stream(stream, self._shift_ms)
-        return stream.pieces()

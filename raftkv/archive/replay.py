@@ -24,6 +24,9 @@ from raftkv.machine.interface import Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
+from raftkv.redis.machine import RedisMachine
+from raftkv.redis.registry import BUILT_IN
+from raftkv.redis.types.registry import Registry
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.table import GroupTable
@@ -167,10 +170,18 @@ class Replay:
     def table(self) -> GroupTable | None:
         return shard_state(self.state.system_machine).groups
 
+    @property
+    def registry(self) -> Registry:
+        return self.machine.keyspace.registry if isinstance(self.machine, RedisMachine) else BUILT_IN
+
     def snapshot(self) -> GroupSnapshot:
         """The same in memory, where it takes less room than the state."""
         return GroupSnapshot(
-            self.meta, self.table, shard_state(self.state.system_machine).transactions, list(self.slices()).__iter__
+            self.meta,
+            self.table,
+            shard_state(self.state.system_machine).transactions,
+            list(self.slices()).__iter__,
+            self.registry,
         )
 
     def replaced(self, meta: SnapshotMeta, slices: Slices) -> Self:

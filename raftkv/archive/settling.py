@@ -14,6 +14,7 @@ from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import Context
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.snapshot import SnapshotHead, records_in
+from raftkv.redis.types.registry import Registry
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions import apply as transaction_changes
@@ -21,11 +22,11 @@ from raftkv.sharding.transactions.entries import Abort, Commit
 from raftkv.storage.interface import SnapshotMeta
 
 
-def settled(meta: SnapshotMeta, slices: Callable[[], Slices], committed: Container[int]) -> Slices:
+def settled(meta: SnapshotMeta, slices: Callable[[], Slices], committed: Container[int], registry: Registry) -> Slices:
     """Yield the snapshot without prepared branches. Its state is in memory from the first slice to the last."""
     head = records_in(next(data for kind, data in slices() if kind == MACHINE))[0]
     assert isinstance(head, SnapshotHead)
-    machine = RedisMachine(head.databases)
+    machine = RedisMachine(head.databases, _registry=registry)
     system = with_sharding(SystemMachine(machine, only_copies=True))
     restore(meta.index, slices(), system, machine)
     system.extension.on_machine_restored()

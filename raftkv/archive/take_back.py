@@ -94,7 +94,7 @@ def as_rdb_file(replay: Replay) -> Iterator[Path]:
         with backup.open("wb") as output:
             output.writelines(snapshot_bytes(replay.meta, replay.slices()))
         with rdb.open("wb") as output:
-            export(str(backup), output, lambda _count: None)
+            export(str(backup), output, lambda _count: None, registry=replay.registry)
         yield rdb
 
 

@@ -20,7 +20,7 @@ from raftkv.errors import StorageCorrupt
 from raftkv.group.moments import US_PER_MS
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import GROUPS
-from raftkv.redis.used_keys import split_step
+from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.entries import decode_change
 from raftkv.sharding.transactions.entries import Abort, Branch, Commit, Decide, Prepare, TransactionChange
 from raftkv.storage.archive import Archive, read_logs
@@ -53,7 +53,8 @@ class PastTransaction(NamedTuple):
     def last_match(self, matches: Matcher, machine: StateMachine) -> Sent | None:
         """A DEL or MSET may have been cut into one for each group. So their pieces are tried together first."""
         writes, keys = self.writes(machine), defaultdict[bytes, list[bytes]](list)
-        for sent in (each for each in writes if split_step(each.argv)):
+        assert isinstance(machine, RedisMachine)
+        for sent in (each for each in writes if machine.keyspace.registry.keys.split_step(each.argv)):
             keys[sent.argv[0].upper()] += sent.argv[1:]
         joined = [msgspec.structs.replace(writes[0], argv=[name, *args]) for name, args in keys.items()]
         return next((sent for sent in reversed(writes + joined) if matches(sent.argv)), None)

@@ -24,8 +24,7 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.errors import RaftkvError
 from raftkv.migration.layout import databases_named
 from raftkv.redis.handlers.sort import leaves_slot
-from raftkv.redis.registry import COMMANDS
-from raftkv.redis.used_keys import scope_of, split_step
+from raftkv.redis.registry import BUILT_IN, COMMANDS
 
 SCRIPTS_MAX: Final = 20
 """Further scripts are counted together. Some programs make a new one for each call."""
@@ -135,7 +134,9 @@ class MonitorReader:
         if self._database in named and named[0] != named[1]:
             return TWO_DATABASES
         is_own = database == self._database
-        if is_queued and (scope_of(argv) == "all databases" or (is_own and scope_of(argv) == "database")):
+        if is_queued and (
+            BUILT_IN.keys.scope_of(argv) == "all databases" or (is_own and BUILT_IN.keys.scope_of(argv) == "database")
+        ):
             return NOT_IN_TRANSACTION
         return PATTERNS if is_own and name in (b"sort", b"sort_ro") and _sorts_by_other_slots(argv) else ""
 
@@ -152,7 +153,7 @@ class MonitorReader:
 def _refusal_by_slots(argv: list[bytes], slots: int, *, is_numbered: bool) -> str:
     if slots < 2:
         return ""
-    if not split_step(argv):
+    if not BUILT_IN.keys.split_step(argv):
         return SEVERAL_SLOTS
     return NUMBERED if is_numbered else ""
 

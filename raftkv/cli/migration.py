@@ -27,13 +27,16 @@ from raftkv.errors import NotDone, YourFault
 from raftkv.migration.append_only import AppendOnlyFiles, check, files_at
 from raftkv.migration.applying import ImportWriter, count_keys, position_to_apply
 from raftkv.migration.carrier import Carrier, Position
-from raftkv.migration.exporting import Server, export
+from raftkv.migration.exporting import export
 from raftkv.migration.following import Follower
 from raftkv.migration.loading import Loader, Report, delete_half
 from raftkv.migration.own_keys import check_replacing
 from raftkv.migration.rdb_file import BESIDE, Key, RdbFile
 from raftkv.migration.redis_cluster import Master, fetch_copies, gap_in, masters_of
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
+from raftkv.redis.rdb.exporting import TargetServer
+from raftkv.redis.registry import BUILT_IN
+from raftkv.redis.types.registry import Registry
 from raftkv.storage.files import Files
 from raftkv.wording import counted
 
@@ -45,11 +48,11 @@ GO_ON = "Repeat the same command to go on: keys that are there already stay as t
 BEGIN_ANEW = "Repeat the same command: it begins anew"
 
 
-def import_files(named: Sequence[Path], at: str, password: str, replace: bool) -> Report:
+def import_files(named: Sequence[Path], at: str, password: str, replace: bool, registry: Registry = BUILT_IN) -> Report:
     """Load the files of a Redis into the cluster, or the RDB files of several. Raises YourFault and NotDone."""
     sets = [files_at(path) for path in named]
     with progress_bar("checking", sum(os.path.getsize(path) for paths in sets for path in paths)) as on_bytes:
-        checked = [check(paths, on_bytes) for paths in sets]
+        checked = [check(paths, on_bytes, registry) for paths in sets]
     files, copies = checked[0], [each.copy for each in checked if each.copy is not None and not each.commands]
     if len(named) > max(1, len(copies)):
         raise YourFault("append-only files replace all data, so they must be imported alone. Name RDB files")
@@ -109,7 +112,7 @@ async def _load(files: list[RdbFile], address: str, password: str, replace: bool
                 f" {state.position.source} --until-synced"
             )
         if replace:
-            keys = (key for file in files for key in _keys_in(file.path))
+            keys = (key for file in files for key in _keys_in(file.path, file.registry))
             await check_replacing(carrier, (key.name for key in keys if key.database in carrier.layout.streams))
         if state is not None:
             await delete_half(carrier, state.position)
@@ -130,8 +133,8 @@ async def _load_all(
     return report
 
 
-def _keys_in(path: str) -> Iterator[Key]:
-    with RdbFile(path) as file:
+def _keys_in(path: str, registry: Registry) -> Iterator[Key]:
+    with RdbFile(path, registry) as file:
         file.verify(lambda _: None)
         yield from (each for each in file.records() if isinstance(each, Key))
 
@@ -276,7 +279,7 @@ def export_file(
     password: str,
     force: bool,
     only_functions: bool = False,
-    server: Server = "redis",
+    server: TargetServer = "redis",
 ) -> None:
     """Write all data of a cluster, or of a backup, as an RDB file. ``-`` is the standard output. Raises YourFault,
     NotDone and StorageCorrupt."""

@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+from raftkv.acl.rules import rule_finder
 from raftkv.config import HIDDEN, load
 from raftkv.datadir import secret
 from raftkv.frontend.access import is_open
@@ -28,7 +29,7 @@ def check(path: Path) -> Iterator[str]:
     store_and_keys(settings.backup)
     client = settings.client
     if client.users_file:
-        users_file.read(client.users_file, lambda name: commands.get(name.lower()))
+        users_file.read(client.users_file, rule_finder(commands))
     changed = [setting for setting in SETTINGS if setting.get(settings) != setting.get(defaults)]
     yield f"{path} is right, and changes {counted(len(changed), 'setting')}"
     for setting in changed:

@@ -1,4 +1,4 @@
-"""The documentation of the built-in commands. It is data in `docs/*.txt`, and is read when somebody first asks for it.
+"""The documentation of the built-in commands. It is data in `docs/*.txt`, and in the `commands.txt` of each data type.
 
 A block has the syntax of a command, and indented below it the summary, the version of Redis with the complexity, and
 whatever else there is to say. Commands with the same text may share a block::
@@ -32,11 +32,11 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import cache
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from raftkv.commands.command import Command
 
-_FILES: Final = "cluster connection hashes keys lists scripting server sets sorted_sets streams strings"
+_FILES: Final = "blocking cluster connection keys scripting server"
 _BLOCK: Final = re.compile(r"^((?:[A-Z].*\n)+)((?:  .*\n)+)", re.MULTILINE)
 _PIECE: Final = re.compile(r"\.\.\.|@-?\d+\.\d+\.\d+|[a-z][\w-]*=|[][()|]|[\w:/-]+|\S")
 _VALUE: Final = re.compile(r"^(.+?)(?::(string|integer|double|pattern|unix-time|key)(\d?))?$")
@@ -44,26 +44,42 @@ _ORDER: Final = ("name", "type", "key_spec_index", "token", "since", "deprecated
 """The order in which Redis tells the fields of an argument."""
 
 
-@cache
-def blocks() -> dict[str, tuple[str, list[str]]]:
-    """Return the name of each command -> (the syntax of its arguments, the lines below). A subcommand has a name such
-    as "client|kill", in the files, too."""
-    found = {}
-    for file in _FILES.split():
-        text = (pkgutil.get_data("raftkv.commands", f"docs/{file}.txt") or b"").decode().replace("\r", "")
-        for heads, body in _BLOCK.findall(text.replace("\n      ", " ")):
+Block = tuple[str, list[str]]
+"""(the syntax of the arguments, the lines below it)"""
+
+
+class CommandDocs:
+    """The documentation of some commands, in the format above."""
+
+    def __init__(self, text: str) -> None:
+        self.blocks: dict[str, Block] = {}
+        """By the name of the command. A subcommand has a name such as "client|kill", in the text, too."""
+
+        self._facts: dict[str, Mapping[str, Any]] = {}
+        for heads, body in _BLOCK.findall(text.replace("\r", "").replace("\n      ", " ")):
             for head in heads.splitlines():
                 name, _, syntax = head.partition(" ")
-                found[name.lower()] = syntax, [line[2:] for line in body.splitlines()]
-    return found
+                self.blocks[name.lower()] = syntax, [line[2:] for line in body.splitlines()]
+
+    @classmethod
+    def read(cls, package: str, *files: str) -> Self:
+        return cls("\n".join((pkgutil.get_data(package, file) or b"").decode() for file in files))
+
+    def facts(self, name: str) -> Mapping[str, Any]:
+        """Return the fields of `Command` that the block of this command gives, and "help". Raises ValueError."""
+        if name in self.blocks and name not in self._facts:
+            self._facts[name] = _facts_in(name, self.blocks[name])
+        return self._facts.get(name, {})
 
 
 @cache
-def facts(name: str) -> Mapping[str, Any]:
-    """Return the fields of `Command` that the block of this command gives, and "help". Raises ValueError."""
-    if name not in blocks():
-        return {}
-    syntax, (summary, *lines) = blocks()[name]
+def general_docs() -> CommandDocs:
+    """Return the documentation of the commands that belong to no data type."""
+    return CommandDocs.read("raftkv.commands", *(f"docs/{file}.txt" for file in _FILES.split()))
+
+
+def _facts_in(name: str, block: Block) -> Mapping[str, Any]:
+    syntax, (summary, *lines) = block
     found: dict[str, Any] = {"summary": summary, "arguments": arguments_in(syntax), "history": (), "help": ()}
     for line in lines:
         label, _, text = line.partition(": ")
@@ -141,11 +157,11 @@ def _argument(pieces: list[str]) -> dict[str, Any]:
     return found
 
 
-def help_lines(container: str) -> Iterator[str]:
+def help_lines(docs: CommandDocs, container: str) -> Iterator[str]:
     """Yield what HELP says of the subcommands. Refused ones are left out, unless they have a line for HELP."""
-    yield from facts(container).get("help", ())
-    for name in sorted(name for name in blocks() if name.startswith(f"{container}|")):
-        about, arg = facts(name), name.partition("|")[2].upper()
+    yield from docs.facts(container).get("help", ())
+    for name in sorted(name for name in docs.blocks if name.startswith(f"{container}|")):
+        about, arg = docs.facts(name), name.partition("|")[2].upper()
         if arg == "HELP" or (about["summary"] == "Refused here" and not about["help"]):
             continue
         lines = about["help"] or (f"{about['summary']}.",)

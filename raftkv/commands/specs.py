@@ -22,6 +22,7 @@ from typing import Any, Final, TypeVar
 
 from raftkv.commands import documentation
 from raftkv.commands.command import Command, Kind
+from raftkv.commands.documentation import CommandDocs
 from raftkv.commands.replies import Error, Reply, Simple
 
 REDIS_VERSION: Final = "7.0.15"
@@ -55,6 +56,13 @@ class Spec(Command, frozen=True, kw_only=True, eq=False):
     """For how many elements of a long list, or bytes of a string, a call from a script takes one more step. This is
     little, so outside of scripts nobody counts it. But a script can call a command a hundred thousand times."""
 
+    type_docs: CommandDocs | None = None
+    """The documentation of the command's data type, if it has one. `DataType` sets it."""
+
+    @property
+    def docs(self) -> CommandDocs:
+        return self.type_docs or documentation.general_docs()
+
 
 def _from_data(field: str) -> property:
     given, default = (
@@ -62,7 +70,7 @@ def _from_data(field: str) -> property:
         getattr(Command(name="", arity=0, kind=Kind.READ, handler=id), field),
     )
     return property(
-        lambda spec: documentation.facts(spec.name).get(field, default) if given(spec) == default else given(spec)
+        lambda spec: spec.docs.facts(spec.name).get(field, default) if given(spec) == default else given(spec)
     )
 
 
@@ -112,7 +120,7 @@ class Specs:
         """
 
         def show_help(subject: Any, argv: list[bytes]) -> Reply:  # noqa: ARG001
-            return help_reply(name, help_lines or documentation.help_lines(name))
+            return help_reply(name, help_lines or documentation.help_lines(made.docs, name))
 
         def dispatch(subject: Any, argv: list[bytes]) -> Any:
             if len(argv) == 1 and otherwise is not None:
@@ -128,6 +136,11 @@ class Specs:
         inner.append(self._spec(f"{name}|help", 2, show_help, "loading stale", acl=help_acl, group=fields["group"]))
         made = self._spec(name, arity, dispatch, flags, subcommands=tuple(inner), **fields)
         self.specs.append(made)
+
+    @property
+    def commands(self) -> tuple[Spec, ...]:
+        """The specs without subcommands, which are inside their containers."""
+        return tuple(spec for spec in self.specs if "|" not in spec.name)
 
     def _on_chosen(self, subject: Any, subcommand: Command) -> None:
         """A container is about to call the handler of this subcommand with `subject`."""
@@ -152,7 +165,7 @@ def specs_in(package: ModuleType) -> tuple[Spec, ...]:
     """Return the commands of all files of a package. Subcommands are inside their containers."""
     names = sorted(each.name for each in pkgutil.iter_modules(package.__path__))
     found = (getattr(importlib.import_module(f"{package.__name__}.{name}"), "command", None) for name in names)
-    return tuple(spec for each in found if isinstance(each, Specs) for spec in each.specs if "|" not in spec.name)
+    return tuple(spec for each in found if isinstance(each, Specs) for spec in each.commands)
 
 
 def help_reply(name: str, lines: Iterable[str]) -> Reply:
@@ -162,11 +175,11 @@ def help_reply(name: str, lines: Iterable[str]) -> Reply:
     return [Simple(line) for line in (first, *lines, "HELP", "    Lists the subcommands.")]
 
 
-_CATEGORY_ORDER: Final = (
+CATEGORIES: Final = (
     *("keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo"),
     *("stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting"),
 )
-"""The order in which Redis lists them."""
+"""The ACL categories of Redis, in the order in which it lists them. A data type may bring its own."""
 
 
 def _categories(flags: list[str], acl: str) -> tuple[str, ...]:
@@ -177,7 +190,8 @@ def _categories(flags: list[str], acl: str) -> tuple[str, ...]:
         told.add("dangerous")
     if "readonly" in flags and "scripting" not in told:  # Redis does not count EVAL_RO as @read
         told.add("read")
-    return tuple(f"@{name}" for name in _CATEGORY_ORDER if name in told)
+    own = [name for name in acl.split() if name not in CATEGORIES]
+    return tuple(f"@{name}" for name in (*CATEGORIES, *own) if name in told)
 
 
 _FIXED: Final = ("index", "range")

@@ -119,7 +119,7 @@ class Frontend(Member):
         self.shared = SharedSettings(self)
         self.stats = Stats(self)
         self.monitors = Monitors(self)
-        self.users = Accounts(self, self.shared, self.clients, self.monitors.clients, self.commands.lookup)
+        self.users = Accounts(self, self.shared, self.clients, self.monitors.clients, self.commands.find_for_rule)
         self.auditing = Audit(self)
         self.latency = Latency(self, self.clients, self.commands)
         self.usage = Usage(self, self.latency, self.commands.find)

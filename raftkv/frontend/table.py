@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from raftkv.acl.rules import added_categories, rule_finder
 from raftkv.commands.command import DIRTY, LOCAL, Command
+from raftkv.commands.specs import CATEGORIES
 from raftkv.compiled import has_compiled
 from raftkv.frontend.parts.audit import is_audited
 from raftkv.runtime.member import Member
@@ -23,6 +25,8 @@ class CommandTable(dict[bytes, Command]):
         super().__init__(commands)
         self._of_group = member.replica.commands
         self.specs = tuple({spec.name: spec for spec in commands.values()}.values())
+        self.categories = (*CATEGORIES, *added_categories(self.specs))
+        self.find_for_rule = rule_finder(commands)
         self.bytes_max = command_bytes_max(member.settings)
         machine = member.replica.machine_view
         self.kinds = {

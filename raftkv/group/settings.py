@@ -29,13 +29,13 @@ class SnapshotSettings(msgspec.Struct, frozen=True):
 class MoveLimits(msgspec.Struct, frozen=True):
     """For `sharding/moves/mover.py`. Users cannot change these.
 
-    parcel_pieces, parcel_bytes: what one entry takes to the target: about 5 ms of work at each end.
+    chunk_pieces, chunk_bytes: what one entry takes to the target: about 5 ms of work at each end.
     portion_keys: `Give` and `Take` need about 5 microseconds for each key of a portion.
     The others: clients would wait long for more, so an operator has to allow it.
     """
 
-    parcel_pieces: int = 2048
-    parcel_bytes: int = 512 * 1024
+    chunk_pieces: int = 2048
+    chunk_bytes: int = 512 * 1024
     portion_keys: int = 1024
     slot_keys_max: int = 100_000
     last_round_keys_max: int = 4096

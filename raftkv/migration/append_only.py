@@ -25,6 +25,8 @@ from raftkv.errors import YourFault
 from raftkv.migration.applying import ImportWriter
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source_file import map_file
+from raftkv.redis.registry import BUILT_IN
+from raftkv.redis.types.registry import Registry
 from raftkv.storage import text_files
 from raftkv.wire.inline import split_arguments
 
@@ -114,7 +116,7 @@ def _named_by(manifest: Path) -> list[Path]:
     return [path for _, _, path in sorted(found)]
 
 
-def check(paths: list[Path], on_bytes: Callable[[int], object]) -> AppendOnlyFiles:
+def check(paths: list[Path], on_bytes: Callable[[int], object], registry: Registry = BUILT_IN) -> AppendOnlyFiles:
     """Check the files of `files_at`, or a single RDB file. Raises YourFault. `on_bytes` is called with the number of
     bytes that were read since the last call."""
     copy: RdbFile | None = None
@@ -128,7 +130,7 @@ def check(paths: list[Path], on_bytes: Callable[[int], object]) -> AppendOnlyFil
         with closing(map_file(path)) as mapped:
             data, begin = cast(bytes, mapped), 0
             if data[0] not in (_ARRAY, _NOTE) and not commands and copy is None:
-                copy = RdbFile(path)
+                copy = RdbFile(path, registry)
                 begin = copy.verify(on_bytes)
                 # People also join a plain copy and commands with `cat`. Then only the name tells what the file is.
                 if not (copy.newer or ".aof" in Path(path).name.lower()) or begin == len(data):

@@ -20,13 +20,13 @@ from contextlib import suppress
 from typing import Final, cast
 
 from raftkv.commands.numbers import parse_integer
-from raftkv.migration.rdb_file import CUT_DEADLINES
-from raftkv.migration.values import with_other_deadlines
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb import Malformed
-from raftkv.redis.rdb.payload import WrongFooter, value_of
+from raftkv.redis.rdb.payload import WrongFooter, payload_of, value_of
 from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES
+from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.types.hash.expiring import DATE_MS_MAX, ExpiringHash
+from raftkv.redis.types.hash.expiring_rdb import CUT_DEADLINES, with_other_deadlines
 
 SLEEP_MS: Final = 1 << 45
 """Twice this is the first date that a field cannot have."""
@@ -145,7 +145,9 @@ def _places_of_options(name: bytes, args: list[bytes]) -> Iterator[int]:
 def _with_sleeping_fields(payload: bytes, sleep: Sleep) -> bytes:
     if payload and payload[0] in EXPIRING_HASHES:
         with suppress(Malformed, WrongFooter):  # the cluster refuses the command
-            return with_other_deadlines(cast(ExpiringHash, value_of(payload, Thresholds())), sleep.asleep) or payload
+            value = cast(ExpiringHash, value_of(BUILT_IN, payload, Thresholds()))
+            with_other_deadlines(value, sleep.asleep)
+            return payload_of(BUILT_IN, value)
     return payload
 
 

@@ -4,7 +4,7 @@ Only if fields of hashes have deadlines does the file depend on the server: Redi
 
 The backup is read slice by slice, so the memory for one slice is enough. The value of a large key is spread over many
 slices, but its record in an RDB file begins with the number of its members. So it is first collected in a temporary
-file (`_LargeValue`). Only streams are put together in memory.
+file (`_PendingValue`). Only types without a `ChunkEncoder`, such as streams, are put together in memory.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from typing import IO, Final, Literal
+from io import BytesIO
+from typing import IO, Final
 
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.errors import StorageCorrupt, YourFault
@@ -22,38 +23,26 @@ from raftkv.migration.own_keys import left_by_import
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.crc64 import crc64
+from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget, TargetServer
 from raftkv.redis.rdb.fields import FieldWriter, encoded_length, encoded_string
-from raftkv.redis.rdb.write import write_value
+from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.snapshot import (
-    STRING_TYPE,
-    ZERO_PIECE,
     Record,
     Scripts,
     ShortStrings,
     SnapshotEnd,
     ValuePieces,
-    has_deadlines,
     records_in,
-    value_from,
 )
-from raftkv.redis.types.hash.expiring import DATE_MS_MAX, FIRST_PIECES
-from raftkv.redis.types.stream.rdb import simplify
-from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.types.hash.expiring import FIRST_PIECES
+from raftkv.redis.types.hash.record import HASH
+from raftkv.redis.types.registry import Registry
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
 from raftkv.wording import counted
 
-Server = Literal["redis", "valkey", "older"]
-"""Who loads the file: Redis 7.4 or newer, Valkey 9 or newer, or a server without times to live for fields."""
-
-_FORMS: Final[dict[Server, tuple[bytes, int]]] = {
-    "redis": (b"REDIS0012", type_numbers.HASH_WITH_TIMES),
-    "valkey": (b"VALKEY080", type_numbers.HASH_WITH_DATES),
-    "older": (b"REDIS0010", type_numbers.HASH),
-}
-"""Server -> (the header of the file, the type of hashes with deadlines). All of them read the last form."""
-
+_HEADERS: Final = {"redis": b"REDIS0012", "valkey": b"VALKEY080", "older": b"REDIS0010"}
 _NEEDS: Final = {"redis": "Redis 7.4", "valkey": "Valkey 9"}
 
 AUXILIARY, LIBRARY, EXPIRES_MS, DATABASE, END = b"\xfa", b"\xf5", b"\xfc", b"\xfe", b"\xff"
@@ -72,8 +61,9 @@ def export(
     on_bytes: Callable[[int], object],
     *,
     only_functions: bool = False,
-    server: Server = "redis",
+    server: TargetServer = "redis",
     warn: Callable[[str], object] = lambda _: None,
+    registry: Registry = BUILT_IN,
 ) -> int:
     """Write the backup with this path as an RDB file. Return how many keys the file has.
 
@@ -89,7 +79,7 @@ def export(
         left_out, warning = left_by_import({} if only_functions else dict(_import_states(file)))
         if warning:
             warn(warning)
-        with closing(_RdbWriter(output, file.meta, server, left_out)) as writer:
+        with closing(_RdbWriter(output, file.meta, server, left_out, registry)) as writer:
             for kind, data in file.slices():
                 on_bytes(len(data))
                 if kind == MACHINE:
@@ -122,7 +112,8 @@ def _has_field_deadlines(file: SnapshotFile) -> bool:
     for kind, data in file.slices():
         if kind == MACHINE and any(piece in data for piece in FIRST_PIECES.values()):
             for record in (each for each in records_in(data) if isinstance(each, ValuePieces)):
-                if has_deadlines(record.type_name, record.content) and (record.more or any(record.content[3::3])):
+                is_expiring = record.type_name == HASH.name and HASH.codec.has_times(record.content)
+                if is_expiring and (record.more or any(record.content[3::3])):
                     return True
     return False
 
@@ -130,23 +121,27 @@ def _has_field_deadlines(file: SnapshotFile) -> bool:
 class _RdbWriter:
     """Writes the records of a snapshot as records of an RDB file. `left_out`: (database, name) of keys to skip."""
 
-    def __init__(self, output: IO[bytes], meta: SnapshotMeta, server: Server, left_out: set[tuple[int, bytes]]) -> None:
-        header, self._hash_type = _FORMS[server]
+    def __init__(
+        self,
+        output: IO[bytes],
+        meta: SnapshotMeta,
+        server: TargetServer,
+        left_out: set[tuple[int, bytes]],
+        registry: Registry,
+    ) -> None:
         self.dated_fields = 0
         """How many fields had a deadline."""
 
-        self._meta, self._left_out = meta, left_out
+        self._registry, self._left_out = registry, left_out
         self._output = output
         self._date_ahead_ms = meta.taken_ms - meta.time_ms
-        self._parts: list[bytes] = [header]
+        self._target = ExportTarget(server, meta.time_ms, self._date_ahead_ms)
+        self._parts: list[bytes] = [_HEADERS[server]]
         self._size = self._checksum = 0
         self._database = -1
         self._keys = self._keys_left_out = 0
         self._keys_told: int | None = None
-        self._large: dict[tuple[int, bytes], _LargeValue] = {}
-        self._streams: dict[tuple[int, bytes], list[bytes]] = {}
-        """The pieces that have come so far."""
-
+        self._pending: dict[tuple[int, bytes], _PendingValue] = {}
         for name, text in ((b"redis-ver", b"7.0.0"), (b"ctime", b"%d" % (meta.taken_ms // 1000))):
             self._put(AUXILIARY, encoded_string(name), encoded_string(text))
 
@@ -182,41 +177,37 @@ class _RdbWriter:
 
     def close(self) -> None:
         """Delete all temporary files."""
-        for large in self._large.values():
-            large.body.close()
+        for pending in self._pending.values():
+            pending.body.close()
 
     def _take_pieces(self, record: ValuePieces) -> None:
         place = (record.database, record.name)
-        is_stream = record.type_name == Stream.type_name
-        if place not in self._large and has_deadlines(record.type_name, record.content):
-            self._large[place] = _ExpiringHash(self._hash_type, self._meta)
-        if is_stream or (not record.more and place not in self._large):
-            pieces = self._streams.pop(place, [])
-            pieces += record.content
-            if record.more:
-                self._streams[place] = pieces
-            else:
-                writer = FieldWriter(self._date_ahead_ms)
-                value = value_from(record.type_name, pieces)
-                if isinstance(value, Stream):
-                    simplify(value, self._date_ahead_ms)
-                type_number = write_value(writer, value)
-                self._put_key(*place, record.deadline_ms, type_number, *writer.parts)
+        data_type = self._registry.type_named(record.type_name)
+        if place not in self._pending:
+            encoder = data_type.rdb.encoder(record.content, self._target, is_large=record.more)
+            self._pending[place] = _PendingValue(encoder)
+        self._pending[place].add(record.content)
+        if record.more:
             return
-        if place not in self._large:
-            self._large[place] = _LargeValue(record.type_name)
-        large = self._large[place]
-        large.add(record.content)
-        if not record.more:
-            self.dated_fields += large.dated_fields
-            if large.count:
-                self._put_key(*place, record.deadline_ms, large.type_number, large.head, encoded_length(large.count))
-            else:
-                self._keys_left_out += 1
-            large.body.seek(0)
-            while data := large.body.read(WRITTEN_BYTES):
-                self._put(data)
-            self._large.pop(place).body.close()
+        complete = self._pending.pop(place)
+        if complete.encoder is None:
+            writer = FieldWriter(self._date_ahead_ms)
+            type_number = data_type.rdb.export(writer, data_type.codec.decode(complete.pieces))
+            self._put_key(*place, record.deadline_ms, type_number, *writer.parts)
+        else:
+            with complete.body as body:
+                self._put_encoded(record, complete.encoder, body)
+
+    def _put_encoded(self, last: ValuePieces, encoder: ChunkEncoder, body: IO[bytes]) -> None:
+        self.dated_fields += encoder.dated_fields
+        if not encoder.count:
+            self._keys_left_out += 1
+            return
+        head = encoder.prefix + encoded_length(encoder.count)
+        self._put_key(last.database, last.name, last.deadline_ms, encoder.type_number, head)
+        body.seek(0)
+        while data := body.read(WRITTEN_BYTES):
+            self._put(data)
 
     def _put_key(self, database: int, name: bytes, deadline_ms: int | None, type_number: int, *value: bytes) -> None:
         if database != self._database:
@@ -240,84 +231,16 @@ class _RdbWriter:
         self._output.write(data)
 
 
-class _LargeValue:
-    """A value that comes in several records, but no stream.
+class _PendingValue:
+    """A value whose last record has not come yet. Its encoder writes to `body`. Without one, its `pieces` are kept."""
 
-    body: its members in the format of RDB. count: how many members it has, or how many bytes if it is a string.
-    """
-
-    head = b""
-    """What stands before the count."""
-
-    dated_fields = 0
-
-    def __init__(self, type_name: str) -> None:
-        self.type_number, self._pieces_for_each = _PLAIN_TYPES[type_name]
-        self._has_encoding = self.type_number not in (type_numbers.STRING, type_numbers.LIST)
-        """Whether the first piece is the name of the encoding."""
-
-        self.body: IO[bytes] = tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115
-        self._taken = self._bytes = 0
-
-    @property
-    def count(self) -> int:
-        return self._bytes if self.type_number == type_numbers.STRING else self._taken // self._pieces_for_each
+    def __init__(self, encoder: ChunkEncoder | None) -> None:
+        self.encoder = encoder
+        self.pieces: list[bytes] = []
+        self.body: IO[bytes] = BytesIO() if encoder is None else tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115
 
     def add(self, pieces: list[bytes]) -> None:
-        if self._has_encoding:
-            self._has_encoding, pieces = False, pieces[1:]
-        self.body.writelines(self._encoded(pieces))
-        self._taken += len(pieces)
-
-    def _encoded(self, pieces: list[bytes]) -> Iterator[bytes]:
-        if self.type_number == type_numbers.STRING:
-            for piece in pieces:
-                self._bytes += len(piece or ZERO_PIECE)
-                yield piece or ZERO_PIECE
+        if self.encoder is None:
+            self.pieces += pieces
         else:
-            for place, piece in enumerate(pieces, self._taken):
-                is_score = self.type_number == type_numbers.ZSET_2 and place % 2
-                yield piece[::-1] if is_score else encoded_string(piece)  # a snapshot has the highest byte first
-
-
-class _ExpiringHash(_LargeValue):
-    """A hash of any size whose fields may have deadlines (types/hash/expiring_rdb.py). Expired fields are left out."""
-
-    def __init__(self, type_number: int, meta: SnapshotMeta) -> None:
-        super().__init__("hash")
-        self.type_number, self._meta = type_number, meta
-        self._fields = 0
-        self._rest: list[bytes] = []
-        """The pieces of a field that the next record completes."""
-
-        if type_number == type_numbers.HASH_WITH_TIMES:
-            self.head = (1).to_bytes(8, "little")  # with this first date, each time is a date
-
-    @property
-    def count(self) -> int:
-        return self._fields
-
-    def _encoded(self, pieces: list[bytes]) -> Iterator[bytes]:
-        pieces, meta = self._rest + pieces, self._meta
-        self._rest = pieces[len(pieces) // 3 * 3 :]
-        for field, value, deadline in zip(pieces[::3], pieces[1::3], pieces[2::3], strict=False):
-            if deadline and int(deadline) <= meta.time_ms:
-                continue
-            date_ms = min(int(deadline) + meta.taken_ms - meta.time_ms, DATE_MS_MAX) if deadline else 0
-            self._fields += 1
-            self.dated_fields += bool(deadline)
-            if self.type_number == type_numbers.HASH_WITH_TIMES:
-                yield encoded_length(date_ms)
-            yield encoded_string(field) + encoded_string(value)
-            if self.type_number == type_numbers.HASH_WITH_DATES:
-                yield (date_ms or -1).to_bytes(8, "little", signed=True)
-
-
-_PLAIN_TYPES: Final = {
-    STRING_TYPE: (type_numbers.STRING, 1),
-    "list": (type_numbers.LIST, 1),
-    "set": (type_numbers.SET, 1),
-    "hash": (type_numbers.HASH, 2),
-    "zset": (type_numbers.ZSET_2, 2),
-}
-"""Type name -> (its number if members are written one by one, pieces for each member)"""
+            self.body.writelines(self.encoder.encode(pieces))

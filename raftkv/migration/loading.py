@@ -21,6 +21,7 @@ from raftkv.migration.carrier import Carrier, ImportCommand, Position
 from raftkv.migration.own_keys import STATE, STREAM, own_keys
 from raftkv.migration.rdb_file import WITHOUT_COPY, Key, RdbFile, RdbLibrary, Record, Unknown
 from raftkv.redis.rdb import Malformed
+from raftkv.redis.rdb.importing import DeadlineOf
 
 BATCH_COMMANDS_MAX: Final = 500
 BATCH_BYTES_MAX: Final = 512 * 1024
@@ -77,13 +78,14 @@ class Loader:
         carrier: Carrier,
         *,
         replace: bool,
-        deadline_of: values.DeadlineOf,
+        deadline_of: DeadlineOf,
         position: Position,
         slots: Container[int] = range(SLOTS),
         report: Report | None = None,
     ) -> None:
         self.report, self._slots = report or Report(), slots
         self._file, self._carrier, self._replace = file, carrier, replace
+        self._registry = file.registry
         self._deadline_of, self._position = deadline_of, position
         self._pending: list[ImportCommand] = []
         self._records: list[tuple[str, bytes]] = []
@@ -125,28 +127,31 @@ class Loader:
         elif key.value.reason:
             self.report.skip(key.value.reason, key.name)
         elif own := own_keys(self._carrier, key.database).get(key.name):
-            is_exported = values.TYPE_NAMES[key.value.type_number] == own.type_name and not self._position.source
+            is_exported = self._type_name(key) == own.type_name and not self._position.source
             self.report.skip(own.title if is_exported else f"has the name of {own.title}", key.name)
         elif key.deadline_ms is not None and deadline_ms is None:
             self.report.skip(EXPIRED, key.name)
         else:
             try:
-                await self._load_value(*values.with_member_deadlines(self._file.data, key), deadline_ms)
+                await self._load_value(*values.with_member_deadlines(self._registry, self._file.data, key), deadline_ms)
             except Malformed as error:
                 number = key.value.type_number % 256
                 self.report.skip(f"value of the type {number} that raftkv cannot read: {error}", key.name)
 
     async def _load_value(self, data: bytes, key: Key, deadline_ms: int | None) -> None:
         """Raises Malformed."""
-        if values.is_large(key.value):
+        if values.is_large(self._registry, key.value):
             await self._flush()
             await self._load_in_parts(data, key, deadline_ms)
-        elif args := values.whole(data, key, deadline_ms, self._deadline_of, replace=self._replace):
-            self._add(values.TYPE_NAMES[key.value.type_number], key.name, key.database, args)
+        elif args := values.whole(self._registry, data, key, deadline_ms, self._deadline_of, replace=self._replace):
+            self._add(self._type_name(key), key.name, key.database, args)
         else:
             self.report.skip(EXPIRED, key.name)
         if key.value.loss:
             self.report.skip(key.value.loss, key.name)
+
+    def _type_name(self, key: Key) -> str:
+        return self._registry.rdb_types[key.value.type_number].name
 
     def _add(self, type_name: str, name: bytes, database: int, args: list[bytes]) -> None:
         self._pending.append(ImportCommand(database, args, self._position))
@@ -175,7 +180,7 @@ class Loader:
         half = msgspec.structs.replace(self._position, half=(key.database, key.name))
         batch, size = [ImportCommand(key.database, [b"UNLINK", key.name], half)], 0
         try:
-            for args in values.parts(data, key, deadline_ms, self._deadline_of):
+            for args in values.parts(self._registry, data, key, deadline_ms, self._deadline_of):
                 batch.append(ImportCommand(key.database, args, half))
                 size += sum(map(len, args))
                 if len(batch) >= BATCH_COMMANDS_MAX or size >= BATCH_BYTES_MAX:
@@ -186,7 +191,7 @@ class Loader:
         except Malformed:
             await self._carrier.carry([ImportCommand(key.database, [b"UNLINK", key.name], self._position)])
             raise
-        self.report.loaded[values.TYPE_NAMES[key.value.type_number]] += 1
+        self.report.loaded[self._type_name(key)] += 1
 
     async def _carry_parts(self, batch: list[ImportCommand]) -> None:
         """Raises Malformed if a command is refused."""

@@ -9,7 +9,7 @@ a copy for redis-cli. redis-server ignores such a mark, and so does raftkv.
 
 The record of a key is: type, key, value. Other records may come before it, with the time at which the key expires, and
 with how much it was used. The value has the same bytes as in the payload of DUMP. So most values are not decoded here.
-The reader only finds out where they end (`_ValueWalk`).
+The reader only finds out where they end (`ValueWalk`).
 
 A number means what the writer of the file means by it: Redis and Valkey have given some numbers different meanings.
 Redis Enterprise and KeyDB add records of their own.
@@ -29,7 +29,9 @@ from raftkv.migration.source_file import HOW_TO_GET_ONE, map_file, no_redis_file
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader
-from raftkv.redis.types.hash.expiring import DATE_MS_MAX
+from raftkv.redis.rdb.walk import DOUBLE_BYTES, ValueWalk, length_at
+from raftkv.redis.registry import BUILT_IN
+from raftkv.redis.types.registry import Registry
 
 _HEADER_BYTES: Final = 9
 _HEADER: Final = re.compile(rb"(REDIS|VALKEY)([0-9]+)")
@@ -47,7 +49,6 @@ _MARK_BYTES: Final = 40
 _MARK: Final = re.compile(rb"[0-9a-f]{%d}" % _MARK_BYTES)
 """What redis-cli leaves behind the end."""
 
-CUT_DEADLINES: Final = "times to live of fields beyond the year 4199: they end in that year"
 
 _MEMORY_USED: Final = 107
 """Redis Enterprise writes it before each key."""
@@ -70,28 +71,7 @@ _MEMBER, _MEMBER_DEADLINE = b"keydb-subexpire-key", b"keydb-subexpire-when"
 _MODULE_2: Final = 7
 _MODULE_CLASS_BYTES: Final = 4
 _ARRAY, _ARRAY_STRINGS = 28, (0, 3)
-_ONE_STRING: Final = frozenset(
-    {
-        type_numbers.STRING, type_numbers.HASH_ZIPMAP, type_numbers.LIST_ZIPLIST, type_numbers.SET_INTSET,
-        type_numbers.ZSET_ZIPLIST, type_numbers.HASH_ZIPLIST, type_numbers.HASH_LISTPACK, type_numbers.ZSET_LISTPACK,
-        type_numbers.SET_LISTPACK, type_numbers.CANDIDATE_HASH_LISTPACK,
-    }
-)  # fmt: skip
-"""Types whose value is a single string."""
 
-_STRINGS_FOR_EACH: Final = {
-    type_numbers.LIST: 1,
-    type_numbers.SET: 1,
-    type_numbers.LIST_QUICKLIST: 1,
-    type_numbers.HASH: 2,
-}
-"""Types whose value is a number of members, and so many strings for each."""
-
-_ID_BYTES: Final = 16
-_DATE_BYTES: Final = 8
-_DOUBLE_BYTES: Final = 8
-_NOT_NUMBERS: Final = 253
-"""A score that is written as text has a length below this. The higher ones are infinities and "not a number"."""
 
 _MODULE_NAME_LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 
@@ -156,6 +136,7 @@ Record = Key | RdbLibrary | RdbScript | Unknown
 class RdbFile:
     """An open RDB file. Raises YourFault if the file is no RDB file, or is damaged.
 
+    registry: the data types of the cluster that gets the keys.
     data: the whole file. It behaves like bytes, but its parts are read from the disk when they are needed.
     at: where the next record begins.
     newer: where the commands are that came after this copy, if it begins an append-only file: BEHIND or BESIDE it.
@@ -164,8 +145,9 @@ class RdbFile:
         are read. It is not 0 if the source is a replica itself: it passes on its master's commands as they are.
     """
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, registry: Registry = BUILT_IN) -> None:
         self.path = path
+        self.registry = registry
         self.stream_database = 0
         self.newer = ""
         self.at = _HEADER_BYTES
@@ -268,10 +250,10 @@ class RdbFile:
             elif code == _EXPIRES_S:
                 deadline_ms = int.from_bytes(self._take(4), "little", signed=True) * 1000
             elif code == _DATABASE:
-                database, self.at = _length(data, self.at)
+                database, self.at = length_at(data, self.at)
             elif code in _LENGTHS_AFTER:
                 for _ in range(_LENGTHS_AFTER[code]):
-                    self.at = _length(data, self.at)[1]
+                    self.at = length_at(data, self.at)[1]
             elif code == _FREQUENCY:
                 self.at += 1
             elif code == _AUXILIARY:
@@ -287,16 +269,16 @@ class RdbFile:
                 text, self.at = self._string()
                 yield RdbLibrary(text)
             elif code == _MODULE_DATA:
-                walk = _ValueWalk(data, _length(data, self.at)[1])
+                walk = ValueWalk(data, length_at(data, self.at)[1])
                 walk.skip_lengths(2)
                 walk.skip_module_fields()
                 self.at = walk.at
             elif code == _SLOT_IMPORT and self._is_of_valkey:
-                walk = _ValueWalk(data, self._string()[1])
+                walk = ValueWalk(data, self._string()[1])
                 walk.skip_lengths(2 * walk.length())
                 self.at = walk.at
             elif code == _KEY_METADATA:
-                walk = _ValueWalk(data, self.at)
+                walk = ValueWalk(data, self.at)
                 for _ in range(walk.length()):
                     walk.at += _MODULE_CLASS_BYTES
                     walk.skip_module_fields()
@@ -307,7 +289,7 @@ class RdbFile:
     def _key(self, code: int, database: int, deadline_ms: int | None) -> Key | Unknown:
         """Read the rest of a record that begins with the type of a value."""
         name, start = self._string()
-        value = _ValueWalk(self.data, start).value(type_numbers.meant(code, self.version))
+        value = self._value(type_numbers.meant(code, self.version), start)
         if value is None:
             return Unknown(name, f"value of the unknown type {code}")
         if value.end >= self.size_bytes:
@@ -315,6 +297,22 @@ class RdbFile:
         self.at = value.end
         member_deadlines = self._member_deadlines() if self.data[self.at] == _AUXILIARY else None
         return Key(database, name, deadline_ms, value, member_deadlines)
+
+    def _value(self, type_number: int, start: int) -> Value | None:
+        """Find the end of the value at `start`. None: the type is not known."""
+        walk, reason = ValueWalk(self.data, start), ""
+        if (form := self.registry.rdb_forms.get(type_number)) is not None:
+            form.skip(walk)
+        elif type_number == _ARRAY:
+            reason = "value of the type array"
+            _skip_array(walk)
+        elif type_number == _MODULE_2:
+            reason = f"value of the module type {_module_name(walk.length())}"
+            walk.skip_module_fields()
+        else:
+            return None
+        plain_bytes = walk.at - start + walk.saved_bytes
+        return Value(type_number, start, walk.at, walk.compressed, plain_bytes, reason, walk.loss)
 
     def _member_deadlines(self) -> dict[bytes, int]:
         """Read the fields of KeyDB that stand at `at`."""
@@ -340,159 +338,19 @@ class RdbFile:
         return YourFault(f"{self.path} is damaged or incomplete: {problem}. {HOW_TO_GET_ONE}")
 
 
-def _length(data: bytes, at: int) -> tuple[int, int]:
-    """Return the length at `at`, and where it ends."""
-    head = data[at]
-    if head < 0x40:
-        return head, at + 1
-    if head < 0x80:
-        return (head & 0x3F) << 8 | data[at + 1], at + 2
-    size = {0x80: 4, 0x81: 8}.get(head)
-    if size is None:
-        raise Malformed(f"unknown form of a length: {head}")
-    return int.from_bytes(data[at + 1 : at + 1 + size], "big"), at + 1 + size
-
-
-class _ValueWalk:
-    """Finds the end of a value. Raises Malformed, or IndexError if the file ends before."""
-
-    def __init__(self, data: bytes, at: int) -> None:
-        self.data, self.at = data, at
-        self._compressed: list[tuple[int, int]] = []
-        self._saved_bytes = 0
-        """How many bytes the compression has saved."""
-
-    def value(self, type_number: int) -> Value | None:
-        """Go to the end of the value at `at`. None: the type is not known."""
-        start, reason, loss = self.at, "", ""
-        if type_number in _ONE_STRING:
-            self.skip_strings(1)
-        elif type_number in _STRINGS_FOR_EACH:
-            self.skip_strings(self.length() * _STRINGS_FOR_EACH[type_number])
-        elif type_number == type_numbers.LIST_QUICKLIST_2:
-            for _ in range(self.length()):
-                self.skip_lengths(1)
-                self.skip_strings(1)
-        elif type_number == type_numbers.ZSET_2:
-            for _ in range(self.length()):
-                self.skip_strings(1)
-                self.at += _DOUBLE_BYTES
-        elif type_number == type_numbers.ZSET:
-            for _ in range(self.length()):
-                self.skip_strings(1)
-                text_bytes = self.data[self.at]
-                self.at += 1 + (text_bytes if text_bytes < _NOT_NUMBERS else 0)
-        elif type_number in type_numbers.STREAMS:
-            self._skip_stream(type_number)
-        elif type_number == type_numbers.HASH_WITH_DATES:
-            for _ in range(self.length()):
-                self.skip_strings(2)
-                self.at += _DATE_BYTES
-                if int.from_bytes(self.data[self.at - _DATE_BYTES : self.at], "little", signed=True) > DATE_MS_MAX:
-                    loss = CUT_DEADLINES
-        elif type_number in (type_numbers.HASH_WITH_TIMES, type_numbers.CANDIDATE_HASH):
-            self.at += _DATE_BYTES if type_number == type_numbers.HASH_WITH_TIMES else 0
-            for _ in range(self.length()):
-                self.skip_lengths(1)
-                self.skip_strings(2)
-        elif type_number == type_numbers.HASH_LISTPACK_WITH_DATES:
-            self.at += _DATE_BYTES
-            self.skip_strings(1)
-        elif type_number == _ARRAY:
-            reason = "value of the type array"
-            self._skip_array()
-        elif type_number == _MODULE_2:
-            reason = f"value of the module type {_module_name(self.length())}"
-            self.skip_module_fields()
-        else:
-            return None
-        return Value(type_number, start, self.at, self._compressed, self.at - start + self._saved_bytes, reason, loss)
-
-    def length(self) -> int:
-        length, self.at = _length(self.data, self.at)
-        return length
-
-    def skip_lengths(self, count: int) -> None:
-        for _ in range(count):
-            self.at = _length(self.data, self.at)[1]
-
-    def skip_strings(self, count: int) -> None:
-        data, at = self.data, self.at
-        for _ in range(count):
-            head = data[at]
-            if head < 0x40:
-                at += 1 + head
-            elif head < 0xC0:
-                length, at = _length(data, at)
-                at += length
-            elif head < 0xC3:
-                at += 1 + (1 << (head & 3))
-            elif head == 0xC3:
-                start = at
-                packed_length, at = _length(data, at + 1)
-                length, at = _length(data, at)
-                at += packed_length
-                self._compressed.append((start, at))
-                self._saved_bytes += length - packed_length
-            else:
-                raise Malformed(f"unknown form of a string: {head}")
-        self.at = at
-
-    def _skip_stream(self, type_number: int) -> None:
-        self.skip_strings(2 * self.length())
-        self.skip_lengths(3 if type_number == type_numbers.STREAM else 8)
-        for _ in range(self.length()):
-            self.skip_strings(1)
-            self.skip_lengths(2 if type_number == type_numbers.STREAM else 3)
-            for _ in range(self.length()):
-                self.at += _ID_BYTES + _DATE_BYTES
-                self.skip_lengths(1)
-            for _ in range(self.length()):
-                self.skip_strings(1)
-                self.at += _DATE_BYTES * (2 if type_number >= type_numbers.STREAM_3 else 1)
-                self._skip_ids()
-            if type_number >= type_numbers.STREAM_5:
-                self._skip_ids()
-        if type_number >= type_numbers.STREAM_4:
-            self.skip_lengths(2)
-            for _ in range(self.length()):
-                self.skip_strings(1)
-                for _ in range(self.length()):
-                    self.skip_strings(1)
-                    self.skip_lengths(2)
-            self.skip_lengths(2)
-
-    def _skip_ids(self) -> None:
-        count = self.length()
-        self.at += _ID_BYTES * count
-
-    def _skip_array(self) -> None:
-        """Skip the elements, each with its place and form. Before them is the place of the last insertion, if any."""
-        count = self.length()
-        self.skip_lengths(self.length())
-        for _ in range(count):
-            self.skip_lengths(1)
-            form = self.length()
-            if form in _ARRAY_STRINGS:
-                self.skip_strings(1)
-            else:
-                self.at += _DOUBLE_BYTES  # an integer or a double
-
-    def skip_module_fields(self) -> None:
-        """Skip the fields that a module has written. Each has a number that tells its form, and 0 ends them."""
-        while form := self.length():
-            if form in (1, 2):
-                self.skip_lengths(1)
-            elif form == 3:
-                self.at += 4
-            elif form == 4:
-                self.at += _DOUBLE_BYTES
-            elif form == 5:
-                self.skip_strings(1)
-            else:
-                raise Malformed(f"a module has written a field of the unknown form {form}")
-
-
 def _module_name(number: int) -> str:
     """Return the name of a module type. Its number has nine letters of six bits each, and a version of ten bits."""
     return "".join(_MODULE_NAME_LETTERS[number >> 10 + 6 * place & 63] for place in range(8, -1, -1))
+
+
+def _skip_array(walk: ValueWalk) -> None:
+    """Skip the elements, each with its place and form. Before them is the place of the last insertion, if any."""
+    count = walk.length()
+    walk.skip_lengths(walk.length())
+    for _ in range(count):
+        walk.skip_lengths(1)
+        form = walk.length()
+        if form in _ARRAY_STRINGS:
+            walk.skip_strings(1)
+        else:
+            walk.at += DOUBLE_BYTES  # an integer or a double

@@ -18,6 +18,7 @@ A large table (`engine/tables.py`) can draw keys. It is not listed, and its shar
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 from itertools import islice, repeat
 from math import ceil, gcd
 from operator import itemgetter
@@ -39,7 +40,7 @@ from raftkv.redis.engine.lazy_free import members_waiting
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.engine.tables import HashTable
 from raftkv.redis.engine.versions import SECOND_RELEASE
-from raftkv.redis.registry import SPECS
+from raftkv.redis.types.registry import Registry
 
 KEYS_MAX: Final = 4096
 """One entry deletes at most this many keys: a few milliseconds of work for each member."""
@@ -125,7 +126,7 @@ class KeyEvictor(Evictor):
 
     def on_writes(self, commands: Sequence[list[bytes]], now_ms: int) -> None:
         """These commands were in an entry of the log."""
-        hashes = _hashes_of(commands, _WRITES_WITH_KEYS if self._only_writes else _WITH_KEYS)
+        hashes = _hashes_of(commands, _with_keys(self._keyspace.registry, self._only_writes))
         self._table(now_ms).on_used(hashes, now_ms, is_write=True)
 
     def on_reads(self, commands: Sequence[list[bytes]], now_ms: int) -> None:
@@ -135,7 +136,7 @@ class KeyEvictor(Evictor):
         if len(commands) > READS_NOTED_MAX:
             step = len(commands) // READS_NOTED_MAX + 1
             commands = commands[now_ms % step :: step]
-        hashes = _hashes_of(commands, _WITH_KEYS)
+        hashes = _hashes_of(commands, _with_keys(self._keyspace.registry, self._only_writes))
         self._table(now_ms).on_used(hashes, now_ms)
         if len(self._reads) < READS_TOLD_MAX:
             self._reads.update(hashes)
@@ -347,17 +348,17 @@ def _only_first(spec: Command) -> bool:
     return spec.keys == (1, 1, 1) and len(spec.key_specs) <= 1
 
 
-_WITH_KEYS: Final[dict[bytes, Command | None]] = {
-    spelling: None if _only_first(spec) else spec
-    for spec in SPECS
-    if spec.name not in _UNTOUCHED and (spec.key_specs or spec.keys != (0, 0, 0))
-    for spelling in (spec.name.encode(), spec.name.upper().encode())
-}
-"""Command name -> its spec. None: the command has one key, which is the first argument after the name."""
+@cache
+def _with_keys(registry: Registry, only_writes: bool) -> dict[bytes, Command | None]:
+    """Return the name of each command that uses keys -> its spec, or None if its one key is its first argument. Reads
+    are in the log, too, if their pipeline or transaction writes."""
+    return {
+        name: None if _only_first(spec) else spec
+        for name, spec in registry.commands.items()
+        if spec.name not in _UNTOUCHED and (spec.key_specs or spec.keys != (0, 0, 0))
+        if spec.kind is Kind.WRITE or not only_writes
+    }
 
-_WRITING: Final = frozenset(spec.name.encode() for spec in SPECS if spec.kind is Kind.WRITE)
-_WRITES_WITH_KEYS: Final = {name: spec for name, spec in _WITH_KEYS.items() if name.lower() in _WRITING}
-"""The same without reads, which are in the log if their pipeline or transaction writes."""
 
 _OTHER: Final = False
 

@@ -19,7 +19,8 @@ from typing import ClassVar, Final
 import msgspec
 
 from raftkv import old_names
-from raftkv.commands.command import Kind, fits
+from raftkv.acl.rights import Rights
+from raftkv.commands.command import Kind, command_table, fits
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
@@ -55,12 +56,13 @@ from raftkv.redis.handlers.functions import add_prepared
 from raftkv.redis.inspection import KeyspaceInspection
 from raftkv.redis.notifications import MISSING, notifying
 from raftkv.redis.read_deadlines import ReadDeadlines
-from raftkv.redis.registry import COMMANDS, SPECS
+from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.scripting.calls import ScriptCommand, rights_reader, script_commands
 from raftkv.redis.scripting.growth import is_script_without_flags, script_growth
 from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.serving import Serving, first_ready_key, is_locked
 from raftkv.redis.snapshot import digests_of, keyspace_from, slices_of
+from raftkv.redis.types.registry import Registry
 from raftkv.redis.types.stream.reading import later_reads
 from raftkv.redis.types.string.rope import String
 from raftkv.redis.wrappers import Use, wrapped
@@ -71,22 +73,17 @@ DATABASES: Final = 16
 SCRIPT_STEPS: Final = b"script_steps_max"
 """The name of the setting that limits scripts, in CONFIGURE."""
 
-_SCRIPT_COMMANDS: Final = script_commands(COMMANDS)
-"""What scripts may call."""
-
-_rights_of: Final = rights_reader(COMMANDS)
-_OLDER_DELIFEQ: Final = msgspec.structs.replace(COMMANDS[b"delifeq"], key_specs=COMMANDS[b"lrem"].key_specs)
-_older_rights_of: Final = rights_reader({**COMMANDS, b"delifeq": _OLDER_DELIFEQ, b"DELIFEQ": _OLDER_DELIFEQ})
-"""In older entries, a script needs no right to read the key of DELIFEQ."""
-
 
 class RedisMachine(StateMachine, Waiting, Changes):
-    """`databases`: how many numbered databases there are. It must be the same on all members."""
+    """`databases`: how many numbered databases there are. It must be the same on all members.
+
+    `_registry` has other data types than the built-in ones. It is not a public argument.
+    """
 
     name = "redis"
     version: ClassVar[int] = BaseVersion(NEWEST)
-    commands = COMMANDS
-    long_commands = frozenset(spec.name.encode() for spec in SPECS if spec.cost is not None)
+    commands = BUILT_IN.commands
+    long_commands = BUILT_IN.long_commands
     has_transactions = True
     reports_changes = True
     knows_origins_since = SECOND_RELEASE
@@ -95,9 +92,17 @@ class RedisMachine(StateMachine, Waiting, Changes):
     changes_part: KeyChanges
     space = old_names.attribute("keyspace")
 
-    def __init__(self, databases: int = DATABASES) -> None:
+    def __init__(self, databases: int = DATABASES, *, _registry: Registry | None = None) -> None:
         if "keyspace" in vars(self):
             return  # the options of a subclass have changed (`machine/options.py`)
+        registry = _registry or BUILT_IN
+        if registry is not BUILT_IN:
+            self.commands = {**registry.commands, **self.commands}
+            vars(self)["long_commands"] = registry.long_commands | self.long_commands
+        # With two underscores, because subclasses may have tables of their own.
+        self.__write_handlers = _table(registry, Use(is_entry=True))
+        self.__silent_handlers = _table(registry, Use(is_entry=True, wants_replies=False))
+        self.__read_handlers = _table(registry, Use(is_entry=False))
         self.waiting_part = WaitingForKeys(self)
         self.changes_part = KeyChanges(self)
         deadlines = ReadDeadlines(self.commands) if type(self) is RedisMachine else None
@@ -106,7 +111,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self._unsaved = 0
         """How many commands the entries have had since the last snapshot began."""
 
-        self.keyspace = Keyspace(databases)
+        self.keyspace = Keyspace(databases, registry)
         self.evictor = KeyEvictor(self.keyspace)
         self._use(self.keyspace)
 
@@ -129,11 +134,13 @@ class RedisMachine(StateMachine, Waiting, Changes):
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         if context.base_version and context.base_version != context.version:
             context = context.for_base()
-        handlers = _WRITE_HANDLERS if context.wants_replies else _SILENT_HANDLERS
+        handlers = self.__write_handlers if context.wants_replies else self.__silent_handlers
         notifier = self.keyspace.notifier
         if notifier is not None:
             notifier.entry = context
-            handlers = _table(Use(is_entry=True, wants_replies=context.wants_replies, notifies=True))
+            handlers = _table(
+                self.keyspace.registry, Use(is_entry=True, wants_replies=context.wants_replies, notifies=True)
+            )
         self.keyspace.advance(context)
         if notifier is not None:
             change_stream.record(self.keyspace)  # the keys that have expired. Like their removal, this is not counted
@@ -165,10 +172,10 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if self.evictor.notes_use:
             with self._meter.contained("use of keys"):
                 self.evictor.on_reads(commands, context.now_ms)
-        handlers = _READ_HANDLERS
+        handlers = self.__read_handlers
         if self.keyspace.notifier is not None and self.keyspace.notifier.wants(MISSING):
             self.keyspace.notifier.entry = None
-            handlers = _table(Use(is_entry=False, notifies=True))
+            handlers = _table(self.keyspace.registry, Use(is_entry=False, notifies=True))
         replies = _run(handlers, self.keyspace, commands, context.databases)
         if not all(replies):
             lookups.count_missing(self.keyspace, commands, replies, context.databases)
@@ -185,12 +192,13 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return internal_commands.commands_in(argv)
 
     def steps_of(self, argv: list[bytes], database: int) -> int:
-        found = _LONG.get(argv[0]) or _LONG.get(argv[0].lower())
-        if found is None or not fits(found[0].arity, len(argv)):
+        specs = self.keyspace.registry.commands
+        spec = specs.get(argv[0]) or specs.get(argv[0].lower())
+        if spec is None or spec.cost is None or not fits(spec.arity, len(argv)):
             return 0
         db = self.keyspace.databases[database]
-        units = found[1](db, argv).units
-        name = found[0].name
+        units = spec.cost(db, argv).units
+        name = spec.name
         if name == "keys" and db.lists_keys_at_once:
             units += len(db.values) // _LISTED_PER_UNIT
         elif name in ("xrange", "xrevrange"):
@@ -249,7 +257,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
             database.clear()
         while free_some():
             pass
-        self._use(keyspace_from(chain(first, slices), len(old.databases)))
+        self._use(keyspace_from(chain(first, slices), len(old.databases), old.registry))
         old.databases = old.with_hidden = []  # a reference cycle
         self._unsaved = 0
 
@@ -369,7 +377,7 @@ class KeyChanges(Changes):
         keyspace.track(self._tracked)
         keyspace.notify(notifier if notifies else None)
         if notifies not in self._hosts:
-            self._hosts[notifies] = ScriptHost(notifying_script_commands() if notifies else _SCRIPT_COMMANDS)
+            self._hosts[notifies] = ScriptHost(_script_commands(keyspace.registry, notifies))
         keyspace.host = self._hosts[notifies]
 
 
@@ -393,7 +401,7 @@ def _run(
             database = databases[number]
         found = (find(argv[0]) or find(argv[0].lower())) if argv else None
         if found is None:
-            answer(_refusal(argv))
+            answer(_refusal(keyspace.registry, argv))
             continue
         handler, arity = found
         length = len(argv)
@@ -430,16 +438,16 @@ def _run_and_serve(
 
 
 @cache
-def _commands_for(use: Use) -> _Handlers:
+def _commands_for(registry: Registry, use: Use) -> _Handlers:
     """Return the table of what a transaction may have."""
-    specs = {name: spec for name, spec in COMMANDS.items() if use.is_entry or spec.kind is not Kind.WRITE}
-    return _with_limits({name: (wrapped(spec, use), spec.arity) for name, spec in specs.items()})
+    specs = {name: spec for name, spec in registry.commands.items() if use.is_entry or spec.kind is not Kind.WRITE}
+    return _with_limits({name: (wrapped(registry, spec, use), spec.arity) for name, spec in specs.items()})
 
 
 @cache
-def _table(use: Use) -> _Handlers:
+def _table(registry: Registry, use: Use) -> _Handlers:
     """Return the whole table. An internal command may have those inside it that were added before it."""
-    handlers = _with_exec(_commands_for(use), is_read=not use.is_entry)
+    handlers = _with_exec(_commands_for(registry, use), is_read=not use.is_entry)
     return _with_origins(_LOG_ONLY | handlers) if use.is_entry else _READS_ONLY | handlers
 
 
@@ -472,7 +480,8 @@ def _with_limits(handlers: _Handlers) -> _Handlers:
 
     def limited(db: Database, argv: list[bytes]) -> Reply:
         caller = db.keyspace.host.runner.caller
-        caller.rights = (_older_rights_of if db.keyspace.is_before(NEWER_REPLIES_SINCE) else _rights_of)(argv[1])
+        rights_of = _rights_reader(db.keyspace.registry, db.keyspace.is_before(NEWER_REPLIES_SINCE))
+        caller.rights = rights_of(argv[1])
         try:
             return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
         finally:
@@ -511,22 +520,20 @@ def _spend_ahead(
     budget: Budget | None = None,
 ) -> None:
     """Check whether a transaction would be too much work, as far as the present state shows. Raises Refused."""
+    specs = all_databases[0].keyspace.registry.commands
     for position, argv in enumerate(commands):
-        found = _EXACT.get(argv[0]) if argv else None
-        if found is None:
+        spec = specs.get(argv[0]) if argv else None
+        if spec is None or spec.cost is None or spec.cost_use == "upper limit":
             continue
         number = databases.get(position, 0)
-        if found[0].takes(len(argv)) and 0 <= number < len(all_databases):
+        if spec.takes(len(argv)) and 0 <= number < len(all_databases):
             budget = budget or all_databases[0].keyspace.budget.of_transaction()
-            needed = found[1](all_databases[number], argv)
+            needed = spec.cost(all_databases[number], argv)
             budget.spend(needed.units, needed.repeated)
 
 
 _LISTED_PER_UNIT: Final = 10
 """How many keys KEYS lists in one cost unit if it cannot make its reply a slice at a time."""
-
-_LONG: Final = {name: (spec, spec.cost) for name, spec in COMMANDS.items() if spec.cost is not None}
-_EXACT: Final = {name: found for name, found in _LONG.items() if found[0].cost_use != "upper limit"}
 
 
 def _configure(db: Database, argv: list[bytes]) -> Reply:
@@ -569,30 +576,37 @@ def _last_change(db: Database, argv: list[bytes]) -> Reply:
     transaction = [internal_commands.EXEC, argv[1]]
     if _is_too_long(db.keyspace, transaction, ENTRY_COST_MAX):
         return None
-    return [index, *_run(_READ_HANDLERS, db.keyspace, [transaction], {})]
+    return [index, *_run(_table(db.keyspace.registry, Use(is_entry=False)), db.keyspace, [transaction], {})]
 
 
 _READS_ONLY: Final = _internal(internal_commands.LAST_CHANGE, _last_change, -2) | _internal(
     internal_commands.LATER_READS, lambda db, argv: msgspec.msgpack.encode(later_reads(db, argv[1:])), -2
 )
 
-_WRITE_HANDLERS: Final = _table(Use(is_entry=True))
-_SILENT_HANDLERS: Final = _table(Use(is_entry=True, wants_replies=False))
-_READ_HANDLERS: Final = _table(Use(is_entry=False))
+
+@cache
+def _script_commands(registry: Registry, notifies: bool) -> Mapping[bytes, ScriptCommand]:
+    """Return what scripts may call. `notifies`: whether events are wanted."""
+    found = script_commands(registry.commands)
+    if notifies:
+        for name, spec in registry.commands.items():
+            found[name] = found[name]._replace(handler=notifying(registry, spec, found[name].handler))
+    return found
 
 
 @cache
-def notifying_script_commands() -> Mapping[bytes, ScriptCommand]:
-    """Return what scripts may call while events are wanted."""
-    return {
-        name: each._replace(handler=notifying(COMMANDS[name], each.handler)) if name in COMMANDS else each
-        for name, each in _SCRIPT_COMMANDS.items()
-    }
+def _rights_reader(registry: Registry, is_older: bool) -> Callable[[bytes], Rights]:
+    """In older entries, a script needs no right to read the key of DELIFEQ."""
+    commands = dict(registry.commands)
+    if is_older:
+        delifeq = msgspec.structs.replace(commands[b"delifeq"], key_specs=commands[b"lrem"].key_specs)
+        commands |= command_table([delifeq])
+    return rights_reader(commands)
 
 
-def _refusal(argv: list[bytes]) -> Error:
+def _refusal(registry: Registry, argv: list[bytes]) -> Error:
     """Return the error for a command that is not in the table: it is unknown, or it is a write among reads."""
-    spec = COMMANDS.get(argv[0].lower()) if argv else None
+    spec = registry.commands.get(argv[0].lower()) if argv else None
     return unknown_command(argv) if spec is None else Error(f"ERR '{spec.name}' writes and must go through the log")
 
 

@@ -10,7 +10,7 @@ Each member makes these messages when it applies an entry, and only while it has
 not a part of the state. While nobody listens, nothing here runs, because the machine uses other handlers then.
 
 While somebody listens, each writing command has a handler from `notifying`. The databases note which keys the command
-changes (`engine/notifier.py`). Afterwards `EVENTS` tells what these changes are called: like the command, unless its
+changes (`engine/notifier.py`). Afterwards `events_in` names these changes: like the command, unless its
 spec has an `event`. So the handlers know nothing of notifications. Only streams and the commands on deadlines of
 fields have events that do not follow from changes, and tell them with `Database.tell`.
 
@@ -23,6 +23,7 @@ Redis has a letter for each class of events. The setting is made of these letter
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import cache
 from typing import Final, NamedTuple
 
 from raftkv.commands.command import Command, Kind
@@ -36,8 +37,8 @@ from raftkv.redis.engine.notifier import IN_ALL, NOT_IN_ALL, KeyEvent, Notifier
 from raftkv.redis.engine.values import type_name
 from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
-from raftkv.redis.registry import SPECS
 from raftkv.redis.types.hash import expiry_commands as hash_expiry
+from raftkv.redis.types.registry import Registry
 
 MISSING: Final = "m"
 _NOT_RECORDED: Final = "noc"
@@ -79,12 +80,12 @@ Events = Callable[[list[bytes], list[KeyChange]], Iterator[Event]]
 """(arguments of the command, what it has changed) -> its events"""
 
 
-def notifying(spec: Command, handler: Handler) -> Handler:
+def notifying(registry: Registry, spec: Command, handler: Handler) -> Handler:
     """Return the handler of a command that also publishes its events, and which of its keys are missing."""
     if spec.name in WHOLE_DATABASES:
         return keeping_stream(handler)
     execute = _telling_misses(spec, handler)
-    if spec.name not in EVENTS:
+    if spec.name not in events_in(registry):
         return execute
     return lambda db, argv: publishing_events(db.keyspace, argv, lambda: execute(db, argv))
 
@@ -131,7 +132,7 @@ def _events(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> list[K
     ]
     try:
         is_too_late = name == b"set" and not changes[0].exists and not keyspace.is_before(NEWER_REPLIES_SINCE)
-        named = (_set_too_late if is_too_late else EVENTS[name.decode()])(argv, changes)
+        named = (_set_too_late if is_too_late else events_in(keyspace.registry)[name.decode()])(argv, changes)
         events: list[KeyEvent] = [
             (letter, event.encode(), change.number, change.key, _fields(notifier, event, argv) if letter == "h" else ())
             for letter, event, change in named
@@ -342,24 +343,17 @@ _SPECIAL: Final[dict[str, Events]] = {
 }
 """Commands whose events depend on their arguments, or are more than one for each key."""
 
-_LETTERS: Final = dict.fromkeys(("string", "bitmap", "hyperloglog"), "$") | {
-    "hash": "h",
-    "list": "l",
-    "set": "s",
-    "sorted-set": "z",
-    "geo": "z",
-    "stream": "t",
-    "generic": "g",
-}
-"""Group of commands -> the class of its events. Scripts, FLUSHALL and SWAPDB have no events of their own."""
 
-
-def _events_of(spec: Spec) -> Events:
+def _events_of(spec: Spec, default_letter: str) -> Events:
     letter, _, event = spec.event.rpartition(":")
-    return (_replaces if spec.replaces else _changes)(letter or _LETTERS[spec.group], event or spec.name)
+    return (_replaces if spec.replaces else _changes)(letter or default_letter, event or spec.name)
 
 
-EVENTS: Final = {
-    spec.name: _events_of(spec) for spec in SPECS if spec.kind is Kind.WRITE and spec.group in _LETTERS
-} | _SPECIAL
-"""Name of a writing command -> its events."""
+@cache
+def events_in(registry: Registry) -> dict[str, Events]:
+    """Return the name of each writing command -> its events."""
+    return {
+        spec.name: _events_of(spec, letter)
+        for spec in registry.specs
+        if spec.kind is Kind.WRITE and (letter := registry.event_classes[spec.group])
+    } | _SPECIAL

@@ -1,27 +1,29 @@
-"""The table of all commands of the Redis machine.
+"""The built-in data types and commands: the registry of a `RedisMachine` that is given no other.
 
-Each file in raftkv/redis/handlers/ has the handlers of some commands, each with its spec as a decorator. All files are
-found by themselves. CONTRIBUTING.md has the recipe for a new command.
+The commands that belong to no data type are in raftkv/redis/handlers/, whose files are discovered automatically. Code
+that has a machine uses `Keyspace.registry`. The names here are for tools that have none, and for tests.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from importlib import import_module
 from typing import Final
 
-from raftkv.commands.command import command_table
-from raftkv.commands.specs import Spec, specs_in
+from raftkv.commands.specs import specs_in
 from raftkv.redis import handlers
+from raftkv.redis.types.hash.record import HASH
+from raftkv.redis.types.list.record import LIST
+from raftkv.redis.types.registry import Registry
+from raftkv.redis.types.set.record import SET
+from raftkv.redis.types.stream.record import STREAM
+from raftkv.redis.types.string.record import STRING
+from raftkv.redis.types.zset.record import ZSET
 
-_FOLDERS: Final = [
-    import_module(f"raftkv.redis.types.{name}") for name in ("string", "list", "set", "hash", "zset", "stream")
-]
+BUILT_IN: Final = Registry(specs_in(handlers), (STRING, LIST, SET, HASH, ZSET, STREAM))
 
-SPECS: Final = tuple(spec for folder in (handlers, *_FOLDERS) for spec in specs_in(folder))
+SPECS: Final = BUILT_IN.specs
 
 ONLY_HERE: Final = frozenset(spec.name for spec in SPECS if not spec.in_redis)
 """Commands that Redis does not have. Tests that compare with a redis-server leave them out."""
 
-COMMANDS: Final[Mapping[bytes, Spec]] = command_table(SPECS)
+COMMANDS: Final = BUILT_IN.commands
 """Name, in lower and in upper case -> spec."""

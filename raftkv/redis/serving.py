@@ -25,7 +25,6 @@ from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.versions import OLDEST_FIRST_SINCE
 from raftkv.redis.handlers.blocking import Wait, wait_of
 from raftkv.redis.notifications import publishing_events
-from raftkv.redis.used_keys import keys_used
 
 _Queue = deque[tuple[int, Waiter, Wait]]
 """(turn, client, what it waits for). Among the queues of one key, the client with the lowest turn is served first."""
@@ -114,7 +113,8 @@ def is_locked(keyspace: Keyspace, waiter: Waiter) -> bool:
     """Whether a transaction across groups has locked a key that this client may use."""
     if waiter.database not in keyspace.locks:
         return False
-    return any(map(keyspace.locks.overlap, keys_used([waiter.command], {0: waiter.database}, [waiter.database])))
+    used = keyspace.registry.keys.keys_used([waiter.command], {0: waiter.database}, [waiter.database])
+    return any(map(keyspace.locks.overlap, used))
 
 
 def first_ready_key(keyspace: Keyspace, number: int, wait: Wait) -> bytes | None:

@@ -19,7 +19,7 @@ out, its old value is saved for nothing. To avoid this, the snapshot would need 
 one old value for each key that changes in the meantime.
 
 A type of values must provide the methods of `Collection` in values.py: `frozen_copy` for a write that comes before the
-key's slice, `__len__` to fill the slices, and `pieces` and `from_pieces`. A new type must be added to `_TYPES` below.
+key's slice, `__len__` to fill the slices, and `pieces` and `from_pieces`. Its codec reads them (types/codec.py).
 Long collections and long strings are spread over several slices.
 
 Some members may hold a long string as bytes while others hold it as a rope (rope.py). The pieces in the snapshot are
@@ -55,19 +55,15 @@ from raftkv.errors import BrokenInvariant, ConfigError, StorageCorrupt
 from raftkv.machine.digests import hash_number, new_hash, part_hash
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.notifier import StreamSetting
-from raftkv.redis.engine.packed import packed_from
 from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, StoredScript
 from raftkv.redis.engine.tables import grown
 from raftkv.redis.engine.thresholds import Thresholds
-from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
+from raftkv.redis.engine.values import Packed, Stored, type_name
 from raftkv.redis.engine.watches import WatchEntry
-from raftkv.redis.types.hash.expiring import FIRST_PIECES, ExpiringHash
-from raftkv.redis.types.hash.value import Hash
-from raftkv.redis.types.list.value import List
-from raftkv.redis.types.set.value import Set
-from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.registry import Registry
+from raftkv.redis.types.string.codec import pieces_of_string
 from raftkv.redis.types.string.rope import ROPE_BYTES_MIN, Rope, String
-from raftkv.redis.types.zset.value import SortedSet
 
 T = TypeVar("T")
 
@@ -89,19 +85,10 @@ SLICE_BYTES_MAX: Final = 256 * 1024
 DIGEST_MEMBERS_MAX: Final = 512
 """How many keys and members make one part of a digest: less than a millisecond of work."""
 
-PIECE_BYTES: Final = 256 * 1024
-"""A long string is cut into pieces of this size."""
 
 STRING_PIECES_MAX: Final = 16
 """How many pieces of a string are in one slice. Pieces of zeros take no room, but they must be compared with zeros:
 half a millisecond of work."""
-
-ZERO_PIECE: Final = bytes(PIECE_BYTES)
-"""Is written as an empty piece."""
-
-STRING_TYPE: Final = type_name(b"")
-
-_TYPES: Final[dict[str, type[Collection]]] = {kind.type_name: kind for kind in (Hash, List, Set, SortedSet, Stream)}
 
 
 class SnapshotHead(msgspec.Struct, array_like=True, tag="head"):
@@ -383,7 +370,7 @@ def _pieces(source: _SourceDatabase, name: bytes, value: Stored, deadline_ms: in
     be empty."""
     pieces_max = SLICE_KEYS_MAX
     if isinstance(value, String):
-        pieces: Iterable[bytes] = _pieces_of_string(value.copy() if isinstance(value, Rope) else value)
+        pieces: Iterable[bytes] = pieces_of_string(value.copy() if isinstance(value, Rope) else value)
         pieces_max = STRING_PIECES_MAX
     elif isinstance(value, Packed) or name in source.old_contents.values:
         pieces = value.pieces()
@@ -407,34 +394,6 @@ def _pieces(source: _SourceDatabase, name: bytes, value: Stored, deadline_ms: in
     yield ValuePieces(source.number, name, type_name(value), deadline_ms, content, more=False)
 
 
-def _pieces_of_string(string: String) -> Iterator[bytes]:
-    """Yield the pieces of a long string. A piece of zeros becomes an empty one."""
-    for at in range(0, len(string), PIECE_BYTES):
-        piece = string[at : at + PIECE_BYTES]
-        yield b"" if piece == ZERO_PIECE else piece
-
-
-def _string_from_pieces(pieces: list[bytes]) -> String:
-    pieces = [piece or ZERO_PIECE for piece in pieces]
-    return pieces[0] if len(pieces) == 1 else Rope.from_pieces(pieces)
-
-
-def has_deadlines(kind: str, pieces: list[bytes]) -> bool:
-    """Whether these are the first pieces of an `ExpiringHash`."""
-    return kind == Hash.type_name and bool(pieces) and pieces[0] in FIRST_PIECES.values()
-
-
-def value_from(kind: str, pieces: list[bytes]) -> Value:
-    """Return a value from the content of all its records. `kind`: its type name. Raises StorageCorrupt."""
-    if kind == STRING_TYPE:
-        return _string_from_pieces(pieces)
-    if has_deadlines(kind, pieces):
-        return ExpiringHash.from_pieces(pieces)
-    if kind in _TYPES:
-        return _TYPES[kind].from_pieces(pieces)
-    raise StorageCorrupt(f"the snapshot holds a {kind!r}, which this version of raftkv does not know")
-
-
 def records_in(slice_: bytes) -> list[Record]:
     """Return the records of a slice. Raises StorageCorrupt."""
     try:
@@ -443,13 +402,13 @@ def records_in(slice_: bytes) -> list[Record]:
         raise StorageCorrupt(f"the snapshot cannot be read: {error}") from error
 
 
-def keyspace_from(slices: Iterator[bytes], databases: int) -> Keyspace:
+def keyspace_from(slices: Iterator[bytes], databases: int, registry: Registry) -> Keyspace:
     """Return a new keyspace with the state of a snapshot.
 
     Raises StorageCorrupt if the snapshot is incomplete or has an unknown format. Raises ConfigError if it was made with
     another number of databases.
     """
-    keyspace = Keyspace(databases)
+    keyspace = Keyspace(databases, registry)
     reader = _Reader(keyspace)
     for slice_ in slices:
         try:
@@ -534,11 +493,9 @@ class _Reader:
         if record.more:
             return
         del self._unfinished[record.database, record.name]
-        if has_deadlines(record.type_name, pieces):
+        value = self._space.registry.type_named(record.type_name).codec.decode_stored(pieces)
+        if type(value) is ExpiringHash:
             self._hashes[record.database].append(record.name)
-            value: Stored = value_from(record.type_name, pieces)
-        else:
-            value = packed_from(record.type_name, pieces) or value_from(record.type_name, pieces)
         self._values[record.database][record.name] = value
         if record.deadline_ms is not None:
             self._expires[record.database][record.name] = record.deadline_ms

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
 from operator import itemgetter
-from typing import Final
 
 import msgspec
 
@@ -16,10 +15,6 @@ from raftkv.commands.command import WRITE, Command, Scope
 from raftkv.commands.keys import SLOTS, SlotFinder
 from raftkv.machine.internal_commands import EXEC, INTERNAL_SCOPES, LATER_READS, as_sent, decode_transaction
 from raftkv.redis.engine.locks import KeySet
-from raftkv.redis.registry import COMMANDS
-
-_SLOTS: Final = SlotFinder(COMMANDS)
-WITH_ONE_KEY: Final = _SLOTS.with_one_key
 
 
 def unwrapped(argv: list[bytes]) -> list[bytes]:
@@ -27,84 +22,90 @@ def unwrapped(argv: list[bytes]) -> list[bytes]:
     return as_sent(argv[3:] if len(argv) > 3 and argv[0].lower() == b"raft.once" else argv)
 
 
-def spec_of(argv: list[bytes]) -> Command | None:
-    """Return the spec of a command, or that of its subcommand."""
-    spec = COMMANDS.get(argv[0]) or COMMANDS.get(argv[0].lower())
-    return None if spec is None else spec.meant(argv)
+class CommandKeys:
+    """The lookups for the commands of one machine. `commands`: name, in lower and in upper case -> spec."""
 
+    def __init__(self, commands: Mapping[bytes, Command]) -> None:
+        self.commands = commands
+        self._slots = SlotFinder(commands)
+        self.with_one_key = self._slots.with_one_key
 
-def scope_of(argv: list[bytes]) -> Scope:
-    spec = spec_of(argv)
-    return INTERNAL_SCOPES.get(argv[0].upper(), "keys") if spec is None else spec.scope
+    def spec_of(self, argv: list[bytes]) -> Command | None:
+        """Return the spec of a command, or that of its subcommand."""
+        spec = self.commands.get(argv[0]) or self.commands.get(argv[0].lower())
+        return None if spec is None else spec.meant(argv)
 
+    def scope_of(self, argv: list[bytes]) -> Scope:
+        spec = self.spec_of(argv)
+        return INTERNAL_SCOPES.get(argv[0].upper(), "keys") if spec is None else spec.scope
 
-def split_step(argv: list[bytes]) -> int:
-    """Return how many arguments belong to each key, if the command can be split by its keys. Otherwise 0."""
-    if (spec := spec_of(argv)) is None:
-        return int(scope_of(argv) == "each key")
-    return spec.keys[2] if spec.scope == "each key" else 0
+    def split_step(self, argv: list[bytes]) -> int:
+        """Return how many arguments belong to each key, if the command can be split by its keys. Otherwise 0."""
+        if (spec := self.spec_of(argv)) is None:
+            return int(self.scope_of(argv) == "each key")
+        return spec.keys[2] if spec.scope == "each key" else 0
 
+    def writes_all_keys(self, argv: list[bytes]) -> bool:
+        spec = self.spec_of(argv)
+        return spec is not None and spec.kind is WRITE and spec.scope in ("database", "all databases")
 
-def writes_all_keys(argv: list[bytes]) -> bool:
-    spec = spec_of(argv)
-    return spec is not None and spec.kind is WRITE and spec.scope in ("database", "all databases")
+    def single_keys(self, commands: list[list[bytes]]) -> list[bytes] | None:
+        """Return the key of each command, if all have exactly one. Most long pipelines are like this."""
+        if self.with_one_key.issuperset(map(itemgetter(0), commands)) and min(map(len, commands), default=0) > 1:
+            return [*map(itemgetter(1), commands)]
+        return None
 
+    def add_keys_of(self, argv: list[bytes], used: KeySet) -> bool:
+        """Add what a command uses. False: it needs several slots in one group, which a spread database refuses."""
+        if argv[0] in self.with_one_key:
+            used.keys += argv[1:2]
+        elif step := self.split_step(argv):
+            used.keys += argv[1::step] if (len(argv) - 1) % step == 0 else ()
+        else:
+            slots = self._slots.slots_of(argv[1:] if argv[0] == LATER_READS and len(argv) > 1 else argv)
+            used.slots += slots
+            return len(slots) < 2
+        return True
 
-def single_keys(commands: list[list[bytes]]) -> list[bytes] | None:
-    """Return the key of each command, if all have exactly one. Most long pipelines are like this."""
-    if WITH_ONE_KEY.issuperset(map(itemgetter(0), commands)) and min(map(len, commands), default=0) > 1:
-        return [*map(itemgetter(1), commands)]
-    return None
+    def keys_used(
+        self, commands: list[list[bytes]], databases: Mapping[int, int], spread: Iterable[int]
+    ) -> list[KeySet]:
+        """Return what commands use in the `spread` databases, transactions and FLUSHALL included."""
+        used = {number: KeySet(number) for number in spread}
+        self._add_all(commands, databases, used, (EXEC,))
+        return [each for each in used.values() if each.keys or each.slots]
 
+    def _add_all(
+        self,
+        commands: list[list[bytes]],
+        databases: Mapping[int, int],
+        used: Mapping[int, KeySet],
+        opened: Container[bytes],
+    ) -> None:
+        for position, command in enumerate(commands):
+            own = used.get(databases.get(position, 0))
+            if not command:
+                continue
+            if command[0] in self.with_one_key:
+                if own is not None:
+                    own.keys += command[1:2]
+                continue
+            argv = unwrapped(command)
+            if argv[0] in opened and len(argv) == 2:
+                self._add_transaction(argv[1], used)
+            elif self.writes_all_keys(argv):
+                for each in used.values():
+                    if each is own or self.scope_of(argv) == "all databases":
+                        each.slots = [*range(SLOTS)]
+            elif own is not None:
+                self.add_keys_of(argv, own)
 
-def add_keys_of(argv: list[bytes], used: KeySet) -> bool:
-    """Add what a command uses. Return False if it needs several slots in one group, which a spread database refuses."""
-    if argv[0] in WITH_ONE_KEY:
-        used.keys += argv[1:2]
-    elif step := split_step(argv):
-        used.keys += argv[1::step] if (len(argv) - 1) % step == 0 else ()
-    else:
-        slots = _SLOTS.slots_of(argv[1:] if argv[0] == LATER_READS and len(argv) > 1 else argv)
-        used.slots += slots
-        return len(slots) < 2
-    return True
-
-
-def keys_used(commands: list[list[bytes]], databases: Mapping[int, int], spread: Iterable[int]) -> list[KeySet]:
-    """Return what commands for the machine use in the `spread` databases, transactions and FLUSHALL included."""
-    used = {number: KeySet(number) for number in spread}
-    _add_all(commands, databases, used, (EXEC,))
-    return [each for each in used.values() if each.keys or each.slots]
-
-
-def _add_all(
-    commands: list[list[bytes]], databases: Mapping[int, int], used: Mapping[int, KeySet], opened: Container[bytes]
-) -> None:
-    for position, command in enumerate(commands):
-        own = used.get(databases.get(position, 0))
-        if not command:
-            continue
-        if command[0] in WITH_ONE_KEY:
-            if own is not None:
-                own.keys += command[1:2]
-            continue
-        argv = unwrapped(command)
-        if argv[0] in opened and len(argv) == 2:
-            _add_transaction(argv[1], used)
-        elif writes_all_keys(argv):
-            for each in used.values():
-                if each is own or scope_of(argv) == "all databases":
-                    each.slots = [*range(SLOTS)]
-        elif own is not None:
-            add_keys_of(argv, own)
-
-
-def _add_transaction(packed: bytes, used: Mapping[int, KeySet]) -> None:
-    try:
-        transaction = decode_transaction(packed)
-    except msgspec.DecodeError:
-        return
-    for database, key, _ in transaction.watched:
-        if database in used:
-            used[database].keys.append(key)
-    _add_all(transaction.commands, transaction.databases, used, ())
+    def _add_transaction(self, packed: bytes, used: Mapping[int, KeySet]) -> None:
+        try:
+            transaction = decode_transaction(packed)
+        except msgspec.DecodeError:
+            return
+        for database, key, _ in transaction.watched:
+            if database in used:
+                used[database].keys.append(key)
+        self._add_all(transaction.commands, transaction.databases, used, ())

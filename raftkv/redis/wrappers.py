@@ -15,6 +15,7 @@ from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.handlers.costs import spending
 from raftkv.redis.lookups import counting
 from raftkv.redis.notifications import notifying
+from raftkv.redis.types.registry import Registry
 
 _MEASURED_COST_MIN: Final = 250
 """A command that costs less takes under a quarter of a millisecond, and is measured together with the others."""
@@ -33,7 +34,7 @@ class Use(NamedTuple):
     """Whether somebody listens to notifications, or a stream records the changes of keys."""
 
 
-def wrapped(spec: Command, use: Use) -> Handler:
+def wrapped(registry: Registry, spec: Command, use: Use) -> Handler:
     """Return the handler of a command for this use."""
     is_read = spec.kind is not Kind.WRITE
     if is_read and not use.wants_replies:
@@ -45,11 +46,11 @@ def wrapped(spec: Command, use: Use) -> Handler:
         (spending, not use.wants_replies),  # `_measured` includes it
         (_on_reading_budget, use.is_entry and is_read),  # outside the cost, which is taken from this budget
         (_known_since, use.is_entry and any(each.version > SECOND_RELEASE for each in (spec, *spec.subcommands))),
-        (notifying, use.notifies),  # last: only some members publish, so that is neither measured nor counted
     ):
         if is_needed:
             handler = wrap(spec, handler)
-    return handler
+    # Last: only some members publish, so that is neither measured nor counted.
+    return notifying(registry, spec, handler) if use.notifies else handler
 
 
 def _skip(db: Database, argv: list[bytes]) -> Reply:  # noqa: ARG001

@@ -17,7 +17,7 @@ from raftkv.commands.failures import NO_LEADER, OUTDATED, PARTLY_EXECUTED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request
-from raftkv.redis.used_keys import scope_of, unwrapped, writes_all_keys
+from raftkv.redis.used_keys import CommandKeys, unwrapped
 from raftkv.settings import OWN_CLIENT_NAME
 from raftkv.sharding.merging import merge
 from raftkv.sharding.scatter import Plan, Routes, Step, step_of
@@ -26,7 +26,7 @@ from raftkv.wire.resp_values import error_in, is_unknown
 
 def gather(routes: Routes, request: Request) -> Plan[None]:
     """`request` has one such command, and no other."""
-    argv = unwrapped(request.commands[0])
+    argv, keys = unwrapped(request.commands[0]), routes.placement.keys
     replies: dict[tuple[int, bytes], Reply] = {}  # by group and share
     while True:
         shares = {group: routes.placement.share_of(group, request) for group in _groups_to_ask(routes, request)}
@@ -35,10 +35,10 @@ def gather(routes: Routes, request: Request) -> Plan[None]:
         if down and not replies:
             return request.responder.on_not_done(down[0])
         if down or any(map(error_in, replies.values())):
-            return give_replies(request.responder, [_error_for(argv, [*replies.values(), *down])])
+            return give_replies(request.responder, [_error_for(keys, argv, [*replies.values(), *down])])
         if not missing:
             current = {group: replies[group, share] for group, share in shares.items()}
-            return give_replies(request.responder, [merge(argv, current, routes.group.random)])
+            return give_replies(request.responder, [merge(keys.spec_of(argv), current, routes.group.random)])
         steps = {group: step_of(request, Step(group=group, share=share)) for group, share in missing.items()}
         for step in steps.values():
             step.since_ms = request.since_ms  # one deadline for all rounds: slots may move again and again
@@ -51,13 +51,17 @@ def _groups_to_ask(routes: Routes, request: Request) -> list[int]:
     """With `client.routing = "redirect"`, database 0 is a Redis Cluster, whose clients ask each group themselves."""
     is_own_client = any(sender.name == OWN_CLIENT_NAME for sender in request.senders)
     is_cluster = not routes.group.settings.forwards and not request.databases.get(0)
-    if is_cluster and not is_own_client and scope_of(unwrapped(request.commands[0])) == "database":
+    if (
+        is_cluster
+        and not is_own_client
+        and routes.placement.keys.scope_of(unwrapped(request.commands[0])) == "database"
+    ):
         return [routes.number]
     return routes.placement.owners_for(request)
 
 
-def _error_for(argv: list[bytes], replies: list[Reply]) -> Error:
+def _error_for(keys: CommandKeys, argv: list[bytes], replies: list[Reply]) -> Error:
     errors = [error for error in map(error_in, replies) if error is not None]
-    if writes_all_keys(argv) and len(errors) < len(replies):
+    if keys.writes_all_keys(argv) and len(errors) < len(replies):
         return PARTLY_EXECUTED.format(name=argv[0].upper().decode(), cause=errors[0].text)
     return next(filter(is_unknown, errors), errors[0])

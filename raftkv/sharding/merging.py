@@ -6,15 +6,18 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from zlib import crc32
 
+from raftkv.commands.command import Command
 from raftkv.commands.replies import Encoded, Reply
-from raftkv.redis.used_keys import spec_of
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_values import is_null, value_of
 
 
-def merge(argv: list[bytes], replies: Mapping[int, Reply], chance: Random, groups_of_keys: Sequence[int] = ()) -> Reply:
-    """`replies`: group -> its reply, which is no error. `groups_of_keys`: for a command that was split."""
-    spec, parts = spec_of(argv), list(replies.values())
+def merge(
+    spec: Command | None, replies: Mapping[int, Reply], chance: Random, groups_of_keys: Sequence[int] = ()
+) -> Reply:
+    """`spec`: None for an internal command. `replies`: group -> its reply, which is no error.
+    `groups_of_keys`: for a command that was split."""
+    parts = list(replies.values())
     match "first" if spec is None else spec.merge:
         case "first":
             return parts[0]

@@ -37,7 +37,8 @@ class Ownership:
         self._retries = retries
         self._state = shard_state(group.state.system_machine)
         self._databases = len(keyspace_of(self._state).databases)
-        self.placement = self._own_placement = Placement({}, self._databases)
+        self._keys = keyspace_of(self._state).registry.keys
+        self.placement = self._own_placement = Placement({}, self._databases, self._keys)
         """The hints, and what this group's own state says."""
 
         self._told: Sequence[Mapping[int, DatabaseOwner]] = []
@@ -55,7 +56,7 @@ class Ownership:
         """Take in the owners that the other leaders have announced. Return whether there is news from any group."""
         own = {} if self.table is None else self.table.owners
         if own != self._own_placement.owners:
-            self._own_placement = Placement(own, self._databases)
+            self._own_placement = Placement(own, self._databases, self._keys)
             self._group.events.append(KeysChanged([(None, 0)]))  # reads that wait here may have to wait elsewhere
         told = [own, *announced]
         if told == self._told:
@@ -67,7 +68,7 @@ class Ownership:
                 if number not in owners or owner.version > owners[number].version:
                     owners[number] = owner
         if owners != self.placement.owners:
-            self.placement = Placement(owners, self._databases)
+            self.placement = Placement(owners, self._databases, self._keys)
             self._group.events.append(KeysChanged([(None, 0)]))
         return True
 

@@ -8,6 +8,7 @@ changes with nearly every command. Such a run of commands goes as one transactio
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
 from itertools import chain, groupby
 from operator import itemgetter
 from typing import Final
@@ -16,20 +17,13 @@ from raftkv.commands.failures import EARLIER_FAILED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request
-from raftkv.redis.registry import COMMANDS
+from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
 from raftkv.sharding.scatter import Plan, Step, step_of
 from raftkv.wire.resp_values import unavailability_in
 
 PARTS_MAX: Final = 3
 """A transaction across groups takes as many commits as this many parts."""
-
-_MAY_JOIN: Final = frozenset(
-    name
-    for name, spec in COMMANDS.items()
-    if (spec.keys[0] or "movablekeys" in spec.flags) and "blocking" not in spec.flags and spec.cost_use != "upper limit"
-)
-"""The commands that do the same in a transaction. Scripts would share one limit there, and could be ended halfway."""
 
 
 def stops_of(groups: Sequence[int | Error]) -> list[int]:
@@ -43,16 +37,30 @@ def _goes_alone(group: int | Error) -> bool:
     return isinstance(group, Error) or group in (ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS)
 
 
+@cache
+def _joinable(keys: CommandKeys) -> frozenset[bytes]:
+    """Return the commands that do the same in a transaction. Scripts would share one limit there, and could be ended
+    halfway."""
+    return frozenset(
+        name
+        for name, spec in keys.commands.items()
+        if (spec.keys[0] or "movablekeys" in spec.flags)
+        and "blocking" not in spec.flags
+        and spec.cost_use != "upper limit"
+    )
+
+
 def joining(stops: list[int], request: Request, groups: Sequence[int | Error], placement: Placement) -> list[int]:
     """Return fewer `stops`: more than PARTS_MAX parts in a row are one, if they may go as a transaction."""
     if len(stops) <= PARTS_MAX:
         return stops
-    may_all_join = _MAY_JOIN.issuperset(map(itemgetter(0), request.commands)) and {*map(type, groups)} == {int}
+    joinable = _joinable(placement.keys)
+    may_all_join = joinable.issuperset(map(itemgetter(0), request.commands)) and {*map(type, groups)} == {int}
     if may_all_join and placement.spread_for(request.commands, request.databases):  # hot
         return stops[-1:]
     database_of = request.databases.get
     databases = [
-        database_of(at, 0) if argv[0] in _MAY_JOIN and type(group) is int else None
+        database_of(at, 0) if argv[0] in joinable and type(group) is int else None
         for at, (argv, group) in enumerate(zip(request.commands, groups, strict=True))
     ]
     left, start = {*stops}, 0

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from raftkv.commands.command import Scope
+from raftkv.commands.command import Command, Scope
 from raftkv.commands.keys import hash_slot, hash_slots, slots_of_keys
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import CROSS_SLOT, across_groups, needs_whole
@@ -27,8 +27,7 @@ from raftkv.group.request import Request, databases_of, names_of
 from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.machine.internal_commands import EXEC, INTERNAL_SCOPES, LAST_CHANGE, ON_BEHALF, as_sent, decode_transaction
 from raftkv.redis.engine.locks import KeySet
-from raftkv.redis.registry import COMMANDS
-from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, scope_of, single_keys, unwrapped
+from raftkv.redis.used_keys import CommandKeys, unwrapped
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_with_branch
 from raftkv.sharding.table import NEVER_MOVED
@@ -53,32 +52,21 @@ _FIXED_GROUPS: Final[Mapping[Scope, int]] = {
 }
 
 
-def _special_names() -> Iterator[bytes]:
+def _special_names(commands: Mapping[bytes, Command]) -> Iterator[bytes]:
     """Yield the commands whose group may not be that of their client's database, even if the database is whole."""
     yield from (EXEC, ON_BEHALF, b"raft.once")  # they contain other commands
     yield from (name for name, scope in INTERNAL_SCOPES.items() if scope in _FIXED_GROUPS)
-    for name, spec in chain(COMMANDS.items(), SYSTEM_COMMANDS.items()):
+    for name, spec in chain(commands.items(), SYSTEM_COMMANDS.items()):
         if any(each.scope in (*_FIXED_GROUPS, "named database") for each in (spec, *spec.subcommands)):
             yield name
 
 
-_SPECIAL: Final = frozenset(map(bytes.lower, _special_names()))
-
-
-def fixed_group(argv: list[bytes]) -> int | None:
-    """Return FIRST_GROUP, ALL_GROUPS or ALL_OWNERS if the group of a command depends on no database."""
-    return _FIXED_GROUPS.get(_scope_of(argv))
-
-
-def _scope_of(argv: list[bytes]) -> Scope:
-    system_spec = SYSTEM_COMMANDS.get(argv[0].lower())
-    return scope_of(argv) if system_spec is None else system_spec.meant(argv).scope
-
-
 class Placement:
-    """`owners`: as in `GroupTable`. `databases`: how many there are."""
+    """`owners`: as in `GroupTable`. `databases`: how many there are. `keys`: those of the machine's registry."""
 
-    def __init__(self, owners: Mapping[int, DatabaseOwner], databases: int) -> None:
+    def __init__(self, owners: Mapping[int, DatabaseOwner], databases: int, keys: CommandKeys) -> None:
+        self.keys = keys
+        self._special = frozenset(map(bytes.lower, _special_names(keys.commands)))
         self.owners = owners
         self._owners = {number: owners.get(number, NEVER_MOVED) for number in range(databases)}
         self.groups = {number: owner.group for number, owner in self._owners.items()}
@@ -93,9 +81,17 @@ class Placement:
         self.with_databases = sorted({group for groups in self.holders.values() for group in groups})
         self._shares: dict[tuple[int, int | None], bytes] = {}
 
+    def fixed_group(self, argv: list[bytes]) -> int | None:
+        """Return FIRST_GROUP, ALL_GROUPS or ALL_OWNERS if the group of a command depends on no database."""
+        return _FIXED_GROUPS.get(self._scope_of(argv))
+
+    def _scope_of(self, argv: list[bytes]) -> Scope:
+        system_spec = SYSTEM_COMMANDS.get(argv[0].lower())
+        return self.keys.scope_of(argv) if system_spec is None else system_spec.meant(argv).scope
+
     def group_of_plain(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> int | None:
         """Return the group of all these commands, if it is one and their databases and keys tell it. Hot."""
-        if not _SPECIAL.isdisjoint(names_of(commands)):
+        if not self._special.isdisjoint(names_of(commands)):
             return None
         groups: set[int | Error | None] = set(map(self.groups.get, databases_of(commands, databases)))
         if SPREAD in groups:
@@ -107,11 +103,11 @@ class Placement:
 
     def groups_of(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[int | Error]:
         """Return `group_of` for each command. Hot in a spread database."""
-        spread, database_of, with_one_key = self.spread.get, databases.get, WITH_ONE_KEY
+        spread, database_of, with_one_key = self.spread.get, databases.get, self.keys.with_one_key
         if (
             len(commands) > _FEW
             and (by_slot := self.spread_for(commands, databases))
-            and (keys := single_keys(commands))
+            and (keys := self.keys.single_keys(commands))
         ):
             return [*map(by_slot.__getitem__, hash_slots(keys))]
         return [
@@ -129,7 +125,7 @@ class Placement:
     def group_of(self, command: list[bytes], database: int) -> int | Error:
         """Return the group of a command, one of the constants above, or the error if no group can execute it."""
         argv = unwrapped(command)
-        scope = _scope_of(argv)
+        scope = self._scope_of(argv)
         group = _FIXED_GROUPS.get(scope)
         if scope == "named database" and len(argv) > 1 and (first := parse_integer(argv[1])) in self.groups:
             return self._group_of_keys(KeySet(first or 0))
@@ -161,16 +157,24 @@ class Placement:
     # ---- commands for ALL_OWNERS. Their request has only this command
 
     def owners_for(self, request: Request) -> list[int]:
-        database = _database_of(request)
+        database = self._database_of(request)
         return self.with_databases if database is None else self.holders.get(database, [FIRST_GROUP])
 
     def share_of(self, group: int, request: Request) -> bytes:
         """Return a digest of the slots that `group` has of the databases that the command is about."""
-        database = _database_of(request)
+        database = self._database_of(request)
         if (group, database) not in self._shares:
             slots = [owner.slots_of(group) for number, owner in self._owners.items() if database in (None, number)]
             self._shares[group, database] = sha256(msgspec.msgpack.encode(slots)).digest()
         return self._shares[group, database]
+
+    def _database_of(self, request: Request) -> int | None:
+        """None: all of them."""
+        return (
+            None
+            if self.keys.scope_of(unwrapped(request.commands[0])) == "all databases"
+            else request.databases.get(0, 0)
+        )
 
     # ---- commands with several keys
 
@@ -184,7 +188,7 @@ class Placement:
 
     def _group_in_spread(self, command: list[bytes], argv: list[bytes], database: int) -> int | Error:
         used = KeySet(database, argv[2:] if argv[0] == LAST_CHANGE else [])
-        if not add_keys_of(argv, used):
+        if not self.keys.add_keys_of(argv, used):
             return CROSS_SLOT
         is_numbered = command[0].lower() == b"raft.once"  # its number moves with one slot
         return CROSS_SLOT if is_numbered and len(slots_of_keys(used.keys)) > 1 else self._group_of_keys(used)
@@ -199,15 +203,15 @@ class Placement:
             used[database].keys.append(key)
         groups: set[int] = set()
         for position, argv in enumerate(map(as_sent, transaction.commands)):
-            database, fixed = transaction.databases.get(position, 0), fixed_group(argv) if argv else None
+            database, fixed = transaction.databases.get(position, 0), self.fixed_group(argv) if argv else None
             if fixed in (ALL_OWNERS, FIRST_GROUP):
                 groups.update(self.with_databases if fixed == ALL_OWNERS else [FIRST_GROUP])
                 continue
             own = used.get(database) or used.setdefault(database, KeySet(database))
             if argv and database in self.spread:
-                if scope_of(argv) == "database":
+                if self.keys.scope_of(argv) == "database":
                     return needs_whole(database)
-                if not add_keys_of(argv, own):
+                if not self.keys.add_keys_of(argv, own):
                     return CROSS_SLOT
         groups.update(map(self._group_of_keys, used.values() if used or groups else [KeySet(selected)]))
         spread = used.keys() & self.spread.keys()
@@ -218,8 +222,3 @@ class Placement:
 
 def _one_of(groups: list[int]) -> int | Error:
     return groups[0] if len(groups) == 1 else across_groups(groups)
-
-
-def _database_of(request: Request) -> int | None:
-    """None: all of them."""
-    return None if scope_of(unwrapped(request.commands[0])) == "all databases" else request.databases.get(0, 0)

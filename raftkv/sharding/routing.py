@@ -36,7 +36,7 @@ from raftkv.sharding.entries import Change, groups_command
 from raftkv.sharding.gathering import gather
 from raftkv.sharding.ownership import Ownership
 from raftkv.sharding.pipelines import in_order, joining, stops_of
-from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement, fixed_group
+from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.scatter import Plan, Step, run_plan, step_of, system_request
 from raftkv.sharding.table import NEVER_MOVED, GroupTable
@@ -221,7 +221,9 @@ class Routing(Part):
             run_plan(self, watch_in_groups(self, request) if name == WATCH else Coordinator(self, request).plan())
         elif group == ALL_OWNERS:
             run_plan(self, gather(self, request))
-        elif name == GROUPS or any(fixed_group(unwrapped(argv)) == FIRST_GROUP for argv in request.commands):
+        elif name == GROUPS or any(
+            self.placement.fixed_group(unwrapped(argv)) == FIRST_GROUP for argv in request.commands
+        ):
             self._change_shared(request)
         elif group == ALL_GROUPS:
             run_plan(self, to_all_groups(self, request))

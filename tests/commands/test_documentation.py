@@ -15,9 +15,10 @@ from raftkv.redis.registry import COMMANDS
 
 def test_commands_and_blocks_belong_together() -> None:
     tables = (COMMANDS, LOCAL_COMMANDS, SYSTEM_COMMANDS)
-    names = {each.name for table in tables for spec in table.values() for each in (spec, *spec.subcommands)}
-    assert names == documentation.blocks().keys(), "each command has a block in raftkv/commands/docs/"
-    assert all(documentation.facts(name)["since"] for name in names)
+    specs = [each for table in tables for spec in table.values() for each in (spec, *spec.subcommands)]
+    general = {spec.name for spec in specs if spec.type_docs is None}
+    assert general == documentation.general_docs().blocks.keys(), "each command has a block in raftkv/commands/docs/"
+    assert all(spec.docs.facts(spec.name)["since"] for spec in specs)
 
 
 def test_every_file_is_read() -> None:

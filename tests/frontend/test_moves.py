@@ -23,7 +23,7 @@ from tests.support.cluster import Client, Cluster
 
 pytestmark = pytest.mark.slow
 
-TINY = MoveLimits(parcel_pieces=8, parcel_bytes=600, portion_keys=6, slot_keys_max=20, last_round_bytes_max=4000)
+TINY = MoveLimits(chunk_pieces=8, chunk_bytes=600, portion_keys=6, slot_keys_max=20, last_round_bytes_max=4000)
 WHOLE, HALF = "RAFT.GROUP MOVE 0 2", "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383"
 ADDING = b"for i = 1, tonumber(ARGV[1]) do redis.call('XADD', KEYS[1], i, 'f', string.rep('v', 100)) end"
 BOTH = pytest.mark.parametrize("move", [WHOLE, HALF])
@@ -133,7 +133,7 @@ def meanwhile(cluster: Cluster, operator: Client, client: Client, commands):
 
 @BOTH
 @pytest.mark.parametrize(
-    ("members", "limits"), [(40, TINY), (LISTED_MAX + 1, MoveLimits(parcel_pieces=500, parcel_bytes=20_000))]
+    ("members", "limits"), [(40, TINY), (LISTED_MAX + 1, MoveLimits(chunk_pieces=500, chunk_bytes=20_000))]
 )
 def test_all_types_move_and_come_back(groups, move, members, limits) -> None:
     limit(groups, limits)

@@ -15,11 +15,11 @@ from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.machine.interface import Batch, Context
 from raftkv.raft.messages import EntryKind
-from raftkv.redis import machine as module
 from raftkv.redis.eviction import KeyEvictor
 from raftkv.redis.machine import RedisMachine
 from raftkv.wire.peer import KeysRead
 from tests.group.alone import Alone
+from tests.support.handler_tables import WRITE_HANDLERS
 
 
 def broken(*_: Any) -> Reply:
@@ -28,7 +28,7 @@ def broken(*_: Any) -> Reply:
 
 @pytest.fixture
 def member(monkeypatch: pytest.MonkeyPatch) -> Alone:
-    monkeypatch.setitem(module._WRITE_HANDLERS, b"GETDEL", (broken, 2))
+    monkeypatch.setitem(WRITE_HANDLERS, b"GETDEL", (broken, 2))
     return Alone(RedisMachine())
 
 
@@ -71,9 +71,7 @@ def test_a_system_command_that_raises_is_contained_too(member: Alone, monkeypatc
 
 def test_the_replica_knows_which_entry_it_is_applying(member: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
     seen = []
-    monkeypatch.setitem(
-        module._WRITE_HANDLERS, b"GETDEL", (lambda *_: seen.append(member.replica.applier.applying.index), 2)
-    )
+    monkeypatch.setitem(WRITE_HANDLERS, b"GETDEL", (lambda *_: seen.append(member.replica.applier.applying.index), 2))
     member.write(b"GETDEL", b"a")
     assert seen == [member.replica.applied]
     assert member.replica.applier.applying.index == 0
@@ -83,7 +81,7 @@ def test_after_a_fatal_exception_the_failed_entry_is_known(member: Alone, monkey
     def run_out(*_: Any) -> Reply:
         raise MemoryError
 
-    monkeypatch.setitem(module._WRITE_HANDLERS, b"GETDEL", (run_out, 2))
+    monkeypatch.setitem(WRITE_HANDLERS, b"GETDEL", (run_out, 2))
     with pytest.raises(MemoryError):
         member.write(b"GETDEL", b"a")
     assert member.replica.applier.applying.index == member.replica.applied > 0

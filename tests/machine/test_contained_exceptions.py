@@ -12,6 +12,8 @@ from raftkv.machine.internal_commands import exec_command
 from raftkv.redis import machine as module
 from raftkv.redis.engine.database import Database
 from raftkv.redis.machine import RedisMachine
+from raftkv.redis.registry import BUILT_IN
+from tests.support.handler_tables import READ_HANDLERS, WRITE_HANDLERS
 
 RAISES: dict[bytes, type[BaseException]] = {
     b"value": ValueError,
@@ -32,7 +34,7 @@ def broken(db: Database, argv: list[bytes]) -> Reply:
 
 @pytest.fixture(autouse=True)
 def getex_is_broken(monkeypatch: pytest.MonkeyPatch) -> None:
-    for handlers in (module._WRITE_HANDLERS, module._commands_for(module.Use(is_entry=True)), module._READ_HANDLERS):
+    for handlers in (WRITE_HANDLERS, module._commands_for(BUILT_IN, module.Use(is_entry=True)), READ_HANDLERS):
         monkeypatch.setitem(handlers, b"GETEX", (broken, 2))
 
 

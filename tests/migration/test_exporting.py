@@ -12,8 +12,9 @@ from raftkv.cli.migration import export_file
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE
 from raftkv.migration import exporting
-from raftkv.migration.exporting import Server, export
+from raftkv.migration.exporting import export
 from raftkv.redis.engine import database
+from raftkv.redis.rdb.exporting import TargetServer
 from raftkv.redis.rdb.type_numbers import STREAM_2
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import FrameEncoder
@@ -106,7 +107,7 @@ def test_streams_get_the_form_of_redis_7(tmp_path: Path) -> None:
     ],
 )
 def test_fields_with_deadlines(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, server: Server, header: bytes, warning: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, server: TargetServer, header: bytes, warning: str
 ) -> None:
     monkeypatch.setattr(database, "SWEEP_FIELDS_MAX", 0)
     source, carrier = MachineClient(), MachineCarrier()

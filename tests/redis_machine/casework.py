@@ -21,7 +21,6 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, KeyedReplies, stream_id_text
 from raftkv.machine.interface import IN_DATABASE_0, Context, ReadContext
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.registry import COMMANDS
 from tests.redis_machine.newer_servers import as_in_redis_7
 from tests.redis_machine.servers import KINDS, REDIS_7, Server
 from tests.support.redis_server import RespConnection, as_resp2, as_resp3
@@ -106,7 +105,7 @@ class MachineClient:
 
     def call(self, *argv: bytes) -> Any:
         databases = {0: self.database} if self.database else {}
-        spec = COMMANDS.get(argv[0].lower()) if argv else None
+        spec = self.machine.commands.get(argv[0].lower()) if argv else None
         if spec is not None and spec.kind in (Kind.READ, Kind.DIRTY):
             [reply] = self.machine.handle_read(ReadContext(self.time_ms, databases, self.date_ahead_ms), [list(argv)])
         else:

@@ -24,7 +24,7 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.rdb.payload import value_of
 from raftkv.redis.rdb.type_numbers import HASH, LIST_QUICKLIST_2, SET, SET_INTSET, STREAMS, ZSET_2, ZSET_LISTPACK
-from raftkv.redis.registry import SPECS
+from raftkv.redis.registry import BUILT_IN, SPECS
 from raftkv.redis.types.stream.producers import Producers
 from raftkv.redis.types.stream.value import Stream
 from tests.redis_machine.differences import ENCODINGS_HERE, REENCODED, REENCODING, STORED_DISTANCES, UNORDERED
@@ -215,14 +215,14 @@ def _same_value(argv: Argv, ours: bytes, theirs: bytes, sent_names: set[str] | f
 
 
 def _digest(payload: bytes) -> list[bytes]:
-    value = value_of(payload, Thresholds())
+    value = value_of(BUILT_IN, payload, Thresholds())
     assert isinstance(value, Collection)
     return list(value.digest_parts())
 
 
 def _stream_digest(payload: bytes) -> Any:
     """Return everything in a stream except its times and the deleted entries that Redis keeps."""
-    stream = value_of(payload, Thresholds())
+    stream = value_of(BUILT_IN, payload, Thresholds())
     assert isinstance(stream, Stream)
     groups = {
         name: (

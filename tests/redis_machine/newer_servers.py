@@ -18,7 +18,7 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS
 from raftkv.redis.rdb.payload import FOOTER_BYTES, payload_of, value_of, with_footer
 from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES, HASH, HASH_LISTPACK, STREAMS, ZSET_LISTPACK
-from raftkv.redis.registry import COMMANDS
+from raftkv.redis.registry import BUILT_IN, COMMANDS
 from raftkv.redis.types.hash import expiry_commands as hash_expiry
 from raftkv.redis.types.hash.expiring import DATE_MS_MAX
 from raftkv.redis.types.hash.value import Hash
@@ -74,14 +74,14 @@ def _entries_read(line: Argv, ours: Any, theirs: Any) -> Any:
     """Return the server's payload of a stream with our `entries-read`."""
     if not (line[0] == b"dump" and type(ours) is type(theirs) is bytes and {ours[0], theirs[0]} <= set(STREAMS)):
         return theirs
-    here, there = (value_of(each, Thresholds()) for each in (ours, theirs))
+    here, there = (value_of(BUILT_IN, each, Thresholds()) for each in (ours, theirs))
     assert isinstance(here, Stream)
     assert isinstance(there, Stream)
     names = here.groups.keys() & there.groups.keys()
     different = [name for name in names if here.groups[name].entries_read != there.groups[name].entries_read]
     for name in different:
         there.groups[name].entries_read = here.groups[name].entries_read
-    return payload_of(there) if different else theirs
+    return payload_of(BUILT_IN, there) if different else theirs
 
 
 def _same_expiring_hash(ours: Any, theirs: Any, kind: str) -> bool:
@@ -91,7 +91,7 @@ def _same_expiring_hash(ours: Any, theirs: Any, kind: str) -> bool:
     is_known = (ours[0], theirs[0], kind) == (HASH_LISTPACK, HASH, "valkey")
     if not is_known and {ours[0], theirs[0]}.isdisjoint(EXPIRING_HASHES):
         return False
-    here, there = (value_of(each, Thresholds()) for each in (ours, theirs))
+    here, there = (value_of(BUILT_IN, each, Thresholds()) for each in (ours, theirs))
     assert isinstance(here, Hash)
     assert isinstance(there, Hash)
     if here.members != there.members or here.deadlines.keys() != there.deadlines.keys():
@@ -103,7 +103,7 @@ def _dump(line: Argv, theirs: Any) -> Any:
     if not (line[0] == b"dump" or line[:2] == [b"function", b"dump"]) or not isinstance(theirs, bytes):
         return theirs
     if line[0] == b"dump" and theirs[0] in (*STREAMS, ZSET_LISTPACK):
-        return payload_of(value_of(theirs, Thresholds()))
+        return payload_of(BUILT_IN, value_of(BUILT_IN, theirs, Thresholds()))
     return with_footer(theirs[:-FOOTER_BYTES])
 
 

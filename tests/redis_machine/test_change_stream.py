@@ -20,6 +20,7 @@ from raftkv.redis.change_stream import WHOLE_DATABASES
 from raftkv.redis.engine import database
 from raftkv.redis.engine.limits import ENTRY_COST_MAX
 from raftkv.redis.machine import RedisMachine
+from raftkv.redis.registry import BUILT_IN
 from tests.redis_machine.casework import START_MS, MachineClient, context
 from tests.redis_machine.differential import sequences
 from tests.redis_machine.words import Argv
@@ -167,7 +168,7 @@ def test_a_script_ends_when_its_entries_are_too_much_work(client: MachineClient)
 
 
 def test_a_change_whose_event_has_no_name_is_not_lost(client: MachineClient, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(notifications.EVENTS, "incr", lambda _argv, _changes: 1 // 0)
+    monkeypatch.setitem(notifications.events_in(BUILT_IN), "incr", lambda _argv, _changes: 1 // 0)
     assert client.call(b"INCR", b"a") == 1
     assert recorded(client.machine) == [b"incr a 0"]
 

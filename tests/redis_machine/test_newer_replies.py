@@ -10,8 +10,8 @@ from raftkv.commands.numbers import shortest_text
 from raftkv.commands.replies import OK, Error, SpelledDouble
 from raftkv.machine.interface import Context, changes_of
 from raftkv.machine.internal_commands import configure_command, limited_command
-from raftkv.migration.values import _parts_of_stream
 from raftkv.redis.machine import RedisMachine
+from raftkv.redis.types.stream.importing import commands_for_stream
 from tests.redis_machine.casework import NOT_INTEGER, START_MS, SYNTAX, context, error, words
 
 LOWEST = -(2**63)
@@ -92,7 +92,7 @@ def test_counters_of_a_stream_beyond_63_bits(version: int, shown: int, restored:
 def test_such_a_stream_can_be_imported_in_parts() -> None:
     source, target = RedisMachine(), RedisMachine()
     execute(source, OVERFLOWN)
-    commands = list(_parts_of_stream(b"s", source.keyspace.databases[0].values[b"s"]))
+    commands = list(commands_for_stream(b"s", source.keyspace.databases[0].values[b"s"]))
     assert not any(isinstance(reply, Error) for reply in target.handle_write(entry_of(12), commands))
     assert execute(target, "XINFO STREAM s")[0][b"entries-added"] == 2**63 - 1
 

@@ -16,8 +16,8 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Push
 from raftkv.machine.interface import changes_of
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.notifications import EVENTS, normal_form
-from raftkv.redis.registry import SPECS
+from raftkv.redis.notifications import events_in, normal_form
+from raftkv.redis.registry import BUILT_IN, SPECS
 from tests.redis_machine.casework import context
 from tests.redis_machine.differential import FAMILIES, families
 from tests.redis_machine.newer_servers import same_events
@@ -114,7 +114,7 @@ def redis_port() -> Iterator[int]:
 def test_every_writing_command_has_its_events() -> None:
     without = {"eval", "evalsha", "fcall", "script", "function", "flushdb", "flushall", "swapdb"}
     writing = {spec.name for spec in SPECS if spec.kind is Kind.WRITE}
-    assert writing - without == set(EVENTS), "add the group of the command to _LETTERS in raftkv/redis/notifications.py"
+    assert writing - without == set(events_in(BUILT_IN)), "the group of a write must be that of a data type, or generic"
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from raftkv.commands.replies import Excerpt
 from raftkv.machine.digests import HASH_MODULUS
 from raftkv.redis import snapshot
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.types.string import bitmaps, rope
+from raftkv.redis.types.string import bitmaps, codec, rope
 from raftkv.redis.types.string import commands as strings
 from raftkv.redis.types.string.rope import Rope, String, overwritten
 from raftkv.wire.resp_encode import WEIGHT_MAX, encode, encode_in_pieces
@@ -34,8 +34,8 @@ def tiny(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rope, "_ZERO_CHUNK", bytes(4))
     monkeypatch.setattr(rope, "_ZERO_GROUP", [bytes(4)] * 3)
     monkeypatch.setattr(snapshot, "ROPE_BYTES_MIN", 6)
-    monkeypatch.setattr(snapshot, "PIECE_BYTES", 24)
-    monkeypatch.setattr(snapshot, "ZERO_PIECE", bytes(24))
+    monkeypatch.setattr(codec, "PIECE_BYTES", 24)
+    monkeypatch.setattr(codec, "ZERO_PIECE", bytes(24))
     monkeypatch.setattr(snapshot, "SLICE_BYTES_MAX", 30)
     monkeypatch.setattr(bitmaps, "BLOCK_BYTES", 8)
     monkeypatch.setattr(bitmaps, "_ZEROS", bytes(8))
@@ -249,7 +249,7 @@ def test_a_snapshot_without_empty_pieces_still_opens() -> None:
             if isinstance(record, snapshot.SnapshotHead):
                 record.format = 1
             if isinstance(record, snapshot.ValuePieces):
-                record.content = [piece or bytes(snapshot.PIECE_BYTES) for piece in record.content]
+                record.content = [piece or bytes(codec.PIECE_BYTES) for piece in record.content]
         older.append(snapshot._encode(records))
     restored = RedisMachine()
     restored.restore(iter(older))

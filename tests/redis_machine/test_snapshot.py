@@ -6,6 +6,7 @@ Most tests use slices of one to three keys, so that a few keys already make many
 from __future__ import annotations
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import ClassVar
 
 import pytest
@@ -18,6 +19,8 @@ from raftkv.redis import snapshot
 from raftkv.redis.engine import database
 from raftkv.redis.engine.values import Collection
 from raftkv.redis.machine import RedisMachine
+from raftkv.redis.registry import BUILT_IN
+from raftkv.redis.types.codec import CollectionCodec
 from tests.redis_machine.casework import START_MS, MachineClient, context
 from tests.redis_machine.differential import sequences
 from tests.redis_machine.words import Argv
@@ -61,7 +64,7 @@ class Bag(Collection):
 
 @pytest.fixture(autouse=True)
 def bags(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(snapshot._TYPES, "bag", Bag)
+    monkeypatch.setitem(BUILT_IN._by_name, "bag", SimpleNamespace(codec=CollectionCodec(Bag)))
 
 
 @pytest.fixture

@@ -45,7 +45,7 @@ FENCE = directed.test_a_decision_that_comes_after_resolve_is_refused
 MUTANTS = {
     # ---- locks
     "locks stop no write": (Locking.hold_back_writes, "else (locks, self._coming)", "else (self._coming,)", WRITE),
-    "locks stop no flush": (used_keys._add_all, "each.slots = [*range(SLOTS)]", "pass", FLUSH),
+    "locks stop no flush": (used_keys.CommandKeys._add_all, "each.slots = [*range(SLOTS)]", "pass", FLUSH),
     "locks stop no script": (Locks.overlap, "if not used.slots:", "if True:", SCRIPT),
     "locks in flight do not count": (
         Locking.hold_back_writes,

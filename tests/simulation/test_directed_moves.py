@@ -101,7 +101,7 @@ def test_keys_of_all_types_keep_their_values_and_times() -> None:
 
 
 def test_keys_change_at_each_step() -> None:
-    simulation = grouped(moves=MoveLimits(parcel_pieces=50, portion_keys=20))
+    simulation = grouped(moves=MoveLimits(chunk_pieces=50, portion_keys=20))
     fill(simulation, 1, 60)
     for slots in (((0, 12000),), ((0, 16383),)):
         begin_move(simulation, 1, 1, slots, is_forced=True)
@@ -121,7 +121,7 @@ def test_a_flush_or_a_swap_begins_the_copy_anew() -> None:
 
 
 def test_keys_that_have_expired_but_are_not_removed_yet_stay_gone() -> None:
-    """Their copies live longer, because the parcel is late."""
+    """Their copies live longer, because the chunk is late."""
     with patch.object(database, "SWEEP_KEYS_MAX", 1):
         simulation = grouped()
         fill(simulation, 1, 60, "PX 300")
@@ -322,7 +322,7 @@ def needs_force(limits: MoveLimits, slots, lines_of, text: str) -> None:
 
 
 def test_a_large_key_that_changes_all_the_time_needs_force() -> None:
-    limits = MoveLimits(parcel_bytes=400, last_round_bytes_max=400)
+    limits = MoveLimits(chunk_bytes=400, last_round_bytes_max=400)
     needs_force(limits, LOW, lambda n: [f"SET b {n:0500}"], "the key 'b'")
 
 

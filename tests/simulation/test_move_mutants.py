@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.redis import parcels, snapshot
+from raftkv.redis import snapshot
 from raftkv.redis.engine.database import Database
+from raftkv.redis.types.codec import CollectionCodec
+from raftkv.redis.types.hash.expiring import ExpiringHash
 from raftkv.sharding import apply as group_changes
 from raftkv.sharding import merging
 from raftkv.sharding.extension import ShardingExtension
-from raftkv.sharding.moves import hidden_keys
+from raftkv.sharding.moves import chunks, hidden_keys
 from raftkv.sharding.moves.apply import arrive, at_source, at_target
 from raftkv.sharding.moves.mover import Mover
 from raftkv.sharding.moves.portions import Portions
@@ -160,13 +162,13 @@ MUTANTS = {
         ", 0)\n",
         groups.test_a_stamp_fits_no_watch_of_the_next_owner,
     ),
-    "deleted keys stay in the copy": (parcels.unpack, "parcel.gone", "()", CHANGES),
-    "a part replaces those before": (parcels.unpack, "if part.at:", "if False:", ALL_TYPES),
-    "keys keep the source's time": (parcels.unpack, "later(part.deadline_ms, shift_ms)", "part.deadline_ms", ALL_TYPES),
-    "fields keep the source's time": (parcels.unpack, "(part.content, shift_ms)", "(part.content, 0)", ALL_TYPES),
-    "streams keep the source's time": (parcels.unpack, "(value, shift_ms)", "(value, 0)", ALL_TYPES),
-    "keys end a little early": (parcels.unpack, "time_ms - parcel.time_ms", "time_ms - parcel.time_ms - 50", ALL_TYPES),
-    "fields of later parts never end": (parcels._joined, "type(more) is ExpiringHash", "False", ALL_TYPES),
+    "deleted keys stay in the copy": (chunks.unpack, "chunk.gone", "()", CHANGES),
+    "a part replaces those before": (chunks.unpack, "if part.at:", "if False:", ALL_TYPES),
+    "keys keep the source's time": (chunks.unpack, "later(part.deadline_ms, shift_ms)", "part.deadline_ms", ALL_TYPES),
+    "fields keep the source's time": (ExpiringHash.shift_times, "(each, shift_ms)", "(each, 0)", ALL_TYPES),
+    "streams keep the source's time": (CollectionCodec._gather, "())), shift_ms)", "())), 0)", ALL_TYPES),
+    "keys end a little early": (chunks.unpack, "time_ms - chunk.time_ms", "time_ms - chunk.time_ms - 50", ALL_TYPES),
+    "fields of later parts never end": (ExpiringHash.add_chunk, "chunk.deadlines.items()", "()", ALL_TYPES),
     # ---- routing by slots
     "the owner takes any slot of its databases": (
         Placement.is_for,
@@ -182,13 +184,13 @@ MUTANTS = {
     ),
     "WATCH has no slot": (
         Placement._group_in_spread,
-        "if not add_keys_of(argv, used):",
-        "if argv[0] != b'WATCH' and not add_keys_of(argv, used):",
+        "if not self.keys.add_keys_of(argv, used):",
+        "if argv[0] != b'WATCH' and not self.keys.add_keys_of(argv, used):",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,
     ),
     "a transaction has no slot": (
         Placement._group_of_transaction,
-        "not add_keys_of(argv, own)",
+        "not self.keys.add_keys_of(argv, own)",
         "False",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,
     ),

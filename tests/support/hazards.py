@@ -17,6 +17,7 @@ from typing import Final
 from raftkv.commands.replies import OK, Reply
 from raftkv.redis import machine
 from raftkv.redis.engine.database import Database
+from tests.support.handler_tables import SILENT_HANDLERS, WRITE_HANDLERS
 
 OPTIONS: Final = ("--machine-class", "tests.support.hazards:Hazards", "--supervision-backoff-ms", "0")
 """The flags of members with this machine."""
@@ -25,7 +26,7 @@ OPTIONS: Final = ("--machine-class", "tests.support.hazards:Hazards", "--supervi
 class Hazards(machine.RedisMachine):
     def __init__(self, databases: int = machine.DATABASES) -> None:
         super().__init__(databases)
-        for handlers in (machine._WRITE_HANDLERS, machine._SILENT_HANDLERS):
+        for handlers in (WRITE_HANDLERS, SILENT_HANDLERS):
             handlers[b"GETDEL"] = (_getdel, 2)
 
 

@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, TypeVar
 
 from raftkv.acl.rules import (
-    CATEGORIES,
     DEFAULT_USER,
     NAME_BYTES_MAX,
     BadRule,
@@ -178,7 +177,7 @@ def set_user(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         user = user_of(texts.get(name, b""))
         try:
             meant = with_all_channels(rules, is_new=not texts.get(name)) if _gives_all_channels(client) else rules
-            return {name: user.changed(meant, client.frontend.commands.lookup, _fits).text()}, OK
+            return {name: user.changed(meant, client.frontend.commands.find_for_rule, _fits).text()}, OK
         except BadRule as error:
             raise Refused(
                 Error(f"ERR Error in ACL SETUSER modifier '{printable(error.rule)}': {error.reason}")
@@ -218,7 +217,9 @@ def load(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
     def read() -> dict[bytes, bytes] | users_file.BadUsersFile:
         try:
-            return users_file.read(path, client.frontend.commands.lookup, all_channels=_gives_all_channels(client))
+            return users_file.read(
+                path, client.frontend.commands.find_for_rule, all_channels=_gives_all_channels(client)
+            )
         except users_file.BadUsersFile as error:
             return error
 
@@ -301,9 +302,9 @@ def categories(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
         return wrong_words("ACL", argv[1])
     if len(argv) == 2:
-        return [category.encode() for category in CATEGORIES]
+        return [category.encode() for category in client.frontend.commands.categories]
     wanted = argv[2].lower().decode(errors="replace")
-    if wanted not in CATEGORIES:
+    if wanted not in client.frontend.commands.categories:
         return Error(f"ERR Unknown category '{printable(argv[2])}'")
     return [
         spec.name.encode() for spec in client.frontend.commands.with_subcommands() if f"@{wanted}" in spec.categories

@@ -61,6 +61,7 @@ from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.hash.expiring import ExpiringHash, LivingHash
 from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.order import PAIR_BYTES, Order
+from raftkv.redis.types.registry import Registry
 from raftkv.redis.types.string.rope import Rope
 
 C = TypeVar("C", bound=Collection)
@@ -82,6 +83,7 @@ _DEADLINE_BYTES: Final = 32 + PAIR_BYTES
 class Keyspace:
     """All databases of one machine, and the times. Deadlines are running times (see `Context.time_ms`).
 
+    registry: the data types and commands of the machine.
     log_time_ms: running time of the last applied entry. It decides whether a key exists.
     clock_ms: running time now, for replies with a remaining time. It is never below `log_time_ms`.
     date_ahead_ms: date minus running time. It converts dates into deadlines and back.
@@ -143,6 +145,7 @@ class Keyspace:
         "read_index",
         "reading_budget",
         "ready",
+        "registry",
         "script_keys",
         "script_seed",
         "script_steps",
@@ -158,7 +161,8 @@ class Keyspace:
         "write_locks",
     )
 
-    def __init__(self, databases: int) -> None:
+    def __init__(self, databases: int, registry: Registry) -> None:
+        self.registry = registry
         self.log_time_ms = 0
         self.clock_ms = 0
         self.date_ahead_ms = 0

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, final
 
 from raftkv import compiled
+from raftkv.commands.numbers import INT64_MAX
 from raftkv.redis.types.string.rope import String
 
 
@@ -87,6 +88,37 @@ class Collection(ABC):
     @abstractmethod
     def from_pieces(cls, pieces: list[bytes]) -> Self:
         """Return the value from the result of `pieces`, in the same order."""
+
+
+class Splittable(Collection):
+    """A collection that can be decoded chunk by chunk: its header and the pieces of any whole members form a value.
+    The target of a slot move decodes any other collection in one step, however large it is."""
+
+    __slots__ = ()
+
+    header_pieces: ClassVar[int] = 0
+    """How many pieces come before those of the first member."""
+
+    pieces_per_member: ClassVar[int] = 1
+
+    @abstractmethod
+    def add_chunk(self, chunk: Self) -> None:
+        """Append the members of the next chunk."""
+
+
+class WithTimes(Collection):
+    """A collection that stores running times. Each group has its own running time, so they are shifted when the value
+    goes to another group."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def shift_times(self, shift_ms: int) -> None:
+        """Add `shift_ms` to all stored times. The value was just decoded: it has no copy, and no key holds it."""
+
+
+def later(time_ms: int, shift_ms: int) -> int:
+    return min(time_ms + shift_ms, INT64_MAX)
 
 
 LISTED_MAX: Final = 1024

@@ -35,8 +35,7 @@ from raftkv.redis.types.hash.expiring import ExpiringHash
 from raftkv.redis.types.list.chunked_list import CHUNK_MAX
 from raftkv.redis.types.list.value import List
 from raftkv.redis.types.stream.value import Stream
-from raftkv.redis.types.string.rope import EDIT_BYTES_MAX, Rope
-from raftkv.redis.types.string.value import STRING_BYTES_MAX
+from raftkv.redis.types.string.rope import EDIT_BYTES_MAX, STRING_BYTES_MAX, Rope
 
 
 class Cost(msgspec.Struct, frozen=True, gc=False):

@@ -46,7 +46,7 @@ def dump(db: Database, argv: list[bytes]) -> Reply:
         return _TOO_LONG
     if value is None:
         return None
-    payload = payload_of(value, db.keyspace.date_ahead_ms)
+    payload = payload_of(db.keyspace.registry, value, db.keyspace.date_ahead_ms)
     if not db.keyspace.is_first_version:
         db.keyspace.budget.add(len(payload) // costs.PAYLOAD_BYTES_PER_UNIT)
     return payload
@@ -67,6 +67,7 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
         members_max = db.keyspace.budget.members_max(len(payload))
         on_members = None if db.keyspace.is_first_version else db.keyspace.budget.add
         value = value_of(
+            db.keyspace.registry,
             payload,
             db.keyspace.thresholds,
             members_max,

@@ -109,7 +109,7 @@ class _Options(NamedTuple):
     def admits(self, db: Database, name: bytes) -> bool:
         """Whether the key exists, and has the type that the client wants."""
         value = db.peek_stored(name)
-        return value is not None and (self.type is None or type_name(value).encode() == self.type)
+        return value is not None and (self.type is None or type_name(value).encode().lower() == self.type)
 
 
 def _read_options(db: Database, argv: list[bytes], start: int) -> _Options:

@@ -3,7 +3,8 @@
 Each file knows one layer, and uses the layers below it:
 
     payload                             a whole payload: type, value, version, checksum
-    write, read                         values of each type
+    forms, importing, exporting         what each data type implements, in its own rdb.py
+    walk                                where a value ends
     fields                              lengths, strings, doubles
     listpack, ziplist, zipmap, intset   small collections inside one string
     lzf                                 compressed strings
@@ -12,6 +13,9 @@ Each file knows one layer, and uses the layers below it:
 A payload comes from a client and may contain anything. If it is not well-formed, the readers raise `Malformed` and
 nothing else. A reader looks at each byte a fixed number of times. It never creates anything larger than what it has
 read, with one exception: a compressed string may grow 88 times. fields.py limits this.
+
+The encoding of a value that was read follows Redis's rules. Redis checks listpacks and intsets only if
+`sanitize-dump-payload` is set; raftkv always does. As in Redis, a collection must have members, and no duplicates.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from raftkv.compiled import has_compiled
 from raftkv.redis.engine.versions import NEWEST
 from raftkv.redis.rdb import TOO_MANY_MEMBERS, Malformed
 from raftkv.redis.rdb.lzf import decompress
-from raftkv.redis.types.string.value import STRING_BYTES_MAX
+from raftkv.redis.types.string.rope import STRING_BYTES_MAX
 
 _INTEGER_MARKS: Final = {1: 0xC0, 2: 0xC1, 4: 0xC2}
 """Size of an integer in bytes -> the byte that announces it."""

@@ -15,8 +15,7 @@ from raftkv.redis.engine.versions import CANDIDATE_HASHES_SINCE, NEWEST, NEWEST_
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
-from raftkv.redis.rdb.read import read_value
-from raftkv.redis.rdb.write import write_value
+from raftkv.redis.types.registry import Registry
 
 VERSION: Final = 10
 """The version of RDB in Redis 7.0. DUMP writes it, except for values that Redis 7.0 cannot have."""
@@ -41,10 +40,10 @@ class WrongFooter(Exception):
     """The payload has a newer version of RDB, or its checksum is wrong."""
 
 
-def payload_of(value: Value, date_ahead_ms: int = 0) -> bytes:
+def payload_of(registry: Registry, value: Value, date_ahead_ms: int = 0) -> bytes:
     """Return the payload of a value. `date_ahead_ms`: see `FieldWriter`."""
     writer = FieldWriter(date_ahead_ms)
-    type_number = write_value(writer, value)
+    type_number = registry.type_of(value).rdb.write(writer, value)
     version = VERSION_OF_REDIS_8 if type_number in type_numbers.EXPIRING_HASHES else VERSION
     if type_number == type_numbers.STREAM_5:
         version = _VERSION_OF_REDIS_8_8
@@ -58,6 +57,7 @@ def with_footer(content: bytes, version: int = VERSION) -> bytes:
 
 
 def value_of(
+    registry: Registry,
     payload: bytes,
     thresholds: Thresholds,
     members_max: float = inf,
@@ -77,7 +77,17 @@ def value_of(
         machine_version < CANDIDATE_HASHES_SINCE or _version_of(payload) >= type_numbers.VERSION_OF_VALKEY
     ):
         raise Malformed("a type of the release candidates of Redis 7.4")
-    return read_value(type_number, reader, thresholds)
+    return read_value(registry, type_number, reader, thresholds)
+
+
+def read_value(registry: Registry, type_number: int, reader: FieldReader, thresholds: Thresholds) -> Value:
+    """Read the value at the reader's position. Raises Malformed, also for an unknown type."""
+    if type_number not in registry.rdb_forms:
+        raise Malformed(f"unknown type: {type_number}")
+    value = registry.rdb_forms[type_number].read(reader, thresholds)
+    if not registry.rdb_types[type_number].rdb.may_be_empty and not value:
+        raise Malformed("a collection without members")
+    return value
 
 
 def _version_of(payload: bytes) -> int:

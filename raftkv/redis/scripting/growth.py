@@ -18,11 +18,9 @@ from typing import Final
 from raftkv.commands.refusals import Refused
 from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.redis.engine.database import Keyspace
-from raftkv.redis.registry import COMMANDS
 from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.scripting.shebang import NO_WRITES, needs_memory, script_shebang
-
-_GROWING: Final = frozenset(name for name, spec in COMMANDS.items() if "denyoom" in spec.flags and name.islower())
+from raftkv.redis.types.registry import Registry
 
 _ALIAS: Final = re.compile(rb"\blocal\s+(\w+)\s*=\s*(?:redis|server)\.p?call\b(?=\s*(?:;|\w|$))")
 """``local call = redis.call``. From there on, `call` is another name for `redis.call`."""
@@ -40,7 +38,7 @@ def script_growth(keyspace: Keyspace, argv: list[bytes]) -> bool | None:
     name = argv[0].lower() if len(argv) > 1 else b""
     if name in (b"eval", b"evalsha"):
         text = _script_text(keyspace, argv)
-        return text is not None and _script_may_grow(text)
+        return text is not None and _script_may_grow(keyspace.registry, text)
     if name == b"fcall":
         return _function_may_grow(keyspace, argv[1].lower())
     if name == b"function":
@@ -62,7 +60,7 @@ def _script_text(keyspace: Keyspace, argv: list[bytes]) -> bytes | None:
 
 
 @lru_cache(100)
-def _script_may_grow(text: bytes) -> bool:
+def _script_may_grow(registry: Registry, text: bytes) -> bool:
     try:
         flags = script_shebang(text).flags
     except Refused:
@@ -75,7 +73,8 @@ def _script_may_grow(text: bytes) -> bool:
     if aliases:
         text = re.sub(rb"(?<!\.)\b(?:%b)\b" % b"|".join(aliases), b"redis.call", _ALIAS.sub(b"", text))
     names = {found[2].lower() for found in _CALL.finditer(text)}
-    return not names.isdisjoint(_GROWING) or _HIDDEN.search(_CALL.sub(b"", text)) is not None
+    called = [registry.commands[name] for name in names if name in registry.commands]
+    return any("denyoom" in spec.flags for spec in called) or _HIDDEN.search(_CALL.sub(b"", text)) is not None
 
 
 def _function_may_grow(keyspace: Keyspace, name: bytes) -> bool:

@@ -16,7 +16,6 @@ from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import Error, Reply, Verbatim
 from raftkv.lua.values import Runtime, Table, Value
 from raftkv.redis.engine.database import Database, Handler
-from raftkv.redis.engine.values import type_name
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least, integer, option_pairs
 from raftkv.redis.scripting.conversions import lua_value
@@ -134,14 +133,6 @@ def _info(db: Database, argv: list[bytes]) -> Reply:
 _KEY_BYTES: Final = 80
 _MEMBER_BYTES: Final = 48
 _SAMPLE_STEPS: Final = 20
-_SAMPLES: Final = {
-    "list": b"lrange 0 4",
-    "zset": b"zrange 0 4",
-    "stream": b"xrange - + COUNT 5",
-    "set": b"sscan 0 COUNT 5",
-    "hash": b"hscan 0 COUNT 5",
-}
-"""Type -> the command that reads some members, without its key."""
 
 
 def _memory_usage(handler_of: Callable[[bytes], Handler], db: Database, argv: list[bytes]) -> Reply:
@@ -152,17 +143,17 @@ def _memory_usage(handler_of: Callable[[bytes], Handler], db: Database, argv: li
     value = db.peek_stored(key)
     if value is None:
         return None
-    kind, length = type_name(value), costs.length_of(value)
-    if kind not in _SAMPLES:
+    sampling, length = db.keyspace.registry.type_of(value).size_sample, costs.length_of(value)
+    if sampling is None:
         return _KEY_BYTES + len(key) + length
-    name, *words = _SAMPLES[kind].split()
+    name, *words = sampling.command.split()
     runtime = Runtime()
     runtime.begin(2**62, 0)
     sample = lua_value(handler_of(name)(db, [name, key, *words]), False, runtime)
     if name.endswith(b"scan"):
         sample = sample.get(2.0)
     db.keyspace.budget.add(_SAMPLE_STEPS + 2**62 - runtime.steps.__length_hint__())
-    members = max(1, sample.length // 2 if kind == "hash" else sample.length)
+    members = max(1, sample.length // sampling.strings_per_member)
     size: int = _KEY_BYTES + len(key) + length * (_MEMBER_BYTES + _bytes_in(sample) // members)
     return size
 

@@ -25,7 +25,7 @@ from raftkv.redis.engine.lazy_free import free_later
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.sizes import block_bytes
 from raftkv.redis.engine.tables import HashTable, copy_of, grown
-from raftkv.redis.engine.values import LISTED_MAX, Collection
+from raftkv.redis.engine.values import LISTED_MAX, Splittable
 
 V = TypeVar("V")
 
@@ -39,7 +39,7 @@ WALK_MEMBERS_MAX: Final = 512
 """In a collection up to this size, a random member is found by iteration and without the index."""
 
 
-class DictCollection(Collection, Generic[V]):
+class DictCollection(Splittable, Generic[V]):
     """A dict from the name of a member to its value.
 
     members: anybody may read it; only the methods of the derived class change it. Its order is part of the state, and
@@ -48,6 +48,7 @@ class DictCollection(Collection, Generic[V]):
     """
 
     __slots__ = ("_index", "is_compact", "members")
+    header_pieces = 1  # the encoding
 
     def __init__(self, members: MutableMapping[bytes, V] | None = None, *, is_compact: bool = True) -> None:
         self.members: MutableMapping[bytes, V] = {} if members is None else grown(members)
@@ -59,6 +60,10 @@ class DictCollection(Collection, Generic[V]):
 
     def copy(self) -> Self:
         return type(self)(copy_of(self.members), is_compact=self.is_compact)
+
+    def add_chunk(self, chunk: Self) -> None:
+        for name, value in chunk.members.items():
+            self.put(name, value)
 
     def __del__(self, free_later: Callable[[dict[Any, Any]], None] = free_later) -> None:
         # The function is bound as a default, because the module's names may be gone when the process ends.

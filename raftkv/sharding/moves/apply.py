@@ -13,9 +13,9 @@ from raftkv.commands.failures import NOT_NOW
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
 from raftkv.group.system.sessions import Sessions
-from raftkv.redis import parcels, sharing
+from raftkv.redis import sharing
 from raftkv.redis.engine.database import Keyspace
-from raftkv.sharding.moves import hidden_keys
+from raftkv.sharding.moves import chunks, hidden_keys
 from raftkv.sharding.moves.entries import Arrive, Done, End, Fill, Give, Keep, Take
 from raftkv.sharding.table import GroupTable, MoveEnd
 
@@ -66,8 +66,8 @@ def at_target(
         hidden_keys.take_over(keyspace, table.move.database, change.watch_version)
         owners = table.owners | {table.move.database: change.owner}
         return replace(table, owners=owners, arrival=None, has_had_keys=True)
-    if change.parcel is not None:
-        parcels.unpack(change.parcel, keyspace.hidden, time_ms)
+    if change.chunk is not None:
+        chunks.unpack(change.chunk, keyspace.hidden, time_ms)
     if isinstance(change, Keep):
         sharing.keep_scripts(keyspace, change.scripts)
         if change.sessions is not None:

@@ -22,7 +22,7 @@ import msgspec
 
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.group.system.sessions import SessionsPart
-from raftkv.redis.parcels import Parcel
+from raftkv.sharding.moves.chunks import MoveChunk
 from raftkv.sharding.table import Arrival, Attempt, Given, Natural
 
 
@@ -56,14 +56,14 @@ class Fill(msgspec.Struct, array_like=True, tag="fill"):
     """Keys for the hidden database, before `Give`. A target that is full refuses them."""
 
     attempt: Attempt
-    parcel: Parcel
+    chunk: MoveChunk
 
 
 class Keep(msgspec.Struct, array_like=True, tag="keep"):
     """Keys as in `Fill`, scripts or sessions of the source. The target takes them even if it is full."""
 
     attempt: Attempt
-    parcel: Parcel | None = None
+    chunk: MoveChunk | None = None
     scripts: list[bytes] = []
     sessions: SessionsPart | None = None
 

@@ -22,9 +22,10 @@ from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.raft.state import Role
 from raftkv.redis.engine.locks import KeySet
-from raftkv.redis.parcels import ParcelSize, parcels_of
+from raftkv.redis.types.codec import ChunkSize
 from raftkv.sharding.entries import Change, groups_command
 from raftkv.sharding.moves.apply import TAKEN
+from raftkv.sharding.moves.chunks import chunks_of
 from raftkv.sharding.moves.entries import Arrive, Done, End, Fill, Give, Keep, Take
 from raftkv.sharding.moves.portions import SORTED_MAX, Portions
 from raftkv.sharding.moves.sent_sessions import SentSessions
@@ -102,7 +103,7 @@ class Mover:
         self._keyspace = keyspace_of(self._state)
         self._database = self._keyspace.databases[move.database]
         self._limits = limits = group.settings.moves
-        self._size = ParcelSize(limits.parcel_pieces, min(limits.parcel_bytes, group.settings.message_bytes_max // 4))
+        self._size = ChunkSize(limits.chunk_pieces, min(limits.chunk_bytes, group.settings.message_bytes_max // 4))
         self._attempts = count(1)
         self._attempt: Attempt = (move.id, self.term, 0)
         self._answered_ms = group.node.now_ms
@@ -173,12 +174,12 @@ class Mover:
         names = portions.choose(self._limits.portion_keys, self._size.size_bytes)
         self._check_portion(portions)
         for rounds in count(1):
-            for parcel in parcels_of(self._database, names, self._size, self._now_ms):
+            for chunk in chunks_of(self._database, names, self._size, self._now_ms):
                 self._check_wanted()
-                yield from self._send(Fill(attempt, parcel))
+                yield from self._send(Fill(attempt, chunk))
                 if not portions.is_valid:
                     return
-                self.keys_copied += sum(part.is_last for part in parcel.parts) if rounds == 1 else 0
+                self.keys_copied += sum(part.is_last for part in chunk.parts) if rounds == 1 else 0
             if rounds == 1 and self._state.system.sessions.table:  # so that few numbers are left while clients wait
                 yield from self._send_sessions()
             self._check_wanted()
@@ -263,8 +264,8 @@ class Mover:
             if is_repeat:
                 self._attempt = (self.move.id, self.term, next(self._attempts))
                 yield from self._send(Arrive(self.move.id, Arrival(owner.version, given.copy, self._attempt)))
-            for parcel in parcels_of(self._keyspace.hidden, given.changed, self._size, self._now_ms):
-                yield from self._send(Keep(self._attempt, parcel))
+            for chunk in chunks_of(self._keyspace.hidden, given.changed, self._size, self._now_ms):
+                yield from self._send(Keep(self._attempt, chunk))
             yield from self._send_scripts()
             yield from self._send_sessions()
             yield from self._send(Take(self._attempt, owner, self._keyspace.watches.version))

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from raftkv.group.system.sessions import Session, SessionsPart
-from raftkv.redis.parcels import ParcelSize
+from raftkv.redis.types.codec import ChunkSize
 
 _NUMBER_BYTES: Final = 16
 
@@ -19,7 +19,7 @@ class SentSessions:
         self._sent: dict[int, tuple[int, list[int]]] = {}
         """Id -> `settled` and `applied` of the session, as the target has them."""
 
-    def parts(self, table: Mapping[int, Session], size: ParcelSize) -> Iterator[SessionsPart]:
+    def parts(self, table: Mapping[int, Session], size: ChunkSize) -> Iterator[SessionsPart]:
         """Each session is read when its turn comes. A part counts as arrived when the next one is asked for."""
         self._sent = {session_id: sent for session_id, sent in self._sent.items() if session_id in table}
         part, sending, numbers, size_bytes = SessionsPart(0), {}, 0, 0

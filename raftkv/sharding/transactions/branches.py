@@ -13,8 +13,8 @@ from raftkv.commands.keys import hash_slot, hash_slots
 from raftkv.commands.replies import Reply
 from raftkv.machine.internal_commands import WatchStamp, as_sent
 from raftkv.redis.engine.locks import KeySet
-from raftkv.redis.used_keys import WITH_ONE_KEY, add_keys_of, single_keys, split_step
 from raftkv.sharding.merging import merge
+from raftkv.sharding.placement import Placement
 from raftkv.wire.resp_values import elements_of, error_in
 
 
@@ -27,13 +27,14 @@ class GroupCommands(msgspec.Struct):
 
 
 class Branches:
-    """`by_slot`: the group of each slot of `database`. Each command has one slot, or can be split."""
+    """`database` is spread. Each command has one slot, or can be split."""
 
     def __init__(
-        self, commands: list[list[bytes]], watched: list[WatchStamp], database: int, by_slot: Sequence[int]
+        self, commands: list[list[bytes]], watched: list[WatchStamp], database: int, placement: Placement
     ) -> None:
         self.of_group: defaultdict[int, GroupCommands] = defaultdict(lambda: GroupCommands(KeySet(database)))
-        self._by_slot = by_slot
+        self._by_slot = by_slot = placement.spread[database]
+        self._keys = placement.keys
         self._database = database
         self._places: list[int | tuple[list[bytes], list[int]]] = []
         """For each command its group. If it is split: the command, and the group of each key."""
@@ -42,7 +43,7 @@ class Branches:
             own = self.of_group[by_slot[hash_slot(stamp[1])]]
             own.watched.append(stamp)
             own.used.keys.append(stamp[1])
-        if keys := single_keys(commands):
+        if keys := self._keys.single_keys(commands):
             self._add_with_one_key(commands, keys)
         else:
             for argv in commands:
@@ -60,14 +61,14 @@ class Branches:
         self._places += groups
 
     def _add(self, argv: list[bytes]) -> None:
-        if argv[0] in WITH_ONE_KEY and len(argv) > 1:  # hot in pipelines that also have other commands
+        if argv[0] in self._keys.with_one_key and len(argv) > 1:  # hot in pipelines that also have other commands
             own = self.of_group[group := self._by_slot[hash_slot(argv[1])]]
             own.commands.append(argv)
             own.used.keys.append(argv[1])
             self._places.append(group)
             return
         used = KeySet(self._database)
-        add_keys_of(as_sent(argv), used)
+        self._keys.add_keys_of(as_sent(argv), used)
         groups = [*map(self._by_slot.__getitem__, used.slots or map(hash_slot, used.keys))] or [self._by_slot[0]]
         if len(set(groups)) == 1:
             own = self.of_group[groups[0]]
@@ -76,8 +77,8 @@ class Branches:
             own.used.slots += used.slots
             self._places.append(groups[0])
             return
-        step = split_step(argv)
-        for group, piece in split(argv, groups).items():
+        step = self._keys.split_step(argv)
+        for group, piece in split(argv, step, groups).items():
             self.of_group[group].commands.append(piece)
             self.of_group[group].used.keys += piece[1::step]
         self._places.append((argv, groups))
@@ -86,22 +87,24 @@ class Branches:
         """Return one reply for each command. `replies`: group -> the array with the replies to its commands."""
         left = {group: iter(elements_of(reply)) for group, reply in replies.items()}
         return [
-            next(left[place]) if isinstance(place, int) else _joined(*place, left, chance) for place in self._places
+            next(left[place]) if isinstance(place, int) else self._joined(*place, left, chance)
+            for place in self._places
         ]
 
+    def _joined(
+        self, argv: list[bytes], groups: list[int], left: Mapping[int, Iterator[Reply]], chance: Random
+    ) -> Reply:
+        replies = {group: next(left[group]) for group in dict.fromkeys(groups)}
+        for reply in replies.values():
+            if (error := error_in(reply)) is not None:
+                return error
+        return merge(self._keys.spec_of(argv), replies, chance, groups)
 
-def split(argv: list[bytes], groups: Sequence[int]) -> dict[int, list[bytes]]:
-    """Return the same command for each group, with only its keys. `groups`: that of each key."""
-    step = split_step(argv)
+
+def split(argv: list[bytes], step: int, groups: Sequence[int]) -> dict[int, list[bytes]]:
+    """Return the same command for each group, with only its keys. `groups`: that of each key. `step`: see
+    `CommandKeys.split_step`."""
     pieces: defaultdict[int, list[bytes]] = defaultdict(lambda: argv[:1])
     for group, start in zip(groups, range(1, len(argv), step), strict=True):
         pieces[group] += argv[start : start + step]
     return pieces
-
-
-def _joined(argv: list[bytes], groups: list[int], left: Mapping[int, Iterator[Reply]], chance: Random) -> Reply:
-    replies = {group: next(left[group]) for group in dict.fromkeys(groups)}
-    for reply in replies.values():
-        if (error := error_in(reply)) is not None:
-            return error
-    return merge(argv, replies, chance, groups)

@@ -90,7 +90,7 @@ class Coordinator:
                 commands, watched = transaction.commands, transaction.watched
                 database = watched[0][0] if watched else transaction.databases.get(0, 0)
         self._database = database
-        self._branches = Branches(commands, watched, database, self._placement.spread[database])
+        self._branches = Branches(commands, watched, database, self._placement)
         self._of_group = dict(sorted(self._branches.of_group.items()))
 
     def _all_rounds(self) -> _Rounds:
@@ -262,7 +262,7 @@ def watch_in_groups(routing: Routes, request: Request) -> Plan[None]:
     argv, by_slot = as_sent(request.commands[0]), routing.placement.spread[request.databases.get(0, 0)]
     groups = [by_slot[hash_slot(key)] for key in argv[1:]]
     steps = {
-        number: replace(step_of(request, Step()), commands=[piece]) for number, piece in split(argv, groups).items()
+        number: replace(step_of(request, Step()), commands=[piece]) for number, piece in split(argv, 1, groups).items()
     }
     stamps: dict[int, Iterator[Reply]] = {}
     for number, [reply] in (yield steps).items():

@@ -24,7 +24,6 @@ from raftkv.group.proposer import Proposer
 from raftkv.group.request import Request, apart, by_age
 from raftkv.raft.state import Role
 from raftkv.redis.engine.locks import KeySet, Locks
-from raftkv.redis.used_keys import keys_used
 from raftkv.sharding.entries import change_with_branch
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.transactions.entries import Prepare
@@ -114,7 +113,8 @@ class Locking(Part):
 
     def _needs_of(self, request: Request) -> _Needs:
         changes = [*filter(None, map(change_with_branch, request.commands))] if request.system else []
-        used = keys_used(request.commands, request.databases, keyspace_of(self._state).spread)
+        keyspace = keyspace_of(self._state)
+        used = keyspace.registry.keys.keys_used(request.commands, request.databases, keyspace.spread)
         return used + [each.branch.used for each in changes], [each for each in changes if isinstance(each, Prepare)]
 
     def hold_back_reads(self, requests: list[Request]) -> None:
@@ -136,7 +136,8 @@ class Locking(Part):
 
     def _finds_lock(self, request: Request) -> bool:
         keyspace = keyspace_of(self._state)
-        return any(map(keyspace.write_locks.overlap, keys_used(request.commands, request.databases, keyspace.spread)))
+        used = keyspace.registry.keys.keys_used(request.commands, request.databases, keyspace.spread)
+        return any(map(keyspace.write_locks.overlap, used))
 
     def _drop_applied(self) -> None:
         """The state has these locks by now. Or they never come, because the entry was not made."""

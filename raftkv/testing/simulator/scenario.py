@@ -155,10 +155,10 @@ AUTO_FAULTS = {"empty_disk": 16, "remove_member": 2}
 """For members with `node.id = "auto"` (`auto_members.py`). They change the members themselves, so not with spares or
 "change_members"."""
 
-TINY_MOVES = MoveLimits(parcel_pieces=8, parcel_bytes=200, portion_keys=4)
+TINY_MOVES = MoveLimits(chunk_pieces=8, chunk_bytes=200, portion_keys=4)
 """A move has several portions and rounds, and a value has several parts."""
 
-STRICT_MOVES = MoveLimits(parcel_bytes=500, portion_keys=8, slot_keys_max=8, last_round_bytes_max=1000)
+STRICT_MOVES = MoveLimits(chunk_bytes=500, portion_keys=8, slot_keys_max=8, last_round_bytes_max=1000)
 """Some moves stop unless they are forced."""
 
 AUTO_SEEDS_FROM = 1_000_000

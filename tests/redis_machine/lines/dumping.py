@@ -5,6 +5,7 @@ from __future__ import annotations
 from hypothesis import strategies as st
 
 from raftkv.redis.rdb.payload import payload_of
+from raftkv.redis.registry import BUILT_IN
 from tests.redis_machine.casework import MachineClient
 from tests.redis_machine.lines import bitmaps, hashes, hyperloglog, lists, sets, strings, zsets
 from tests.redis_machine.rdb.made import OLD_FORMS, REFUSED
@@ -16,7 +17,7 @@ def _dumped(*lines: str) -> list[bytes]:
     for text in lines:
         client.call(*text.encode().split())
     database = client.machine.keyspace.databases[0]
-    return [payload_of(database.peek(key)) for key in database.values]
+    return [payload_of(BUILT_IN, database.peek(key)) for key in database.values]
 
 
 _DUMPS = _dumped(

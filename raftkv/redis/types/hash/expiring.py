@@ -16,7 +16,7 @@ from raftkv.redis.engine.lazy_free import free_later
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.sizes import block_bytes
 from raftkv.redis.engine.tables import HashTable, copy_of, grown
-from raftkv.redis.engine.values import LISTED_MAX
+from raftkv.redis.engine.values import LISTED_MAX, WithTimes, later
 from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.order import PAIR_BYTES, Order
 
@@ -45,7 +45,7 @@ class Queue(Protocol):
     def leave(self, entry: tuple[int, bytes]) -> None: ...
 
 
-class ExpiringHash(Hash):
+class ExpiringHash(Hash, WithTimes):
     """`set` keeps the deadline of a field, and `discard` removes it.
 
     deadlines: field -> deadline. Anybody may read it. Its order is no part of the state.
@@ -53,6 +53,7 @@ class ExpiringHash(Hash):
     """
 
     __slots__ = ("_order", "deadlines", "entry", "queue")
+    pieces_per_member = 3
 
     def __init__(
         self,
@@ -207,6 +208,16 @@ class ExpiringHash(Hash):
         fields = pieces[1::3]
         deadlines = {field: int(text) for field, text in zip(fields, pieces[3::3], strict=True) if text}
         return cls(dict(zip(fields, pieces[2::3], strict=True)), deadlines, is_compact=pieces[0] == FIRST_PIECES[True])
+
+    def add_chunk(self, chunk: Self) -> None:
+        super().add_chunk(chunk)
+        for field, deadline_ms in chunk.deadlines.items():
+            self.expire_at(field, deadline_ms)
+
+    def shift_times(self, shift_ms: int) -> None:
+        self.deadlines = grown({field: later(each, shift_ms) for field, each in self.deadlines.items()})
+        if self._order is not None:
+            self._order = Order(self.deadlines)
 
 
 class _SameName:

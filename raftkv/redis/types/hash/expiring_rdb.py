@@ -14,18 +14,24 @@ CANDIDATE_HASH_LISTPACK   as HASH_LISTPACK_WITH_DATES, without the first date
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import groupby
+from math import inf
+from operator import itemgetter
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
-from raftkv.redis.rdb.fields import FieldReader, FieldWriter
-from raftkv.redis.types.hash.expiring import DATE_MS_MAX
+from raftkv.redis.rdb.exporting import ExportTarget, MemberEncoder
+from raftkv.redis.rdb.fields import FieldReader, FieldWriter, encoded_length, encoded_string
+from raftkv.redis.rdb.importing import Arguments, DeadlineOf, LargeValue
+from raftkv.redis.rdb.walk import DATE_BYTES, ValueWalk
+from raftkv.redis.types.hash.expiring import DATE_MS_MAX, ExpiringHash
 from raftkv.redis.types.hash.value import Hash
 
 DatedField = tuple[bytes, bytes, int | None]
 """(field, value, time at which it expires)"""
 
-_DATE_BYTES: Final = 8
+CUT_DEADLINES: Final = "times to live of fields beyond the year 4199: they end in that year"
 
 
 def dated_fields(reader: FieldReader, type_number: int) -> Iterator[DatedField]:
@@ -50,7 +56,7 @@ def dated_fields(reader: FieldReader, type_number: int) -> Iterator[DatedField]:
 
 
 def _date(reader: FieldReader) -> int:
-    return int.from_bytes(reader.take(_DATE_BYTES), "little", signed=True)
+    return int.from_bytes(reader.take(DATE_BYTES), "little", signed=True)
 
 
 def _checked(date_ms: int | None, none: int | None = None) -> int | None:
@@ -85,3 +91,85 @@ def write_expiring_hash(writer: FieldWriter, value: Hash) -> int | None:
         writer.put_string(field)
         writer.put_string(content)
     return type_numbers.HASH_WITH_TIMES
+
+
+# Import
+
+
+def skip_expiring_hash(walk: ValueWalk, type_number: int) -> None:
+    if type_number in (type_numbers.HASH_WITH_TIMES, type_numbers.HASH_LISTPACK_WITH_DATES):
+        walk.at += DATE_BYTES
+    if type_number == type_numbers.HASH_WITH_DATES:
+        for _ in range(walk.length()):
+            walk.skip_strings(2)
+            walk.at += DATE_BYTES
+            if int.from_bytes(walk.data[walk.at - DATE_BYTES : walk.at], "little", signed=True) > DATE_MS_MAX:
+                walk.loss = CUT_DEADLINES
+    elif type_number in (type_numbers.HASH_WITH_TIMES, type_numbers.CANDIDATE_HASH):
+        for _ in range(walk.length()):
+            walk.skip_lengths(1)
+            walk.skip_strings(2)
+    else:
+        walk.skip_strings(1)
+
+
+def with_other_deadlines(value: ExpiringHash, deadline_of: DeadlineOf) -> ExpiringHash | None:
+    """Change the deadlines of a hash, which are dates, and return it. None: no field is left."""
+    for field, date_ms in list(value.deadlines.items()):
+        if (changed_ms := deadline_of(date_ms)) is None:
+            value.discard(field)
+        else:
+            value.expire_at(field, changed_ms)
+    return value or None
+
+
+def import_expiring_hash(large: LargeValue) -> Iterator[Arguments]:
+    """Neighbours with the same deadline share a command."""
+    reader = large.reader()
+    reader.unpacking_room = inf  # only one field is in memory at a time
+    for date_ms, fields in groupby(dated_fields(reader, large.type_number), itemgetter(2)):
+        head = [b"HSETEX", large.name]
+        if date_ms is not None:
+            if (changed_ms := large.deadline_of(date_ms)) is None:
+                continue
+            head += [b"PXAT", b"%d" % changed_ms]
+        args, size = Arguments(), 0
+        for field, value, _ in fields:
+            if large.is_full(args, size):
+                yield [*head, b"FIELDS", b"%d" % (len(args) // 2), *args]
+                args, size = [], 0
+            args += field, value
+            size += len(field) + len(value)
+        yield [*head, b"FIELDS", b"%d" % (len(args) // 2), *args]
+
+
+# Export
+
+_EXPORTED_AS: Final = {
+    "redis": type_numbers.HASH_WITH_TIMES,
+    "valkey": type_numbers.HASH_WITH_DATES,
+    "older": type_numbers.HASH,
+}
+
+
+class ExpiringHashEncoder(MemberEncoder):
+    """Writes the form of the target server. Expired fields are left out."""
+
+    def __init__(self, target: ExportTarget) -> None:
+        super().__init__(_EXPORTED_AS[target.server], ExpiringHash)
+        self._target = target
+        if self.type_number == type_numbers.HASH_WITH_TIMES:
+            self.prefix = (1).to_bytes(DATE_BYTES, "little")  # with this first date, each time is a date
+
+    def encode_members(self, pieces: list[bytes]) -> Iterator[bytes]:
+        for field, value, deadline in zip(pieces[::3], pieces[1::3], pieces[2::3], strict=True):
+            if deadline and int(deadline) <= self._target.time_ms:
+                self.count -= 1
+                continue
+            date_ms = min(int(deadline) + self._target.date_ahead_ms, DATE_MS_MAX) if deadline else 0
+            self.dated_fields += bool(deadline)
+            if self.type_number == type_numbers.HASH_WITH_TIMES:
+                yield encoded_length(date_ms)
+            yield encoded_string(field) + encoded_string(value)
+            if self.type_number == type_numbers.HASH_WITH_DATES:
+                yield (date_ms or -1).to_bytes(DATE_BYTES, "little", signed=True)

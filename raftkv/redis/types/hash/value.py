@@ -26,6 +26,7 @@ class Hash(DictCollection[bytes]):
 
     __slots__ = ()
     type_name = "hash"
+    pieces_per_member = 2
 
     deadlines: Mapping[bytes, int] = MappingProxyType({})
     """Field -> deadline. Only an `ExpiringHash` has any."""

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import Self
 
 from raftkv.redis.engine.sizes import block_bytes
-from raftkv.redis.engine.values import Collection
+from raftkv.redis.engine.values import Splittable
 from raftkv.redis.types.list.chunked_list import ChunkedList
 
 
-class List(Collection):
+class List(Splittable):
     """Handlers that got the list from `fetch_as` may change `elements`."""
 
     __slots__ = ("elements",)
@@ -35,6 +35,9 @@ class List(Collection):
     @classmethod
     def from_pieces(cls, pieces: list[bytes]) -> Self:
         return cls(ChunkedList(pieces))
+
+    def add_chunk(self, chunk: Self) -> None:
+        self.elements.extend_right(list(chunk.elements))
 
     def size_bytes(self, samples: int) -> int:
         return block_bytes(self) + self.elements.size_bytes(samples)

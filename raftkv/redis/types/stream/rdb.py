@@ -34,7 +34,7 @@ Some versions of Redis have written wrong numbers. So a reader counts the entrie
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Final
 
@@ -42,7 +42,10 @@ from raftkv.commands.numbers import INT64_MAX, parse_integer
 from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, NEWER_REPLIES_SINCE, REDIS_7_4_SINCE
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
+from raftkv.redis.rdb.forms import RdbCodec, RdbForm
+from raftkv.redis.rdb.walk import DATE_BYTES, ValueWalk
 from raftkv.redis.types.stream.groups import Consumer, ConsumerGroup, Pending
+from raftkv.redis.types.stream.importing import commands_for_stream
 from raftkv.redis.types.stream.producers import DURATION_S_MAX, SIZE_MAX, Producers
 from raftkv.redis.types.stream.value import (
     SEQUENCE_BITS,
@@ -61,6 +64,31 @@ _NOT_KNOWN: Final = 2**64 - 1
 
 _NEVER: Final = -1
 """The date of the last delivery to a consumer that has never got an entry."""
+
+
+class StreamRdb(RdbCodec):
+    may_be_empty = True
+
+    def forms(self) -> Mapping[int, RdbForm]:
+        return {number: _form(number) for number in type_numbers.STREAMS}
+
+    def write(self, writer: FieldWriter, value: Stream) -> int:
+        return write_stream(writer, value)
+
+    def export(self, writer: FieldWriter, value: Stream) -> int:
+        simplify(value, writer.date_ahead_ms)
+        return write_stream(writer, value)
+
+
+def _form(type_number: int) -> RdbForm:
+    """An import writes the newest forms again, which gives type 19 for most streams."""
+    is_new = type_number >= type_numbers.STREAM_4
+    return RdbForm(
+        read=lambda reader, _: read_stream(reader, type_number),
+        skip=lambda walk: _skip_stream(walk, type_number),
+        import_commands=lambda large: commands_for_stream(large.name, read_stream(large.reader(), type_number)),
+        convert=(lambda stream, _: stream) if is_new else None,
+    )
 
 
 # Write
@@ -348,3 +376,36 @@ def _read_pending(reader: FieldReader, waiting: dict[bytes, tuple[int, int]]) ->
         if id_bytes not in waiting:
             raise Malformed("a consumer has an entry that is not pending")
         yield int.from_bytes(id_bytes, "big"), *waiting.pop(id_bytes)
+
+
+# Skip
+
+
+def _skip_stream(walk: ValueWalk, type_number: int) -> None:
+    walk.skip_strings(2 * walk.length())
+    walk.skip_lengths(3 if type_number == type_numbers.STREAM else 8)
+    for _ in range(walk.length()):
+        walk.skip_strings(1)
+        walk.skip_lengths(2 if type_number == type_numbers.STREAM else 3)
+        for _ in range(walk.length()):
+            walk.at += _ID_BYTES + DATE_BYTES
+            walk.skip_lengths(1)
+        for _ in range(walk.length()):
+            walk.skip_strings(1)
+            walk.at += DATE_BYTES * (2 if type_number >= type_numbers.STREAM_3 else 1)
+            _skip_ids(walk)
+        if type_number >= type_numbers.STREAM_5:
+            _skip_ids(walk)
+    if type_number >= type_numbers.STREAM_4:
+        walk.skip_lengths(2)
+        for _ in range(walk.length()):
+            walk.skip_strings(1)
+            for _ in range(walk.length()):
+                walk.skip_strings(1)
+                walk.skip_lengths(2)
+        walk.skip_lengths(2)
+
+
+def _skip_ids(walk: ValueWalk) -> None:
+    count = walk.length()
+    walk.at += _ID_BYTES * count

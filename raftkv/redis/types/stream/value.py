@@ -36,7 +36,7 @@ from raftkv.compiled import has_compiled
 from raftkv.redis.engine.lazy_free import free_later
 from raftkv.redis.engine.sizes import block_bytes
 from raftkv.redis.engine.thresholds import Thresholds
-from raftkv.redis.engine.values import Collection
+from raftkv.redis.engine.values import WithTimes
 from raftkv.redis.rdb import listpack
 from raftkv.redis.types.stream.groups import ConsumerGroup
 from raftkv.redis.types.stream.producers import Producers
@@ -345,7 +345,7 @@ class Trimming(NamedTuple):
     references: bytes = b""
 
 
-class Stream(Collection):
+class Stream(WithTimes):
     """A stream may be empty, unlike all other collections.
 
     length: how many entries it has (XLEN).
@@ -754,6 +754,17 @@ class Stream(Collection):
 
     def digest_parts(self) -> Iterator[bytes]:
         return self.pieces()
+
+    def shift_times(self, shift_ms: int) -> None:
+        if self.producers is not None:
+            self.producers.shift(shift_ms)
+        for group in self.groups.values():
+            for consumer in group.consumers.values():
+                consumer.seen_ms += shift_ms
+                consumer.active_ms = None if consumer.active_ms is None else consumer.active_ms + shift_ms
+            for entry_id, pending in list(group.pending.items()):
+                if pending.consumer is not None:
+                    group.deliver(entry_id, pending.consumer, pending.delivered_ms + shift_ms, pending.deliveries)
 
     def pieces(self) -> Iterator[bytes]:
         self._settle()

@@ -24,8 +24,8 @@ from raftkv.redis.engine.limits import edit_cost
 from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer, remembering
-from raftkv.redis.types.string.rope import CHUNK_BYTES, ROPE_BYTES_MIN, Rope, String, overwritten
-from raftkv.redis.types.string.value import STRING_BYTES_MAX, string_at, string_for_write
+from raftkv.redis.types.string.rope import CHUNK_BYTES, ROPE_BYTES_MIN, STRING_BYTES_MAX, Rope, String, overwritten
+from raftkv.redis.types.string.value import string_at, string_for_write
 
 command: Final = Specs("bitmap", acl="bitmap")
 

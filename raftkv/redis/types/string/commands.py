@@ -39,8 +39,8 @@ from raftkv.redis.handlers.arguments import (
 )
 from raftkv.redis.math.long_double import add, format_long_double
 from raftkv.redis.types.string.comparing import holds
-from raftkv.redis.types.string.rope import Rope, overwritten
-from raftkv.redis.types.string.value import NUMBER_BYTES_MAX, STRING_BYTES_MAX, string_at, string_for_write
+from raftkv.redis.types.string.rope import STRING_BYTES_MAX, Rope, overwritten
+from raftkv.redis.types.string.value import NUMBER_BYTES_MAX, string_at, string_for_write
 
 command: Final = Specs("string", acl="string")
 

@@ -24,7 +24,8 @@ from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
-from raftkv.redis.types.string.value import STRING_BYTES_MAX, string_at
+from raftkv.redis.types.string.rope import STRING_BYTES_MAX
+from raftkv.redis.types.string.value import string_at
 
 command: Final = Specs("string", acl="string")
 

@@ -26,6 +26,9 @@ from typing import ClassVar, Final
 
 from raftkv.redis.engine.sizes import block_bytes
 
+STRING_BYTES_MAX: Final = 512 * 1024 * 1024
+"""The default of Redis's proto-max-bulk-len. It is not a setting here, because all members must have the same limit."""
+
 CHUNK_BYTES: Final = 1024
 GROUP_CHUNKS: Final = 128
 

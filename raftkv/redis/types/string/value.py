@@ -25,8 +25,5 @@ def string_for_write(db: Database, name: bytes) -> String | None:
     raise Refused(WRONG_TYPE)
 
 
-STRING_BYTES_MAX: Final = 512 * 1024 * 1024
-"""The default of Redis's proto-max-bulk-len. It is not a setting here, because all members must have the same limit."""
-
 NUMBER_BYTES_MAX: Final = 8 * 1024
 """No number is as long as this. Of a longer string, the beginning is enough to see that it is not a number."""

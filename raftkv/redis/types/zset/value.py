@@ -58,6 +58,7 @@ class SortedSet(DictCollection[float]):
 
     __slots__ = ("_order",)
     type_name = "zset"
+    pieces_per_member = 2
 
     def __init__(self, members: MutableMapping[bytes, float] | None = None, *, is_compact: bool = True) -> None:
         super().__init__(members, is_compact=is_compact)

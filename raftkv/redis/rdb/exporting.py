@@ -1,0 +1,61 @@
+"""How `raftkv export` encodes a value chunk by chunk, without building it in memory."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from typing import Literal, NamedTuple
+
+from raftkv.redis.engine.values import Splittable
+from raftkv.redis.rdb.fields import encoded_string
+
+TargetServer = Literal["redis", "valkey", "older"]
+"""Who loads the file: Redis 7.4 or newer, Valkey 9 or newer, or a server without times to live for fields."""
+
+
+class ExportTarget(NamedTuple):
+    """time_ms: the running time of the backup. date_ahead_ms: see `FieldWriter`."""
+
+    server: TargetServer
+    time_ms: int
+    date_ahead_ms: int
+
+
+class ChunkEncoder(ABC):
+    """Encodes one value. Its RDB form is `prefix`, `count` as a length, and all that `encode` has yielded. A value with
+    the count 0 is left out."""
+
+    type_number: int
+    prefix = b""
+    count = 0
+
+    dated_fields = 0
+    """How many members had a deadline."""
+
+    @abstractmethod
+    def encode(self, pieces: list[bytes]) -> Iterator[bytes]:
+        """Yield the bytes for the next pieces of a snapshot."""
+
+
+class MemberEncoder(ChunkEncoder):
+    """For a collection whose members are written one by one."""
+
+    def __init__(self, type_number: int, kind: type[Splittable]) -> None:
+        self.type_number = type_number
+        self._header_pieces, self._pieces_per_member = kind.header_pieces, kind.pieces_per_member
+        self._rest: list[bytes] = []
+        """The pieces of a member that the next chunk completes."""
+
+    def encode(self, pieces: list[bytes]) -> Iterator[bytes]:
+        skipped = min(self._header_pieces, len(pieces))
+        self._header_pieces -= skipped
+        pieces = self._rest + pieces[skipped:]
+        members = len(pieces) // self._pieces_per_member
+        end = members * self._pieces_per_member
+        self._rest = pieces[end:]
+        self.count += members
+        return self.encode_members(pieces[:end])
+
+    def encode_members(self, pieces: list[bytes]) -> Iterator[bytes]:
+        """Encode the pieces of whole members. By default, each piece is a string."""
+        return map(encoded_string, pieces)

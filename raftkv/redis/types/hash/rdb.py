@@ -1,0 +1,101 @@
+"""Hashes in RDB. Those with fields that expire are in expiring_rdb.py.
+
+A large hash is written in the order of insertion, where Redis has that of its hash table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from itertools import chain
+
+from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.rdb import listpack, type_numbers, ziplist, zipmap
+from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget, MemberEncoder
+from raftkv.redis.rdb.fields import FieldReader, FieldWriter, Unpack
+from raftkv.redis.rdb.forms import RdbCodec, RdbForm, check_count, paired
+from raftkv.redis.rdb.importing import Arguments, added_by
+from raftkv.redis.rdb.walk import ValueWalk, skip_string
+from raftkv.redis.types.hash.expiring import FIRST_PIECES, ExpiringHash
+from raftkv.redis.types.hash.expiring_rdb import (
+    ExpiringHashEncoder,
+    dated_fields,
+    import_expiring_hash,
+    skip_expiring_hash,
+    with_other_deadlines,
+    write_expiring_hash,
+)
+from raftkv.redis.types.hash.value import Hash
+
+
+class HashRdb(RdbCodec):
+    def forms(self) -> Mapping[int, RdbForm]:
+        return {
+            type_numbers.HASH: RdbForm(_hash, _skip, added_by(b"HSET", _pair)),
+            type_numbers.HASH_ZIPMAP: RdbForm(_hash_from_zipmap, skip_string),
+            type_numbers.HASH_ZIPLIST: RdbForm(_hash_from(ziplist.unpack), skip_string),
+            type_numbers.HASH_LISTPACK: RdbForm(_hash_from(listpack.unpack), skip_string),
+            **{number: _expiring_form(number) for number in type_numbers.EXPIRING_HASHES},
+        }
+
+    def write(self, writer: FieldWriter, value: Hash) -> int:
+        if value.deadlines and (type_number := write_expiring_hash(writer, value)) is not None:
+            return type_number
+        if value.is_compact:
+            writer.put_string(listpack.pack(chain.from_iterable(value.members.items())))
+            return type_numbers.HASH_LISTPACK
+        writer.put_length(len(value))
+        writer.put_strings(chain.from_iterable(value.members.items()))
+        return type_numbers.HASH
+
+    def encoder(self, first_pieces: list[bytes], target: ExportTarget, *, is_large: bool) -> ChunkEncoder | None:
+        if first_pieces[0] in FIRST_PIECES.values():
+            return ExpiringHashEncoder(target)
+        return MemberEncoder(type_numbers.HASH, Hash) if is_large else None
+
+
+def _skip(walk: ValueWalk) -> None:
+    walk.skip_strings(2 * walk.length())
+
+
+def _pair(reader: FieldReader) -> Arguments:
+    return [reader.string(), reader.string()]
+
+
+def _hash(reader: FieldReader, thresholds: Thresholds) -> Hash:
+    return _hash_of([(reader.string(), reader.string()) for _ in range(reader.count())], thresholds, sees_lengths=True)
+
+
+def _hash_from_zipmap(reader: FieldReader, thresholds: Thresholds) -> Hash:
+    return _hash_of(reader.members(zipmap.unpack), thresholds, sees_lengths=True)
+
+
+def _hash_from(unpack: Unpack[bytes]) -> Callable[[FieldReader, Thresholds], Hash]:
+    return lambda reader, thresholds: _hash_of(paired(reader.members(unpack)), thresholds, sees_lengths=False)
+
+
+def _hash_of(pairs: list[tuple[bytes, bytes]], thresholds: Thresholds, *, sees_lengths: bool) -> Hash:
+    members = dict(pairs)
+    check_count(members, len(pairs))
+    is_compact = len(members) <= thresholds.hash_max_listpack_entries
+    if is_compact and sees_lengths:
+        longest = thresholds.hash_max_listpack_value
+        is_compact = all(len(element) <= longest for pair in pairs for element in pair)
+    return Hash(members, is_compact=is_compact)
+
+
+def _expiring_form(type_number: int) -> RdbForm:
+    return RdbForm(
+        read=partial(_expiring_hash, type_number=type_number),
+        skip=partial(skip_expiring_hash, type_number=type_number),
+        import_commands=import_expiring_hash,
+        convert=with_other_deadlines,
+    )
+
+
+def _expiring_hash(reader: FieldReader, thresholds: Thresholds, type_number: int) -> Hash:
+    fields = list(dated_fields(reader, type_number))
+    sees_lengths = type_number not in (type_numbers.HASH_LISTPACK_WITH_DATES, type_numbers.CANDIDATE_HASH_LISTPACK)
+    plain = _hash_of([(field, value) for field, value, _ in fields], thresholds, sees_lengths=sees_lengths)
+    deadlines = {field: date_ms - reader.date_ahead_ms for field, _, date_ms in fields if date_ms is not None}
+    return ExpiringHash(dict(plain.members), deadlines, is_compact=plain.is_compact)

@@ -1,0 +1,60 @@
+"""The data types and commands of one Redis machine. Code finds them in `Keyspace.registry`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import TypeVar
+
+from raftkv.commands.command import command_table
+from raftkv.commands.specs import Spec
+from raftkv.errors import StorageCorrupt
+from raftkv.redis.engine.values import Stored, type_name
+from raftkv.redis.types.data_type import DataType
+from raftkv.redis.used_keys import CommandKeys
+
+T = TypeVar("T")
+K = TypeVar("K")
+
+
+class Registry:
+    """It never changes, so machines may share one, and tables that are derived from it may be cached.
+
+    general: the commands that belong to no data type. Raises TypeError if two types claim the same thing.
+    """
+
+    def __init__(self, general: Iterable[Spec], types: Iterable[DataType]) -> None:
+        self._general = tuple(general)
+        self.types = tuple(types)
+        self._by_name = _unique("type name", ((each.name, each) for each in self.types))
+        self.specs = (*self._general, *(spec for each in self.types for spec in each.specs))
+        by_command = _unique("command", ((spec.name, spec) for spec in self.specs))
+        self.commands: Mapping[bytes, Spec] = command_table(by_command.values())
+        """Name, in lower and in upper case -> spec."""
+
+        self.long_commands = frozenset(spec.name.encode() for spec in self.specs if spec.cost is not None)
+        self.keys = CommandKeys(self.commands)
+        self.rdb_types = _unique("RDB type", ((number, each) for each in self.types for number in each.rdb.forms()))
+        self.rdb_forms = {number: form for each in self.types for number, form in each.rdb.forms().items()}
+        of_types = [(spec.group, each.events) for each in self.types for spec in each.specs]
+        self.event_classes = _unique("command group", [("generic", "g"), ("server", ""), ("scripting", ""), *of_types])
+        """Group of commands -> the class of its keyspace notifications. Scripts, FLUSHALL and SWAPDB have none."""
+
+    def with_types(self, *types: DataType) -> Registry:
+        return Registry(self._general, (*self.types, *types))
+
+    def type_of(self, value: Stored) -> DataType:
+        return self._by_name[type_name(value)]
+
+    def type_named(self, name: str) -> DataType:
+        """Return the type that stored data names. Raises StorageCorrupt."""
+        if name not in self._by_name:
+            raise StorageCorrupt(f"the snapshot holds a {name!r}, which this version of raftkv does not know")
+        return self._by_name[name]
+
+
+def _unique(what: str, pairs: Iterable[tuple[K, T]]) -> dict[K, T]:
+    found: dict[K, T] = {}
+    for key, value in pairs:
+        if found.setdefault(key, value) != value:
+            raise TypeError(f"the {what} {key!r} is registered twice")
+    return found

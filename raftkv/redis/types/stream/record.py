@@ -1,0 +1,22 @@
+"""The record of the stream type."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.commands.documentation import CommandDocs
+from raftkv.redis.types.codec import CollectionCodec
+from raftkv.redis.types.data_type import DataType, SizeSample
+from raftkv.redis.types.stream import commands, deleting, delivery, group_commands, reading
+from raftkv.redis.types.stream.rdb import StreamRdb
+from raftkv.redis.types.stream.value import Stream
+
+STREAM: Final = DataType(
+    codec=CollectionCodec(Stream),
+    rdb=StreamRdb(),
+    commands=(commands.command, deleting.command, delivery.command, group_commands.command, reading.command),
+    docs=CommandDocs.read(__package__, "commands.txt"),
+    acl=("stream",),
+    events="t",
+    size_sample=SizeSample(b"xrange - + COUNT 5"),
+)
