@@ -88,7 +88,7 @@ test-long: programs env ## run the long tests: random runs, killed members, host
 	@$(PYTEST) $(PARALLEL) $(CORES) -m "long and not processes and $(DEPTH)" $(ARGS); first=$$?; \
 		$(PYTEST) -m "long and processes and $(DEPTH)" $(ARGS); [[ $$first$$? =~ ^(00|05|50)$$ ]]
 
-test-pure: programs env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled.py)
+test-pure: programs env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled/)
 	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) -m "not long" $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
 		tests/frontend/test_fast_path.py $(ARGS)
 

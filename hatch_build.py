@@ -1,6 +1,6 @@
 """Builds the compiled modules when raftkv is installed or a wheel is made. hatchling calls this file.
 
-Cython translates each file `raftkv/compiled_*.pyx` to C, and the C compiler makes a module of it. The modules use only
+Cython translates each file `raftkv/compiled/*.pyx` to C, and the C compiler makes a module of it. The modules use only
 the part of Python that stays the same (the limited API). So one wheel serves Python 3.11 and all newer versions,
 whichever of them has built it. `.ci/try-pythons` checks that.
 
@@ -70,14 +70,14 @@ def platform() -> str:
 
 def build_all(checkout: Path, directory: Path, *options: str) -> dict[Path, Future[Path]]:
     """Build the modules in `directory`, all at the same time. Returns for each source the finished call of `build`."""
-    sources = sorted(checkout.glob("raftkv/compiled_*.pyx"))
+    sources = sorted(checkout.glob("raftkv/compiled/*.pyx"))
     with ThreadPoolExecutor(len(sources)) as threads:
         return {source: threads.submit(build, source, directory, *options) for source in sources}
 
 
 def build(source: Path, directory: Path, *options: str) -> Path:
     """Return the path of the module. `options` are for the C compiler. Raises OSError and CalledProcessError."""
-    name = f"_raftkv_{zlib.crc32(source.read_bytes()):08x}"  # `raftkv/compiled.py` looks for this name
+    name = f"_raftkv_{zlib.crc32(source.read_bytes()):08x}"  # `raftkv/compiled/__init__.py` looks for this name
     module = directory / f"{name}.abi3.so"
     if module.exists():
         return module

@@ -39,7 +39,7 @@ from raftkv.settings import (
 from raftkv.storage import text_files
 
 FILE_VARIABLE = "RAFTKV_CONFIG"  # names the settings file, if no flag does
-PURE_VARIABLE = "RAFTKV_PURE"  # turns off the compiled functions (compiled.py)
+PURE_VARIABLE = "RAFTKV_PURE"  # turns off the compiled functions (compiled/)
 HIDDEN = "(hidden)"  # stands for a value that may be a secret
 # For a Service whose name begins with raftkv, Kubernetes sets variables such as RAFTKV_SERVICE_HOST, and
 # RAFTKV_HTTP_PORT=tcp://10.0.0.1:9001. They are no settings. As unknown or wrong settings they would stop every member.

@@ -24,11 +24,11 @@ def module_name(source: bytes) -> str:
 
 def wheel_of(directory: Path, **sources: str) -> tuple[Path, str]:
     """Build a project that has only these modules. Returns the wheel, and the warnings."""
-    (directory / "raftkv").mkdir()
+    (directory / "raftkv" / "compiled").mkdir(parents=True)
     for name in ("hatch_build.py", "pyproject.toml", "README.md", "LICENSE"):
         (directory / name).write_bytes((ROOT / name).read_bytes())
     for name, source in sources.items():
-        (directory / "raftkv" / f"compiled_{name}.pyx").write_text(source, "utf-8")
+        (directory / "raftkv" / f"compiled/{name}.pyx").write_text(source, "utf-8")
     command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel"]
     env = os.environ | {"CC": "cc -O0"}
     done = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, check=True)
@@ -39,7 +39,7 @@ def wheel_of(directory: Path, **sources: str) -> tuple[Path, str]:
 @pytest.mark.long
 def test_a_module_that_fails_does_not_drop_the_others(tmp_path: Path) -> None:
     wheel, said = wheel_of(tmp_path, broken=BROKEN, good=GOOD)
-    assert "compiled_broken.pyx could not be built" in said
+    assert "broken.pyx could not be built" in said
     assert "-cp311-abi3-linux_" in wheel.name
     with zipfile.ZipFile(wheel) as files:
         assert [name for name in files.namelist() if name.endswith(".so")] == [f"{module_name(GOOD.encode())}.abi3.so"]
@@ -53,16 +53,16 @@ def test_a_wheel_without_modules_serves_every_machine(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", compiled.NAMES)
 def test_the_other_modules_are_used_and_the_missing_one_is_named(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    source = (ROOT / "raftkv" / f"compiled_{name}.pyx").read_bytes()
+    source = (ROOT / "raftkv" / f"compiled/{name}.pyx").read_bytes()
     monkeypatch.setitem(sys.modules, module_name(source), None)
     modules, status = compiled._load()
     assert modules.keys() == {*compiled.NAMES} - {name}
-    assert status.startswith(f"in part, compiled_{name}.pyx could not be built")
+    assert status.startswith(f"in part, compiled/{name}.pyx could not be built")
 
 
 def test_no_c_code_needs_integers_of_128_bits() -> None:
     """Machines with 32 bits do not have them."""
-    sources = "".join(path.read_text("utf-8") for path in ROOT.glob("raftkv/compiled_*.pyx"))
+    sources = "".join(path.read_text("utf-8") for path in ROOT.glob("raftkv/compiled/*.pyx"))
     code = "".join(re.findall(r'(?s)cdef extern from \*:\s+"""(.*?)"""', sources))
     without = ["cc", "-E", "-U__SIZEOF_INT128__", "-"]
     assert "__int128" in code

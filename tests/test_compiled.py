@@ -1,4 +1,4 @@
-"""Each compiled function gives the same result as its Python function, whatever it is given (`raftkv/compiled.py`)."""
+"""Each compiled function gives the same result as its Python function, whatever it is given (`raftkv/compiled/`)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """How much memory this process uses, and whether that is more than `redis.memory_bytes_max`.
 
-**Used memory** is the program and its live objects (`compiled_allocations.pyx`, or else `BlockEstimate`). Resident
+**Used memory** is the program and its live objects (`compiled/allocations.pyx`, or else `BlockEstimate`). Resident
 memory (RSS) would not do: freed memory stays with the process, so a server that was full once would stay full.
 
 **Fragmentation** is the rest of RSS. Memory that small values have left cannot hold large ones, and the reverse, so RSS

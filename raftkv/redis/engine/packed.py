@@ -1,7 +1,7 @@
 """Small hashes, sets, sorted sets and lists are stored packed: in one compiled object with one block of memory.
 
 A packed collection has the methods of its type. Those that store and find elements come from a compiled container
-(`compiled_packed.pyx`). All others are the very functions of the type, so each rule stands once, in `redis/types/`.
+(`compiled/packed.pyx`). All others are the very functions of the type, so each rule stands once, in `redis/types/`.
 
 Each read works on this form. So do the writes that use `Database.fetch_to_add` or `fetch_to_remove`: they may call
 `set_all`, `add_all`, `set_score` and `discard`, and extend or pop. For other writes, `Database.fetch` unpacks the value

@@ -5,7 +5,7 @@ draw a key, or be read while it changes. `KeyIndex`, `Order` and `Overlay` add t
 A table does all of it in small steps, and needs less memory. It has the order of a dict, and gives the same pages and
 draws as a `KeyIndex`. So the form is no part of the state.
 
-The table is compiled (`compiled_table.pyx`). Without that module, dicts stay dicts. The garbage collector does not look
+The table is compiled (`compiled/table.pyx`). Without that module, dicts stay dicts. The garbage collector does not look
 into a table, so no value may refer to its table. A table that ends is freed little by little (`lazy_free.py`).
 """
 

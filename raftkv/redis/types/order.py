@@ -4,7 +4,7 @@ A *place* is the number of pairs before a pair. A range of places goes from `fir
 and must lie within the order. Each change and each search takes logarithmic time.
 
 There are two forms with the same methods and the same results: `PythonOrder`, and a compiled one
-(`compiled_order.pyx`), which is used if it is built. Both keep their pairs in blocks. The blocks depend on the form and
+(`compiled/order.pyx`), which is used if it is built. Both keep their pairs in blocks. The blocks depend on the form and
 on the history, so no result may depend on them.
 """
 

@@ -1,6 +1,6 @@
 """Compiled code: native versions of the hottest functions, and containers.
 
-Each file `compiled_NAME.pyx` (Cython) becomes a module of its own. `pip install` builds them (`hatch_build.py`).
+Each file `compiled/NAME.pyx` (Cython) becomes a module of its own. `pip install` builds them (`hatch_build.py`).
 Everything also works without them. RAFTKV_PURE=1 turns them off. The name of a built module ends with a checksum of its
 source. So a checkout never uses a module of another version.
 
@@ -26,7 +26,7 @@ from typing import Any, Final, TypeVar
 F = TypeVar("F", bound=Callable[..., Any])
 
 NAMES: Final = ("allocations", "functions", "order", "packed", "table")
-"""The NAME of each file `compiled_NAME.pyx`. A new file must be added here."""
+"""The NAME of each file `compiled/NAME.pyx`. A new file must be added here."""
 
 
 def _load() -> tuple[dict[str, Any], str]:
@@ -36,12 +36,12 @@ def _load() -> tuple[dict[str, Any], str]:
     modules = {}
     for name in NAMES:
         with contextlib.suppress(ImportError, OSError):
-            source = pkgutil.get_data("raftkv", f"compiled_{name}.pyx") or b""
+            source = pkgutil.get_data("raftkv", f"compiled/{name}.pyx") or b""
             modules[name] = importlib.import_module(f"_raftkv_{zlib.crc32(source):08x}")
     if len(modules) == len(NAMES):
         return modules, "yes"
     if modules:
-        missing = " and ".join(f"compiled_{name}.pyx" for name in NAMES if name not in modules)
+        missing = " and ".join(f"compiled/{name}.pyx" for name in NAMES if name not in modules)
         return modules, f"in part, {missing} could not be built, or changed since"
     if sysconfig.get_config_var("Py_GIL_DISABLED"):
         return modules, "no, the compiled code does not support free-threaded Python"
@@ -56,8 +56,8 @@ NATIVE_VERSIONS: Final[dict[str, tuple[Callable[..., Any], Callable[..., Any]]]]
 
 
 def module(name: str) -> Any:
-    """Return the module that is built from `compiled_NAME.pyx`, or None."""
-    assert name in NAMES, f"add {name} to NAMES in compiled.py"
+    """Return the module that is built from `compiled/NAME.pyx`, or None."""
+    assert name in NAMES, f"add {name} to NAMES in compiled/__init__.py"
     return _modules.get(name)
 
 

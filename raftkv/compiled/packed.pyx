@@ -436,7 +436,7 @@ cdef list _in_order(Packed packed, Py_ssize_t first, Py_ssize_t behind, bint wit
     return found
 
 
-# ---- native versions of HSET, SADD and RPUSH (`compiled.py`), only for a new key
+# ---- native versions of HSET, SADD and RPUSH (`compiled/__init__.py`), only for a new key
 
 python = {}
 """Name -> the Python function. `has_compiled` fills this."""

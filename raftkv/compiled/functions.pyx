@@ -1,5 +1,5 @@
 # cython: language_level=3, binding=False, wraparound=False, cdivision=True
-"""The native versions of functions with the decorator `has_compiled`. Read `compiled.py` first.
+"""The native versions of functions with the decorator `has_compiled`. Read `compiled/__init__.py` first.
 
 Each native version has the name and the arguments of its Python function, whose docstring says what both do. A native
 version calls the Python function (`python[name]`) as soon as it meets anything unusual.
@@ -386,7 +386,7 @@ def encode_shares(list replies not None, list counts not None, bint resp3):
     return shares
 
 
-# ---- commands (frontend/table.py, redis/machine.py, redis/handlers/)
+# ---- commands (frontend/table.py, redis/machine.py, redis/types/)
 
 
 def lowest_kind(list commands not None, dict specs not None):
@@ -520,7 +520,7 @@ cdef enum:
     AHEAD_MIN = 8  # For fewer commands, loading takes longer than it saves.
 
 
-cdef object _xadd = None, _xadd_together = None  # the functions in handlers/streams.py
+cdef object _xadd = None, _xadd_together = None  # the functions in types/stream/commands.py
 
 
 def _run(dict handlers not None, keyspace, list commands not None, selected):
@@ -588,7 +588,7 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
     return replies
 
 
-# ---- bits (redis/handlers/bitmaps.py)
+# ---- bits (redis/types/string/bitmaps.py)
 
 def combined(operation, list blocks not None):
     cdef Py_ssize_t at, size, most = 0
@@ -663,7 +663,7 @@ def decompress(packed, length):
     return python["decompress"](packed, length)
 
 
-# ---- LCS (redis/handlers/lcs.py)
+# ---- LCS (redis/types/string/lcs.py)
 
 def common_places(first, second):
     """Only for texts of up to 64 bytes: then a row of the table is one machine word."""
@@ -699,7 +699,7 @@ def common_places(first, second):
     return places
 
 
-# ---- streams (redis/handlers/streams.py, redis/types/stream.py)
+# ---- streams (redis/types/stream/commands.py, redis/types/stream/value.py)
 
 cdef enum:
     SMALL = 127
