@@ -265,8 +265,8 @@ class _Shifter:
     def __init__(self, shift_ms: int, registry: Registry) -> None:
         self._registry = registry
         self._shift_ms = shift_ms
-        self._held: list[ValuePieces] = []
-        """The records so far of a value that has times inside."""
+        self._held: dict[tuple[int, bytes], list[ValuePieces] | None] = {}
+        """(database, key) of each unfinished value -> its records so far, or None if it has no times inside."""
 
     def strings(self, record: ShortStrings) -> ShortStrings:
         return replace(
@@ -274,19 +274,22 @@ class _Shifter:
         )
 
     def pieces(self, record: ValuePieces) -> Iterator[ValuePieces]:
-        """The records of a value follow each other."""
+        """Small values may come between the records of a large one."""
         if record.deadline_ms is not None:
             record.deadline_ms = later(record.deadline_ms, self._shift_ms)
         if not self._shift_ms:
             yield record
             return
         codec = self._registry.type_named(record.type_name).codec
-        if not self._held and not codec.has_times(record.content):
+        place = record.database, record.name
+        if place not in self._held:
+            self._held[place] = [] if codec.has_times(record.content) else None
+        held = self._held[place] if record.more else self._held.pop(place)
+        if held is None:
             yield record
             return
-        self._held.append(record)
+        held.append(record)
         if not record.more:
-            held, self._held = self._held, []
             shifted = iter(codec.shifted([piece for each in held for piece in each.content], self._shift_ms))
             for each in held:
                 yield replace(each, content=list(islice(shifted, len(each.content) if each.more else None)))

@@ -374,6 +374,7 @@ def test_commands_are_documented(example, cluster):
 @pytest.mark.slow
 def test_values_move_to_another_shard_and_its_backup_merges(example, sharded, tmp_path):
     client, source, target = sharded.connect(), sharded.replicas[1].state, sharded.replicas[2].state
+    client.ask("RPUSH neighbor 1 2 3")  # a snapshot has it between the records of the large value
     example.fill(client)
     before = example.observe(reader_of(source))
     assert client.ask("RAFT.GROUP MOVE 0 2") == OK
@@ -383,6 +384,7 @@ def test_values_move_to_another_shard_and_its_backup_merges(example, sharded, tm
     merged = first.replaced(*merge(first.snapshot(), lambda *_: second.snapshot()))
     assert reader_of(target).time_ms - reader_of(merged.state).time_ms > SKEW_MS / 2
     example.check(reader_of(merged.state), before)
+    assert ask(reader_of(merged.state), "LRANGE neighbor 0 -1") == [b"1", b"2", b"3"]
 
 
 @pytest.mark.slow
