@@ -210,7 +210,7 @@ class ExpiringHash(Hash, WithTimes):
         return cls(dict(zip(fields, pieces[2::3], strict=True)), deadlines, is_compact=pieces[0] == FIRST_PIECES[True])
 
     def add_chunk(self, chunk: Self) -> None:
-        super().add_chunk(chunk)
+        Hash.add_chunk(self, chunk)
         for field, deadline_ms in chunk.deadlines.items():
             self.expire_at(field, deadline_ms)
 
