@@ -10,9 +10,9 @@ import pytest
 
 from raftkv.commands.replies import OK
 from raftkv.group.parts.consistency_check import PARTS_PER_TICK
-from raftkv.group.replica import Replica
 from raftkv.redis import snapshot
 from raftkv.redis.machine import RedisMachine
+from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore
 from raftkv.wire.peer import StateDigest
@@ -204,7 +204,7 @@ def test_a_restart_does_not_hash_the_state_of_old_marks(three: Cluster, client: 
     verdicts(three, client)
     old, stored = three.replicas[2], three.stores[2]
     entries = stored.read(1, old.applied, 1 << 20)
-    again = Replica(
+    again = ShardedReplica(
         2,
         old.state.membership,
         machine=RedisMachine(),
