@@ -57,7 +57,7 @@ def copy_with_bug(directory, right, wrong, when=SOMETIMES):
         ("dataset:keys=300", b"RPUSH", b"LPUSH", "another value"),
         ("dataset:keys=300", b"86400", b"76400", "ended at"),
         ("bulk:keys=1000", b"load:", b"lost:", "stale read"),
-        ("migration:keys=100", b"PERSIST", b"DEL", "keys differ|only one server has"),
+        ("migration:keys=100", b"time:", b"tame:", "only one server has"),
     ],
 )
 def test_a_workload_finds_the_bug(tmp_path, workload, right, wrong, finding):
