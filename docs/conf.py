@@ -75,6 +75,23 @@ def convert_docstring(_app: Sphinx, _kind: str, _name: str, _value: object, _opt
     lines[:] = "\n\n".join(as_rst("\n".join(lines))).split("\n")
 
 
+def with_reply_alias(annotation: str | None) -> str | None:
+    """Sphinx misprints an alias inside a generic type, and msgspec expands it in the signature of a Struct."""
+    if annotation is None:
+        return None
+    innermost_expansion = re.compile(r"None \| int \| bytes(?:(?!None \| int).)*?\bEncoded\b")
+    while innermost_expansion.search(annotation):
+        annotation = innermost_expansion.sub("Reply", annotation)
+    return annotation.replace("TypeAliasForwardRef('Reply')", "Reply")
+
+
+def shorten_signature(
+    _app: Sphinx, _kind: str, _name: str, _value: object, _options: object, arguments: str | None, result: str | None
+) -> tuple[str | None, str | None] | None:
+    shortened = (with_reply_alias(arguments), with_reply_alias(result))
+    return None if shortened == (arguments, result) else shortened
+
+
 def write_index(app: Sphinx, error: Exception | None) -> None:
     if error is None:
         shutil.copyfile(app.outdir / f"{root_doc}.html", app.outdir / "index.html")
@@ -83,4 +100,5 @@ def write_index(app: Sphinx, error: Exception | None) -> None:
 def setup(app: Sphinx) -> None:
     app.connect("source-read", complete_page)
     app.connect("autodoc-process-docstring", convert_docstring)
+    app.connect("autodoc-process-signature", shorten_signature)
     app.connect("build-finished", write_index)
