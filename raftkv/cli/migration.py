@@ -7,7 +7,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -24,14 +24,14 @@ from raftkv.cli.tables import escape, print_line
 from raftkv.client.connection import background_tasks
 from raftkv.commands.keys import SLOTS
 from raftkv.errors import NotDone, YourFault
-from raftkv.migration.append_only import AppendOnlyFiles, check, files_at
-from raftkv.migration.applying import ImportWriter, count_keys, position_to_apply
+from raftkv.migration.append_only import check, files_at
+from raftkv.migration.applying import ImportWriter, position_to_apply
 from raftkv.migration.carrier import Carrier, Position
 from raftkv.migration.exporting import export
 from raftkv.migration.following import Follower
-from raftkv.migration.loading import Loader, Report, delete_half
-from raftkv.migration.own_keys import check_replacing
-from raftkv.migration.rdb_file import BESIDE, Key, RdbFile
+from raftkv.migration.importing import import_append_only, import_rdb_files, load_slots
+from raftkv.migration.loading import Report
+from raftkv.migration.rdb_file import BESIDE, RdbFile
 from raftkv.migration.redis_cluster import Master, fetch_copies, gap_in, masters_of
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
 from raftkv.redis.rdb.exporting import TargetServer
@@ -59,9 +59,11 @@ def import_files(named: Sequence[Path], at: str, password: str, replace: bool, r
     address, began_s, newer = full_address(at), time.monotonic(), ""
     with _incomplete(GO_ON if copies else BEGIN_ANEW):
         if copies:
-            report = trio.run(_load, copies, address, password, replace)
+            report = trio.run(import_rdb_files, copies, address, password, replace, progress_bar)
         else:
-            report, newer = trio.run(_execute, files, str(named[0].absolute()), address, password, replace)
+            report, newer = trio.run(
+                import_append_only, files, str(named[0].absolute()), address, password, replace, progress_bar, _warn
+            )
     _show(report, time.monotonic() - began_s)
     if newer:
         print_line(newer)
@@ -100,61 +102,6 @@ def _incomplete(advice: str) -> Iterator[None]:
         raise NotDone(f"{error}. The import is incomplete. {advice}") from error
     except KeyboardInterrupt:
         raise NotDone(f"the import was interrupted, and is incomplete. {advice}") from None
-
-
-async def _load(files: list[RdbFile], address: str, password: str, replace: bool) -> Report:
-    async with background_tasks() as nursery:
-        carrier = Carrier([address], password, nursery)
-        state = await carrier.open()
-        if state is not None and state.position.source:
-            raise YourFault(
-                f"this cluster follows {state.position.source}. Complete that first: raftkv import"
-                f" {state.position.source} --until-synced"
-            )
-        if replace:
-            keys = (key for file in files for key in _keys_in(file.path, file.registry))
-            await check_replacing(carrier, (key.name for key in keys if key.database in carrier.layout.streams))
-        if state is not None:
-            await delete_half(carrier, state.position)
-        return await _load_all(dict.fromkeys(files, range(SLOTS)), carrier, Position(), replace)
-
-
-async def _load_all(
-    files: Mapping[RdbFile, Container[int]], carrier: Carrier, position: Position, replace: bool
-) -> Report:
-    """Load these slots of each file, and end the import."""
-    report = Report()
-    with progress_bar("importing", sum(file.size_bytes for file in files)) as on_bytes:
-        for file, slots in files.items():
-            await Loader(
-                file, carrier, replace=replace, deadline_of=_if_not_over, position=position, slots=slots, report=report
-            ).load(on_bytes)
-    await carrier.finish()
-    return report
-
-
-def _keys_in(path: str, registry: Registry) -> Iterator[Key]:
-    with RdbFile(path, registry) as file:
-        file.verify(lambda _: None)
-        yield from (each for each in file.records() if isinstance(each, Key))
-
-
-async def _execute(
-    files: AppendOnlyFiles, source: str, address: str, password: str, replace: bool
-) -> tuple[Report, str]:
-    """Also return what to tell about the commands. An import that was interrupted begins anew."""
-    async with background_tasks() as nursery:
-        carrier = Carrier([address], password, nursery)
-        await position_to_apply(carrier, source, replace=replace)
-        applier = ImportWriter(carrier, Position(source=source), _warn)
-        with progress_bar("importing", files.size_bytes) as on_bytes:
-            await files.execute(applier, source, on_bytes)
-        await applier.finish()
-        keys = await count_keys(carrier)
-    told = f"Carried out {counted(applier.commands, 'newer command')}. The cluster has {counted(keys, 'key')}"
-    if applier.is_in_transaction:
-        told += ". The last transaction has no end, and was left out"
-    return applier.report, told
 
 
 async def _follow(
@@ -210,7 +157,7 @@ async def _copy_masters(masters: list[Master], carrier: Carrier, position: Posit
     files = await fetch_copies(masters, directory)
     with _incomplete(BEGIN_ANEW):
         await ImportWriter(carrier, position, _warn).clear()
-        report = await _load_all(files, carrier, position, replace=True)
+        report = await load_slots(files, carrier, position, replace=True, progress=progress_bar)
     _show(report, None)
     print_line(f"The import of {counted(len(masters), 'master')} is complete. Writes since its start may be missing")
     return report
@@ -314,10 +261,6 @@ def export_file(
         with contextlib.suppress(OSError):
             part.unlink()
     print_line(f"{counted(keys, 'key')} {'is' if keys == 1 else 'are'} in {path}")
-
-
-def _if_not_over(deadline_ms: int) -> int | None:
-    return deadline_ms if deadline_ms > time.time() * 1000 else None
 
 
 def _show(report: Report, took_s: float | None) -> None:

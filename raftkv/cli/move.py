@@ -1,39 +1,36 @@
 """``raftkv move`` and ``raftkv spread``: give a database, or slots of it, to other groups.
 
 The cluster does the work, and goes on with it if this program ends. The program only compares who has the slots with
-who is to have them (`slot_plans.py`), and sends RAFT.GROUP MOVE for the difference. So it can be repeated at any time.
+who is to have them (`client/slot_plans.py`), and sends RAFT.GROUP MOVE for the difference. So it is idempotent.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from itertools import chain
 from typing import Final, NamedTuple
 
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
 from raftkv.cli.commands_in_use import watch
-from raftkv.cli.slot_plans import Owners, Plan, owners_after, plan_move, plan_spread, read_groups, read_slots
 from raftkv.cli.status import describe_move, move_in
 from raftkv.cli.tables import escape, print_line, print_table, spinner, warn
 from raftkv.client.admin import RETRY_S, AdminClient, OnStatus
 from raftkv.client.protocol import reason_of
-from raftkv.client.status import GroupList, ListedGroup, MemberStatus, MoveStatus, statuses_in
+from raftkv.client.resharding import check_groups, connected_addresses, move_commands, owners_of, risks_of, share_moved
+from raftkv.client.slot_plans import Owners, Plan, owners_after, plan_move, plan_spread, read_groups, read_slots
+from raftkv.client.status import GroupList, MemberStatus, MoveStatus
 from raftkv.commands.failures import Reason
-from raftkv.commands.keys import SLOTS
-from raftkv.commands.slots import ALL_SLOTS, SlotRanges, count_slots, slots_in
+from raftkv.commands.slots import ALL_SLOTS, SlotRanges
 from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.settings import FIRST_GROUP
-from raftkv.wording import as_ranges, counted
+from raftkv.wording import counted
 
 LINE_S: Final = 5.0
 """Without a terminal, a line tells the progress this often."""
 
-RANGES_MAX: Final = 500
-"""In one RAFT.GROUP MOVE. A command has at most 1,024 arguments."""
 
 NOTHING_LOST: Final = "No key is lost, and clients reach them all"
 
@@ -55,14 +52,14 @@ class MoveFlags(NamedTuple):
 def move(options: MoveFlags, target: int, slots: str | None) -> None:
     ranges = ALL_SLOTS if slots is None else read_slots(slots)
     groups = options.admin.groups()
-    _check_groups([target], groups)
+    check_groups([target], groups)
     _run(options, groups, lambda owners: plan_move(owners, ranges, target))
 
 
 def spread(options: MoveFlags, over: str | None) -> None:
     named = [] if over is None else read_groups(over)
     groups = options.admin.groups()
-    _check_groups(named or sorted(groups) or [FIRST_GROUP + 1], groups)
+    check_groups(named or sorted(groups) or [FIRST_GROUP + 1], groups)
     _run(options, groups, lambda owners: plan_spread(owners, named or sorted(groups)))
 
 
@@ -73,24 +70,16 @@ def stop(at: str, password: str) -> None:
     return print_line(f"the move has ended: {_stop(admin, moving.db)}")
 
 
-def _check_groups(named: Sequence[int], groups: GroupList) -> None:
-    for number in named:
-        if number != FIRST_GROUP and number not in groups:
-            raise YourFault(
-                f"there is no group {number}. Its first member begins it: raftkv serve --group {number} --join"
-            )
-
-
 def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Plan]) -> None:
     database = options.database
     admin = options.admin.for_group(groups.get(FIRST_GROUP))
     if not groups:  # the member only has to say whether there is such a database
         admin.execute(["RAFT.GROUP", "MOVE", str(database), str(FIRST_GROUP)])
         return print_line(f"nothing to move: database {database} is in group {FIRST_GROUP}")
-    _owners(groups, database)  # a wrong number is told without any wait
+    owners_of(groups, database)  # a wrong number is told without any wait
     with _stopping_at_ctrl_c(admin, options, has_sent=False):
         status = _when_no_move_is_left(admin, "waiting for an earlier move")
-        owners = _owners(status.groups, database)
+        owners = owners_of(status.groups, database)
         if plan := make_plan(owners):
             _ask_for_yes(options, owners, plan)
     if plan:
@@ -101,34 +90,16 @@ def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Pl
 
 
 def _send(admin: AdminClient, options: MoveFlags, target: int, slots: SlotRanges, tell: OnStatus) -> None:
-    command = ["RAFT.GROUP", "MOVE", str(options.database), str(target)]
     try:
-        for start in range(0, len(slots), RANGES_MAX):
-            some = [] if slots == ALL_SLOTS else ["SLOTS", *map(str, chain(*slots[start : start + RANGES_MAX]))]
-            admin.execute([*command, *some, *["FORCE"] * options.yes], tell)
+        for command in move_commands(options.database, target, slots, force=options.yes):
+            admin.execute(command, tell)
     except CommandError as error:
         if reason_of(error) is not Reason.MOVE_STOPPED:
             raise
         told = str(error).removeprefix("MOVESTOPPED ")
-        where = _where(options.database, _owners(admin.group_status().groups, options.database))
+        where = _where(options.database, owners_of(admin.group_status().groups, options.database))
         force = ". For FORCE, add --yes" if "FORCE" in told and not options.yes else ""
         raise NotDone(f"{told}{force}\n{where}") from error
-
-
-# ---- who has what
-
-
-def _owners(groups: GroupList, database: int) -> Owners:
-    """Raises YourFault if there is no such database."""
-    owners, known = [FIRST_GROUP] * SLOTS, set[int]()
-    for number, group in groups.items():
-        parts = {each.db: each.ranges for each in group.slots} | dict.fromkeys(group.databases, ALL_SLOTS)
-        known.update(parts)
-        for slot in slots_in(parts.get(database, ())):
-            owners[slot] = number
-    if database not in known:
-        raise YourFault(f"there is no database {database}. This cluster has {as_ranges(sorted(known))}")
-    return owners
 
 
 def _where(database: int, owners: Owners) -> str:
@@ -145,8 +116,7 @@ def _where(database: int, owners: Owners) -> str:
 def _ask_for_yes(options: MoveFlags, owners: Owners, plan: Plan) -> None:
     """Say what an operator may not expect. Raises YourFault if there is something, and --yes is missing."""
     groups, after = options.admin.groups(), owners_after(owners, plan)
-    pairs = sorted({pair for pair in zip(owners, after, strict=True) if pair[0] != pair[1]})
-    doubts = [*_about_voters(groups, pairs, options.admin), *_about_streams(options, groups, after)]
+    doubts = risks_of(options.admin, groups, options.database, owners, after)
     if len({*owners}) == 1 and len({*after}) > 1 and options.watch_s:
         doubts += _about_commands(options, groups)
     if doubts and not options.yes:
@@ -155,42 +125,9 @@ def _ask_for_yes(options: MoveFlags, owners: Owners, plan: Plan) -> None:
         warn(doubt)
 
 
-def _addresses(group: ListedGroup) -> list[str]:
-    return [each.client_address for each in group.members if each.connected and each.client_address]
-
-
-def _about_voters(groups: GroupList, pairs: Sequence[tuple[int, int]], admin: AdminClient) -> Iterator[str]:
-    """`pairs`: (source, target)."""
-    voters = {}
-    for number in sorted({*chain(*pairs)}):
-        answers = admin.statuses(_addresses(groups[number])).values()
-        if statuses := statuses_in(answers):
-            voters[number] = len(max(statuses, key=lambda each: each.applied).voters)
-        else:
-            yield f"No member of group {number} answers, so its voters could not be counted."
-    for source, target in pairs:
-        if source in voters and target in voters and voters[target] < voters[source]:
-            few = counted(voters[target], "voter")
-            yield f"Group {target} has {few}, and group {source} has {voters[source]}: the data gets less safe."
-
-
-def _about_streams(options: MoveFlags, groups: GroupList, after: Owners) -> Iterator[str]:
-    if not any(options.admin.call("CONFIG", "GET", "notify-stream").values()):
-        return
-    yield (
-        "notify-stream is set, and each group has a stream of its own, in a database that it has whole. Readers miss"
-        " the changes of the keys that move, unless they read the stream of their new group."
-    )
-    sharing = {*after}
-    for number, group in groups.items():
-        has_whole = sharing == {number} or {*group.databases} - {options.database}
-        if not has_whole and (number in sharing or any(each.db != options.database for each in group.slots)):
-            yield f"Group {number} would have no whole database, and so lose its events. Move one there first."
-
-
 def _about_commands(options: MoveFlags, groups: GroupList) -> Iterator[str]:
     """Also prints the commands."""
-    addresses = [address for group in groups.values() for address in _addresses(group)]
+    addresses = [address for group in groups.values() for address in connected_addresses(group)]
     members, seconds = counted(len(addresses), "member"), counted(options.watch_s, "second")
     print_line(f"watching the clients of database {options.database} at {members} for {seconds}")
     with spinner("watching"):
@@ -240,15 +177,6 @@ def newest_move(status: MemberStatus, admin: AdminClient) -> MoveStatus | None:
     return move_in([status, *admin.statuses([*filter(None, addresses)]).values()], moving)
 
 
-def share_moved(groups: GroupList, moving: MoveStatus | None, database: int, plan: Plan) -> float:
-    """From 0 to 1. A whole database changes its group at once, so its keys count, and not its slots."""
-    if moving and moving.slots == SLOTS and moving.keys:
-        return float(min(1, moving.keys_copied / moving.keys))
-    owners = _owners(groups, database)
-    moved = sum(owners[slot] == target for target, slots in plan.items() for slot in slots_in(slots))
-    return moved / sum(map(count_slots, plan.values()))
-
-
 def _when_no_move_is_left(admin: AdminClient, doing: str) -> MemberStatus:
     due_s = admin.clock.now_s() + 2 * RETRY_S
     while (status := admin.group_status()).moving:
@@ -263,7 +191,7 @@ def _stop(admin: AdminClient, database: int) -> str:
     """Return who has the database afterwards."""
     admin.execute(["RAFT.GROUP", "STOP"])
     status = _when_no_move_is_left(admin, "stopping")
-    return _where(database, _owners(status.groups, database))
+    return _where(database, owners_of(status.groups, database))
 
 
 @contextmanager

@@ -9,6 +9,7 @@
     loading        load a whole RDB file into a cluster
     applying       load a copy, and execute the commands that came after it
     append_only    read copy and commands from the append-only files of a Redis
+    importing      a whole import of such files
     source         the connection to a running Redis, as its replica
     redis_cluster  a copy of each master of a Redis Cluster
     following      apply what this Redis does, until applications switch over

@@ -8,7 +8,7 @@ from itertools import groupby
 
 import pytest
 
-from raftkv.cli.slot_plans import owners_after, plan_move, plan_spread, read_groups, read_slots
+from raftkv.client.slot_plans import owners_after, plan_move, plan_spread, read_groups, read_slots
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, count_slots
 from raftkv.errors import YourFault

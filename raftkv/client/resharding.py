@@ -1,0 +1,98 @@
+"""What a tool needs around a plan of `slot_plans.py`: the present owners, the commands, the risks and the progress."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import chain
+from typing import Final
+
+from raftkv.client.admin import AdminClient
+from raftkv.client.slot_plans import Owners, Plan
+from raftkv.client.status import GroupList, ListedGroup, MoveStatus, statuses_in
+from raftkv.commands.keys import SLOTS
+from raftkv.commands.slots import ALL_SLOTS, SlotRanges, count_slots, slots_in
+from raftkv.errors import YourFault
+from raftkv.settings import FIRST_GROUP
+from raftkv.wording import as_ranges, counted
+
+RANGES_MAX: Final = 500
+"""In one RAFT.GROUP MOVE. A command has at most 1,024 arguments."""
+
+
+def check_groups(named: Sequence[int], groups: GroupList) -> None:
+    for number in named:
+        if number != FIRST_GROUP and number not in groups:
+            raise YourFault(
+                f"there is no group {number}. Its first member begins it: raftkv serve --group {number} --join"
+            )
+
+
+def owners_of(groups: GroupList, database: int) -> Owners:
+    """Raises YourFault if there is no such database."""
+    owners, known = [FIRST_GROUP] * SLOTS, set[int]()
+    for number, group in groups.items():
+        parts = {each.db: each.ranges for each in group.slots} | dict.fromkeys(group.databases, ALL_SLOTS)
+        known.update(parts)
+        for slot in slots_in(parts.get(database, ())):
+            owners[slot] = number
+    if database not in known:
+        raise YourFault(f"there is no database {database}. This cluster has {as_ranges(sorted(known))}")
+    return owners
+
+
+def connected_addresses(group: ListedGroup) -> list[str]:
+    return [each.client_address for each in group.members if each.connected and each.client_address]
+
+
+def share_moved(groups: GroupList, moving: MoveStatus | None, database: int, plan: Plan) -> float:
+    """From 0 to 1. A whole database changes its group at once, so its keys count, and not its slots."""
+    if moving and moving.slots == SLOTS and moving.keys:
+        return float(min(1, moving.keys_copied / moving.keys))
+    owners = owners_of(groups, database)
+    moved = sum(owners[slot] == target for target, slots in plan.items() for slot in slots_in(slots))
+    return moved / sum(map(count_slots, plan.values()))
+
+
+def move_commands(database: int, target: int, slots: SlotRanges, *, force: bool) -> Iterator[list[str]]:
+    for start in range(0, len(slots), RANGES_MAX):
+        command = ["RAFT.GROUP", "MOVE", str(database), str(target)]
+        if slots != ALL_SLOTS:
+            command += ["SLOTS", *map(str, chain(*slots[start : start + RANGES_MAX]))]
+        if force:
+            command.append("FORCE")
+        yield command
+
+
+def risks_of(admin: AdminClient, groups: GroupList, database: int, before: Owners, after: Owners) -> list[str]:
+    """Return the consequences of a move that an operator may not expect."""
+    pairs = sorted({(source, target) for source, target in zip(before, after, strict=True) if source != target})
+    return [*_about_voters(groups, pairs, admin), *_about_streams(admin, database, groups, after)]
+
+
+def _about_voters(groups: GroupList, pairs: Sequence[tuple[int, int]], admin: AdminClient) -> Iterator[str]:
+    """`pairs`: (source, target)."""
+    voters = {}
+    for number in sorted({*chain(*pairs)}):
+        answers = admin.statuses(connected_addresses(groups[number])).values()
+        if statuses := statuses_in(answers):
+            voters[number] = len(max(statuses, key=lambda each: each.applied).voters)
+        else:
+            yield f"No member of group {number} answers, so its voters could not be counted."
+    for source, target in pairs:
+        if source in voters and target in voters and voters[target] < voters[source]:
+            few = counted(voters[target], "voter")
+            yield f"Group {target} has {few}, and group {source} has {voters[source]}: the data gets less safe."
+
+
+def _about_streams(admin: AdminClient, database: int, groups: GroupList, after: Owners) -> Iterator[str]:
+    if not any(admin.call("CONFIG", "GET", "notify-stream").values()):
+        return
+    yield (
+        "notify-stream is set, and each group has a stream of its own, in a database that it has whole. Readers miss"
+        " the changes of the keys that move, unless they read the stream of their new group."
+    )
+    sharing = {*after}
+    for number, group in groups.items():
+        has_whole = sharing == {number} or {*group.databases} - {database}
+        if not has_whole and (number in sharing or any(each.db != database for each in group.slots)):
+            yield f"Group {number} would have no whole database, and so lose its events. Move one there first."

@@ -1,0 +1,89 @@
+"""Whole imports of files, from the first check of the cluster to the last write."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Container, Iterator, Mapping
+from contextlib import AbstractContextManager
+
+from raftkv.client.connection import background_tasks
+from raftkv.commands.keys import SLOTS
+from raftkv.errors import YourFault
+from raftkv.migration.append_only import AppendOnlyFiles
+from raftkv.migration.applying import ImportWriter, count_keys, position_to_apply
+from raftkv.migration.carrier import Carrier, Position
+from raftkv.migration.loading import Loader, Report, delete_half
+from raftkv.migration.own_keys import check_replacing
+from raftkv.migration.rdb_file import Key, RdbFile
+from raftkv.redis.types.registry import Registry
+from raftkv.wording import counted
+
+ShowProgress = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
+"""Takes a title and the total of bytes. The function of its context takes the bytes of each step."""
+
+
+async def import_rdb_files(
+    files: list[RdbFile], address: str, password: str, replace: bool, progress: ShowProgress
+) -> Report:
+    async with background_tasks() as nursery:
+        carrier = Carrier([address], password, nursery)
+        state = await carrier.open()
+        if state is not None and state.position.source:
+            raise YourFault(
+                f"this cluster follows {state.position.source}. Complete that first: raftkv import"
+                f" {state.position.source} --until-synced"
+            )
+        if replace:
+            keys = (key for file in files for key in _keys_in(file.path, file.registry))
+            await check_replacing(carrier, (key.name for key in keys if key.database in carrier.layout.streams))
+        if state is not None:
+            await delete_half(carrier, state.position)
+        return await load_slots(dict.fromkeys(files, range(SLOTS)), carrier, Position(), replace, progress)
+
+
+async def load_slots(
+    files: Mapping[RdbFile, Container[int]], carrier: Carrier, position: Position, replace: bool, progress: ShowProgress
+) -> Report:
+    """Load these slots of each file, and end the import."""
+    report = Report()
+    with progress("importing", sum(file.size_bytes for file in files)) as on_bytes:
+        for file, slots in files.items():
+            await Loader(
+                file, carrier, replace=replace, deadline_of=_if_not_over, position=position, slots=slots, report=report
+            ).load(on_bytes)
+    await carrier.finish()
+    return report
+
+
+async def import_append_only(
+    files: AppendOnlyFiles,
+    source: str,
+    address: str,
+    password: str,
+    replace: bool,
+    progress: ShowProgress,
+    warn: Callable[[str], None],
+) -> tuple[Report, str]:
+    """Also return what to tell about the commands. An import that was interrupted begins anew."""
+    async with background_tasks() as nursery:
+        carrier = Carrier([address], password, nursery)
+        await position_to_apply(carrier, source, replace=replace)
+        applier = ImportWriter(carrier, Position(source=source), warn)
+        with progress("importing", files.size_bytes) as on_bytes:
+            await files.execute(applier, source, on_bytes)
+        await applier.finish()
+        keys = await count_keys(carrier)
+    told = f"Carried out {counted(applier.commands, 'newer command')}. The cluster has {counted(keys, 'key')}"
+    if applier.is_in_transaction:
+        told += ". The last transaction has no end, and was left out"
+    return applier.report, told
+
+
+def _keys_in(path: str, registry: Registry) -> Iterator[Key]:
+    with RdbFile(path, registry) as file:
+        file.verify(lambda _: None)
+        yield from (each for each in file.records() if isinstance(each, Key))
+
+
+def _if_not_over(deadline_ms: int) -> int | None:
+    return deadline_ms if deadline_ms > time.time() * 1000 else None
