@@ -18,7 +18,7 @@ from raftkv.migration.rdb_file import Key, RdbFile
 from raftkv.redis.types.registry import Registry
 from raftkv.wording import counted
 
-ShowProgress = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
+ShowProgress = Callable[[str, int], AbstractContextManager[Callable[[int], object]]]
 """Takes a title and the total of bytes. The function of its context takes the bytes of each step."""
 
 
