@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.commands.replies import OK, Error, Simple, Verbatim
+from raftkv.frontend.handlers import memory
 from raftkv.frontend.handlers.memory import findings
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
@@ -20,6 +21,13 @@ HEALTHY = {
     "mem_clients_normal": 2 * MB,
     "mem_not_counted_for_evict": 16 * MB,
 }
+
+
+@pytest.fixture
+def healthy(monkeypatch) -> None:
+    """The real figures are those of the test process, which earlier tests may have fragmented."""
+    sizes = memory._sizes
+    monkeypatch.setattr(memory, "_sizes", lambda frontend: sizes(frontend) | HEALTHY)
 
 
 @pytest.mark.redis
@@ -46,6 +54,7 @@ def test_stats_adds_up(make_cluster: Callable[..., Cluster]) -> None:
     assert told[b"overhead.total"] + told[b"dataset.bytes"] == told[b"total.allocated"]
 
 
+@pytest.mark.usefixtures("healthy")
 def test_each_half_of_memory_answers(client: Client) -> None:
     """USAGE goes to the machine, also in a transaction and beside the others."""
     client.ask("set a 1")
@@ -62,6 +71,7 @@ def test_each_half_of_memory_answers(client: Client) -> None:
     assert client.ask("command getkeys memory usage a") == [b"a"]
 
 
+@pytest.mark.usefixtures("healthy")
 def test_a_follower_tells_of_its_own_memory(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster(voters=3, at=2)
     cluster.cut_off = {2}
