@@ -9,20 +9,18 @@ from itertools import cycle, islice, pairwise
 from random import Random
 
 import pytest
-from msgspec.structs import replace
 
 from raftkv.commands.keys import hash_slot, slots_of_keys
 from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push
-from raftkv.group.settings import MoveLimits
 from raftkv.sharding.moves.entries import Take
 from raftkv.sharding.placement import Placement
 from raftkv.sharding.routing import Routing
 from tests.frontend.test_groups import EVERYWHERE, ask, connect, keys_at, kill, pipeline, says, wait
 from tests.redis_machine.test_keys_of_commands import FILLING, random_command
-from tests.support.cluster import Client, Cluster
+from tests.support.cluster import Cluster
+from tests.support.moving import SPREAD, Moving
 
-SPREAD = "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383"
 DEEP = [pytest.mark.long, pytest.mark.deep]
 KEYS = [b"key:%d" % number for number in range(40)]
 
@@ -289,46 +287,6 @@ def test_notifications_come_from_each_group_and_none_from_a_move(whole) -> None:
     for listener in listeners:
         assert sorted(listener.receive()[2] for _ in "ab") == [b"__keyspace@0__:a", b"__keyspace@0__:b"]
         assert listener.is_silent
-
-
-class Moving:
-    """Moves the slots of database 0 to and fro in small portions, one step of all members at a time."""
-
-    def __init__(self, cluster: Cluster, seed: int) -> None:
-        self.cluster, self.chance, self.moves = cluster, Random(seed), 0
-        for replica in cluster.replicas.values():
-            replica.follow_settings(replace(replica.group.settings, moves=MoveLimits(portion_keys=8)))
-        self._lines = cycle([SPREAD, "RAFT.GROUP MOVE 0 2", "RAFT.GROUP MOVE 0 1 SLOTS 0 9999", "RAFT.GROUP MOVE 0 1"])
-        self._operator = cluster.connect(at=3)
-        self._operator.post(next(self._lines).encode().split())
-
-    def step(self) -> None:
-        """Some members rest, so that messages take different times."""
-        cluster = self.cluster
-        cluster.now_ms += 1
-        cluster.event_loop._pass(0.0)
-        for number, replica in cluster.replicas.items():
-            for peer in replica.groups.foreign:
-                replica.groups.on_liveness(peer, cluster.now_ms)
-            if self.chance.random() < 0.6:
-                replica.on_tick(cluster.now_ms)
-                cluster._turn(number, replica)
-        cluster.ports[3]._frontend.on_tick()
-        if not self._operator.is_silent:
-            assert self._operator.receive() == OK
-            self._operator.post(next(self._lines).encode().split())
-            self.moves += 1
-
-    def pipeline(self, client: Client, *lines: str) -> list:
-        client.post(*(line.encode().split() for line in lines))
-        return [self._reply(client) for _ in lines]
-
-    def _reply(self, client: Client):
-        for _ in range(20_000):
-            if not client.is_silent:
-                return client.receive()
-            self.step()
-        raise AssertionError("no reply")
 
 
 @pytest.mark.slow

@@ -892,3 +892,10 @@ NEWER_DIFFERENCES: Final = (
     ),
 )
 """Further differences from Redis 8 and Valkey 9. "There" means these servers."""
+
+SHARDED_REFUSALS = {
+    "CROSSSLOT": "A script, a SORT pattern or a command that cannot be split uses several slots of a sharded database",
+    "is spread over groups": "A transaction or script uses all keys of a sharded database, or a second database",
+    "this uses databases of the groups": "A command or transaction uses databases of different shards",
+}
+"""Part of an error that only a sharded cluster gives -> when. One Redis executes these commands."""

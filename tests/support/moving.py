@@ -1,0 +1,56 @@
+"""Continuous resharding of a `Cluster` whose group 1 has the members 1 to 3."""
+
+from itertools import cycle
+from random import Random
+
+from msgspec.structs import replace
+
+from raftkv.commands.replies import OK
+from raftkv.group.settings import MoveLimits
+from tests.support.cluster import Client, Cluster
+
+SPREAD = "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383"
+
+
+class Moving:
+    """Moves the slots of database 0 to and fro in small portions, one step of all members at a time."""
+
+    def __init__(self, cluster: Cluster, seed: int) -> None:
+        self.cluster, self.chance, self.moves = cluster, Random(seed), 0
+        for replica in cluster.replicas.values():
+            replica.follow_settings(replace(replica.group.settings, moves=MoveLimits(portion_keys=8)))
+        self._lines = cycle([SPREAD, "RAFT.GROUP MOVE 0 2", "RAFT.GROUP MOVE 0 1 SLOTS 0 9999", "RAFT.GROUP MOVE 0 1"])
+        self._operator = cluster.connect(at=3)
+        self._operator.post(next(self._lines).encode().split())
+
+    def step(self) -> None:
+        """Some members rest, so that messages take different times."""
+        cluster = self.cluster
+        cluster.now_ms += 1
+        cluster.event_loop._pass(0.0)
+        for number, replica in cluster.replicas.items():
+            for peer in replica.groups.foreign:
+                replica.groups.on_liveness(peer, cluster.now_ms)
+            if self.chance.random() < 0.6:
+                replica.on_tick(cluster.now_ms)
+                cluster._turn(number, replica)
+        for port in cluster.ports.values():
+            port._frontend.on_tick()
+        if not self._operator.is_silent:
+            assert self._operator.receive() == OK
+            self._operator.post(next(self._lines).encode().split())
+            self.moves += 1
+
+    def pipeline(self, client: Client, *lines: str) -> list:
+        return self.call_all(client, [line.encode().split() for line in lines])
+
+    def call_all(self, client: Client, commands: list[list[bytes]]) -> list:
+        client.post(*commands)
+        return [self._reply(client) for _ in commands]
+
+    def _reply(self, client: Client):
+        for _ in range(20_000):
+            if not client.is_silent:
+                return client.receive()
+            self.step()
+        raise AssertionError("no reply")
