@@ -60,7 +60,7 @@ class Comparison:
 
     def play(self, sequence) -> None:
         chance = self.moving.chance
-        self._pipeline([[b"FLUSHALL"], [b"SCRIPT", b"FLUSH"], [b"FUNCTION", b"FLUSH"]])
+        self._pipeline([[b"FLUSHALL"], [b"FUNCTION", b"FLUSH"]])
         self._sent_names.clear()
         for database, lines in groupby(sequence, itemgetter(0)):
             commands = (each for _, argv in lines for each in with_preparation(argv))
@@ -112,6 +112,12 @@ def _script_loads(batch) -> list:
     return [[b"SCRIPT", b"LOAD", argv[1]] for argv in batch if argv[0].lower() in (b"eval", b"eval_ro") and argv[1:]]
 
 
+def _is_comparable(argv) -> bool:
+    """A move can bring back a flushed script (docs/reference/guarantees.md)."""
+    flushes_scripts = [word.lower() for word in argv[:2]] == [b"script", b"flush"]
+    return not flushes_scripts and HIDING_ERRORS.isdisjoint(argv)
+
+
 def draw_sequences(family: str, seed_number: int, count: int) -> list:
     drawn = []
 
@@ -125,7 +131,7 @@ def draw_sequences(family: str, seed_number: int, count: int) -> list:
     )
     @given(families(REDIS_7)[family])
     def draw(sequence) -> None:
-        drawn.append([(database, argv) for database, argv in sequence if HIDING_ERRORS.isdisjoint(argv)])
+        drawn.append([(database, argv) for database, argv in sequence if _is_comparable(argv)])
 
     draw()
     return drawn
@@ -135,6 +141,7 @@ def compare(redis_port: int, family: str, seed_number: int) -> Comparison:
     resp3 = seed_number % 2 == 1
     with closing(Cluster(voters=3, newest=True)) as cluster, RespConnection(redis_port, protocol=2 + resp3) as redis:
         sequences = draw_sequences(family, seed_number, 8)
+        redis.call(b"SCRIPT", b"FLUSH")
         cluster.now_ms = int(redis.call(b"TIME")[0]) * 1000
         cluster.advance(100)
         comparison = Comparison(cluster, redis, seed_number, resp3=resp3)
