@@ -57,7 +57,8 @@ def test_an_entry_that_kills_its_members_is_skipped_by_all(tmp_path: Path) -> No
         for member in skipping:
             assert recover(member, index) == 0
             member.start()
-        last.start("--machine-class", "redis")  # otherwise it may die at the entry before it meets the others
+        # With the dangerous machine, it may die at the entry before it meets the others.
+        last.start("--machine-class", "tests.support.hazards:Harmless")
         wait_until(
             "the last one is told",
             lambda: f"stop member {last.id}, run `raftkv recover DIR --without-entry {index}`" in log_of(skipping),

@@ -30,6 +30,10 @@ class Hazards(machine.RedisMachine):
             handlers[b"GETDEL"] = (_getdel, 2)
 
 
+class Harmless(machine.RedisMachine):
+    """Opens the data of `Hazards`, which the plain machine refuses."""
+
+
 def _getdel(db: Database, argv: list[bytes]) -> Reply:
     db.put(b"half", b"done")
     match argv[1]:
