@@ -13,10 +13,12 @@ from itertools import chain, groupby
 from operator import itemgetter
 from typing import Final
 
+from raftkv.commands.command import READ, WRITE
 from raftkv.commands.failures import EARLIER_FAILED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request
+from raftkv.machine.internal_commands import as_sent
 from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
 from raftkv.sharding.scatter import Plan, Step, step_of
@@ -73,15 +75,23 @@ def joining(stops: list[int], request: Request, groups: Sequence[int | Error], p
     return sorted(left)
 
 
-def in_order(request: Request, stops: list[int]) -> Plan[None]:
+def in_order(request: Request, stops: list[int], keys: CommandKeys) -> Plan[None]:
     """Send each part when the one before is answered, and not at all if that one may not have been executed. So nobody
-    sees a later command without the earlier ones. The error of an executed command ends nothing, as in Redis."""
+    sees a later command without the earlier ones. The error of an executed command ends nothing, as in Redis. Nor does
+    a failed read, which has no effect that could come late."""
     replies: list[Reply] = []
     for stop in stops:
         part = step_of(request, Step(), len(replies), stop)
         part.size_bytes = max(part.size_bytes, sum(map(len, chain(*part.commands))))  # it may have the long value
         replies += (yield {stop: part})[stop]
-        if unavailability_in(replies[-1]):
+        if unavailability_in(replies[-1]) and not _only_reads(part, keys):
             break
     unsent = len(request.commands) - len(replies)
     give_replies(request.responder, replies + [EARLIER_FAILED] * unsent)
+
+
+def _only_reads(part: Request, keys: CommandKeys) -> bool:
+    if part.kind is READ:
+        return True
+    specs = (keys.spec_of(as_sent(argv)) for argv in part.commands)
+    return all(spec is not None and spec.kind is not WRITE for spec in specs)

@@ -78,6 +78,10 @@ class RemoteGroup:
         self._led_ms = self._dropped_ms = own.node.now_ms
         """When there was last a leader, and when caches were last dropped."""
 
+        self._had_leader = False
+        self._leaderless_ms = own.node.now_ms
+        """When this member noticed that the leader is gone. After a pause of its own, that is long after `_led_ms`."""
+
         self._told: dict[int, GroupState] = {}
         self._users_needed = 0
         self._sync_receiver = LeaderSyncReceiver(context, self, self)
@@ -198,6 +202,9 @@ class RemoteGroup:
     def on_tick(self, tick: Tick) -> None:
         context, leader_id = self.context, self.leader_id
         since_ms = tick.timed_out_ms
+        if self._had_leader:
+            self._leaderless_ms = tick.now_ms
+        self._had_leader = leader_id is not None
         if leader_id is not None:
             self._led_ms = self._links.heard_ms[leader_id]
             self.forwarder.on_leader_linked(leader_id, tick.now_ms)
@@ -214,6 +221,9 @@ class RemoteGroup:
             self._on_down(tick)
 
     def _on_down(self, tick: Tick) -> None:
+        if self._leaderless_ms < tick.leaderless_ms:
+            for request in self.context.pending.take_all():
+                request.responder.on_not_done(self.context.named(NO_LEADER))
         if self._dropped_ms < tick.leaderless_ms:
             self._drop_caches()
         if self._syncer is None and not self.forwarder.in_flight and not self.waiting.tickets:

@@ -201,12 +201,13 @@ class Routing(Part):
 
     def _route_for_client(self, request: Request) -> None:
         groups = self.placement.groups_of(request.commands, request.databases)
+        keys = self.placement.keys
         one_by_one = stops_of(groups)
         stops = joining(one_by_one, request, groups, self.placement)
         if len(stops) > 1:
-            run_plan(self, in_order(request, stops))
+            run_plan(self, in_order(request, stops, keys))
         elif len(one_by_one) > 1:
-            run_plan(self, Coordinator(self, request, in_order(request, one_by_one)).plan())
+            run_plan(self, Coordinator(self, request, in_order(request, one_by_one, keys)).plan())
         elif isinstance(groups[0], Error):
             request.responder.on_replies([groups[0]], 0, 1)
         else:

@@ -10,6 +10,7 @@ from random import Random
 
 import pytest
 
+from raftkv.commands.failures import EARLIER_FAILED, NO_LEADER
 from raftkv.commands.keys import hash_slot, slots_of_keys
 from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push
@@ -363,7 +364,7 @@ def test_a_request_for_keys_that_are_held_up_ends_with_a_clear_error(whole) -> N
         client.send(line.encode().split(), [b"SET", b"b", b"1"])
     for client, line in sent:
         assert says(wait(client), "TRYAGAIN", "from group 1 to group 2", "not carried out"), line
-        assert says(wait(client), "An earlier command")
+        assert wait(client) == (EARLIER_FAILED if line.startswith("SET") else OK)
     assert says(ask(client, "FLUSHALL"), "UNKNOWN FLUSHALL was carried out in some groups")
 
 
@@ -396,3 +397,17 @@ def test_the_error_of_a_script_does_not_end_its_pipeline(spread, code: str) -> N
         client = connect(spread, at, 0)
         client.send([b"EVAL", script, b"1", b"b"], [b"SET", b"a", b"1"])
         assert [wait(client), wait(client)] == [Error(f"{code} user"), OK]
+
+
+@pytest.mark.parametrize("at", [1, 2])
+def test_a_shard_that_is_down_fails_only_its_own_reads_and_at_once(spread, at: int) -> None:
+    client, down = connect(spread, at, 0), NO_LEADER.in_group(2)
+    kill(spread, 4, 5, 6)
+    client.send([b"GET", b"a"])
+    spread.advance(2000)
+    assert client.is_silent, "it may be a failover"
+    assert wait(client) == down
+    began_ms = spread.now_ms
+    assert pipeline(client, "GET a", "SET b 1", "GET a", "GET b") == [down, OK, down, b"1"]
+    assert pipeline(client, "SET a 1", "SET b 2") == [down, EARLIER_FAILED]
+    assert spread.now_ms - began_ms < 100

@@ -187,7 +187,7 @@ def tells_a_session_that_may_be_opened_later(patch) -> None:
 
 
 def sends_all_parts_at_once(patch) -> None:
-    def at_once(request, stops):
+    def at_once(request, stops, keys):
         replies = yield {
             stop: step_of(request, Step(), start, stop) for start, stop in zip([0, *stops], stops, strict=False)
         }
