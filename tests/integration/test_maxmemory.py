@@ -18,6 +18,10 @@ SMALL, LARGE = 100, 100_000
 KEYS = {SMALL: 600_000, LARGE: 3000}
 """Size of a value -> more keys than fit. The large values also make a snapshot due."""
 
+FRAGMENTED_BYTES_MIN = 2 * MB
+"""A few small objects keep Python's arenas resident. Nine tenths of the room for data are then withheld
+(`WITHHELD_SHARE_MAX`), and without eviction the log takes a part of the rest."""
+
 
 @pytest.fixture
 def member(tmp_path):
@@ -58,11 +62,12 @@ def delete(client: Client, keys: list[bytes]) -> None:
 @pytest.mark.parametrize("fragments", [False, True])
 def test_alternating_sizes_without_eviction(member, fragments) -> None:
     """`fragments`: one key in 200 stays, so the memory of the small values cannot be returned to the system."""
+    stored_bytes_min = {SMALL: 10 * MB, LARGE: FRAGMENTED_BYTES_MIN} if fragments else {SMALL: 30 * MB, LARGE: 30 * MB}
     with member.client() as client:
         for phase, size in enumerate([SMALL, LARGE] * 2):
             keys = write(client, phase, size, KEYS[size])
             assert_peak_is_near_the_limit(member)
-            assert len(keys) * size > (10 if fragments else 30) * MB
+            assert len(keys) * size > stored_bytes_min[size]
             if fragments:
                 del keys[::200]
                 delete(client, keys)
@@ -72,7 +77,8 @@ def test_alternating_sizes_without_eviction(member, fragments) -> None:
             wait_until("writes are accepted", lambda: write(client, -1, SMALL, 1))
 
 
-@pytest.mark.parametrize("policy", ["allkeys-lru", pytest.param("allkeys-random", marks=pytest.mark.deep)])
+@pytest.mark.deep
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-random"])
 def test_alternating_sizes_with_eviction(member, policy) -> None:
     with member.client() as client:
         client("CONFIG", "SET", "maxmemory-policy", policy)
@@ -80,7 +86,7 @@ def test_alternating_sizes_with_eviction(member, policy) -> None:
             written = len(write(client, phase, size, KEYS[size]))
             assert_peak_is_near_the_limit(member)
             assert written == KEYS[size]
-            assert client("DBSIZE") * size > 20 * MB
+            assert client("DBSIZE") * size > (FRAGMENTED_BYTES_MIN if size == LARGE else 20 * MB)
 
 
 def test_used_memory_falls_by_the_size_of_deleted_values(member) -> None:
