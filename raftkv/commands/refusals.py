@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from raftkv import old_names
-from raftkv.commands.failures import MEMORY_FULL, SNAPSHOT_FAILED
+from raftkv.commands import failures
 from raftkv.commands.replies import Error, printable
 
 _is_code: Final = re.compile(r"[A-Z][A-Z0-9_]{2,}").fullmatch
@@ -51,7 +51,7 @@ WOULD_OVERFLOW: Final = Error("ERR increment or decrement would overflow")
 INDEX_OUT_OF_RANGE: Final = Error("ERR index out of range")
 NO_SUCH_KEY: Final = Error("ERR no such key")
 SAME_OBJECT: Final = Error("ERR source and destination objects are the same")
-OUT_OF_MEMORY: Final = Error(MEMORY_FULL.text)
+OUT_OF_MEMORY: Final = Error(failures.MEMORY_FULL.text)
 DATABASE_OUT_OF_RANGE: Final = Error("ERR DB index is out of range")
 STRING_TOO_LONG: Final = Error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
 
@@ -67,8 +67,13 @@ def wrong_words(container: str, subcommand: bytes) -> Error:
     return Error(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.")
 
 
+# Programs for 0.4.0 may search replies for these words. raftkv itself uses `failures.recognize`.
+NO_MEMBER: Final = "there is no member"
+SNAPSHOT_FAILED: Final = "the snapshot failed"
+
+
 def snapshot_failed(reason: str) -> Error:
-    return SNAPSHOT_FAILED.format(cause=reason)
+    return failures.SNAPSHOT_FAILED.format(cause=reason)
 
 
 CROSS_SLOT: Final = Error("CROSSSLOT Keys in request don't hash to the same slot")
