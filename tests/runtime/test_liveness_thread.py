@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import ctypes
 import socket
-import struct
 from itertools import count
 
 from raftkv.net.listeners import TCP_USER_TIMEOUT
@@ -13,13 +11,13 @@ from raftkv.settings import RaftSection
 from raftkv.wire.peer import LivenessHeartbeat
 from tests.support.waiting import wait_until
 
-SO_ATTACH_FILTER = 26
+IP_MINTTL = 21
+"""The lowest TTL that a socket accepts. Unlike a socket filter, it needs no privileges."""
 
 
 def drop_all_packets(sock: socket.socket) -> None:
     """Let the kernel drop all that arrives for this socket, without an answer, as if its machine had no power."""
-    drop_all = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
-    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HxxxxxxP", 1, ctypes.addressof(drop_all)))
+    sock.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 255)
 
 
 def test_only_a_machine_that_does_not_answer_is_unreachable() -> None:
