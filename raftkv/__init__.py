@@ -11,6 +11,7 @@ TYPE_CHECKING = False  # as type checkers know it. To import typing takes long, 
 if TYPE_CHECKING:
     from typing import Any
 
+    from raftkv import errors as errors
     from raftkv.client.client import Client, connect
     from raftkv.client.sync import SyncClient, connect_sync
     from raftkv.commands.command import Command, Kind
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine
     from raftkv.server.embed import local_members, open_server
     from raftkv.server.handle import EmbeddedServer
+
+    Refusal = Refused  # see old_names.py
 
 
 __all__ = [
@@ -69,7 +72,7 @@ _SUBMODULES = ("errors", "machines")
 """Programs for version 0.1.0 use these after ``import raftkv`` alone."""
 
 
-def __getattr__(name: str) -> Any:
+def _find(name: str) -> Any:
     for module, names in _MODULES.items():
         if name in names:
             import importlib
@@ -86,3 +89,7 @@ def __getattr__(name: str) -> Any:
     from raftkv.old_names import find
 
     return find(__name__, name)
+
+
+if not TYPE_CHECKING:  # a type checker would accept any name
+    __getattr__ = _find

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from typing import Any, Final, Literal, TypeVar, get_args
+from typing import Any, Final, Literal, TypeVar, get_args, overload
 
 import msgspec
 
@@ -16,6 +16,9 @@ from raftkv.commands.command import Kind
 from raftkv.machine.declared.signatures import DeclarationError
 
 Function = TypeVar("Function", bound=Callable[..., Any])
+
+EffectRequest = Callable[..., None]
+"""An effect as handlers see it: they neither await it nor pass `effect_id`."""
 
 MemoryUse = Literal["uses", "frees"]
 
@@ -43,6 +46,20 @@ class EffectMark(msgspec.Struct, frozen=True):
     before_reply: bool
 
 
+@overload
+def write(
+    function: Function,
+    /,
+    *,
+    name: str | None = ...,
+    version: int = ...,
+    since: str = ...,
+    memory: MemoryUse | None = ...,
+) -> Function: ...
+@overload
+def write(
+    *, name: str | None = ..., version: int = ..., since: str = ..., memory: MemoryUse | None = ...
+) -> Callable[[Function], Function]: ...
 def write(
     function: Function | None = None,
     /,
@@ -65,6 +82,10 @@ def write(
     return _marking(function, CommandMark(Kind.WRITE, name, version, since, memory))
 
 
+@overload
+def read(function: Function, /, *, name: str | None = ..., version: int = ..., since: str = ...) -> Function: ...
+@overload
+def read(*, name: str | None = ..., version: int = ..., since: str = ...) -> Callable[[Function], Function]: ...
 def read(
     function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
 ) -> Any:
@@ -72,6 +93,10 @@ def read(
     return _marking(function, CommandMark(Kind.READ, name, version, since))
 
 
+@overload
+def dirty(function: Function, /, *, name: str | None = ..., version: int = ..., since: str = ...) -> Function: ...
+@overload
+def dirty(*, name: str | None = ..., version: int = ..., since: str = ...) -> Callable[[Function], Function]: ...
 def dirty(
     function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
 ) -> Any:
@@ -80,6 +105,10 @@ def dirty(
     return _marking(function, CommandMark(Kind.DIRTY, name, version, since))
 
 
+@overload
+def effect(function: Callable[..., object], /, *, durable: bool = ..., before_reply: bool = ...) -> EffectRequest: ...
+@overload
+def effect(*, durable: bool = ..., before_reply: bool = ...) -> Callable[[Callable[..., object]], EffectRequest]: ...
 def effect(function: Function | None = None, /, *, durable: bool = False, before_reply: bool = False) -> Any:
     """Declare a side effect, such as sending an email.
 

@@ -40,7 +40,7 @@ import logging
 import re
 import typing
 from collections.abc import Callable, Generator, Iterator, Mapping
-from typing import Any, ClassVar, Final, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 import msgspec
 
@@ -57,6 +57,17 @@ from raftkv.machine.digests import part_hash
 from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine, as_state_machine
 
 _log = logging.getLogger("raftkv.machine")
+
+if TYPE_CHECKING:
+
+    class HandlerContext(Context):
+        """The attributes of both contexts. A type checker cannot tell whether a method runs in a write or a read."""
+
+        now_ms: int
+        date_ahead_ms: int
+
+else:
+    HandlerContext = Context | ReadContext
 
 
 class _Handler(msgspec.Struct, frozen=True):
@@ -82,8 +93,8 @@ class Machine(StateMachine):
     name: ClassVar[str] = ""
     """The default is made from the class name: LockService -> lock-service."""
 
-    context: Context | ReadContext
-    """The context of the command that is being executed."""
+    context: HandlerContext
+    """The context of the command that is being executed: a `Context` in a write, a `ReadContext` in a read."""
 
     time_ms: int
     """The latest entry's running time in milliseconds, for TTLs and leases. For wall-clock time, use
@@ -239,8 +250,9 @@ class Machine(StateMachine):
             self._roll_back(effects_before)
             if isinstance(error, Refused):
                 return error.reply
-            if isinstance(self.context, Context):
-                self.context.exceptions.append((handler.signature.name, error))
+            context = typing.cast(Context | ReadContext, self.context)
+            if isinstance(context, Context):
+                context.exceptions.append((handler.signature.name, error))
             else:
                 _log.exception("%s: %r raised", type(self).__name__, handler.signature.name)
             return Error(

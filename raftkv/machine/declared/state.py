@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, MutableMapping
 from itertools import islice
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar, overload
 
 from sortedcontainers import SortedDict, SortedList
 
@@ -28,6 +28,7 @@ from raftkv.machine.declared.values import checked
 
 K = TypeVar("K")
 V = TypeVar("V")
+Default = TypeVar("Default")
 
 MISSING: Final = object()
 """Stands for the value of a key that is not in the Map."""
@@ -133,6 +134,12 @@ class Map(MutableMapping[K, V], Generic[K, V]):
     def __getitem__(self, key: K) -> V:
         return self._values[key]
 
+    @overload
+    def get(self, key: K) -> V | None: ...
+    @overload
+    def get(self, key: K, default: V) -> V: ...
+    @overload
+    def get(self, key: K, default: Default) -> V | Default: ...
     def get(self, key: K, default: Any = None) -> Any:
         return self._values.get(key, default)
 
