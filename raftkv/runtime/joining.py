@@ -310,6 +310,17 @@ async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str,
     raise NotDone(f"no member of group {group} answers at the peer addresses that the cluster lists")
 
 
+async def members_of_first_group(settings: Settings, first_id: str, log: Any) -> dict[int, str]:
+    """Return the peer addresses of group 1, from a member in `cluster.join` that knows its leader. Empty: none does."""
+    for address in addresses_in(settings.cluster.join):
+        with suppress(Exception), time_limit(ANSWER_S_MAX, "no answer"):  # another server may say anything
+            async with connected(settings, address, log) as client:
+                first = read_group_list(await client.call("RAFT.GROUP", "LIST"))[0]
+            if first.cluster_id == first_id and first.leader is not None:
+                return {member.id: member.peer_address for member in first.members}
+    return {}
+
+
 def _check_fits(settings: Settings, groups: Sequence[ListedGroup]) -> None:
     """Raises JoinRefusal if this member does not fit into a cluster with this list of groups."""
     own_id, databases = settings.node.id, set[int]()

@@ -20,6 +20,7 @@ from raftkv.runtime.logs import library_log
 from raftkv.runtime.peers import commands
 from raftkv.runtime.peers.streams import PROBE_REPLY
 from raftkv.server.embed import local_members
+from raftkv.sharding.sharing import Sharing
 from raftkv.storage.files import Files
 from tests.support.waiting import let_run_until
 
@@ -216,3 +217,14 @@ async def test_a_member_of_a_removed_group_stays_out_with_an_automatic_number(me
         await members.call("RAFT.GROUP", "REMOVE", 2)
         for is_forced in (False, False, True):
             assert "was removed" in await members.refusal(2, Removed, node_id="auto", cluster_rebuild=is_forced)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", [2, "auto"])
+async def test_a_member_without_the_list_of_groups_learns_that_its_group_was_removed(members, monkeypatch, number):
+    monkeypatch.setattr(Sharing, "look", lambda _: None)  # as if it stopped before its first copy of the list
+    async with first_group(members):
+        async with members.open(2, node_id=number):
+            await members.wait_listed(1, 1)
+        await members.call("RAFT.GROUP", "REMOVE", 2)
+        assert "was removed" in await members.refusal(2, Removed, node_id=number)

@@ -5,6 +5,7 @@ streams.py              a connection while it is set up, with or without TLS
 handshake.py            both ends prove that they are members
 identity.py             who this member is
 connection_policy.py    who may connect, and why a member is refused
+first_group.py          where a member of another group finds group 1
 links.py                the connections that carry messages
 liveness_thread.py      the connections that carry liveness heartbeats
 complaints.py           few log lines about many faults

@@ -29,6 +29,7 @@ from raftkv.datadir.skipped_entries import SkippedEntries
 from raftkv.errors import ProtocolError, Removed, StateDiffers
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
+from raftkv.runtime.peers.first_group import FirstGroup
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
 from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
@@ -65,6 +66,7 @@ class ConnectionPolicy:
         identity: MemberIdentity,
         node: Node,
         groups: Groups,
+        first_group: FirstGroup,
         links: Links,
         skipped: SkippedEntries,
         history: Callable[[], bytes],
@@ -73,6 +75,7 @@ class ConnectionPolicy:
         """`history`: returns the `SystemState.history` of this member."""
         self._identity = identity
         self._node, self._groups = node, groups
+        self._first_group = first_group
         self._links = links
         self._skipped = skipped
         self._history = history
@@ -139,9 +142,9 @@ class ConnectionPolicy:
     def _on_told_removed(self, peer_id: int, group: int) -> None:
         """Believe that this member was removed only if a quorum says so. A single member may be wrong or hostile. For a
         whole group, that is a majority of group 1."""
-        identity, table = self._identity, self._groups.table
+        identity = self._identity
         self._removed_by.add(peer_id)
-        first = {*table.groups[FIRST_GROUP].addresses} if table is not None and group != identity.group else set()
+        first = {*self._first_group.addresses} if group != identity.group else set()
         if self._are_quorum(self._removed_by) or 2 * len(self._removed_by & first) > len(first):
             raise Removed(identity.member_id, identity.cluster_id)
         raise ProtocolError(

@@ -37,6 +37,7 @@ from raftkv.runtime import clock
 from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.peers.complaints import Complaints
 from raftkv.runtime.peers.connection_policy import CONNECTED_ALREADY, ConnectionPolicy
+from raftkv.runtime.peers.first_group import FirstGroup
 from raftkv.runtime.peers.handshake import Handshake, receive, send
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Link, Links
@@ -101,7 +102,10 @@ class Peers:
 
         self._links = links
         self._liveness = liveness
-        self._policy = ConnectionPolicy(settings.node.data_dir, identity, node, groups, links, skipped, history, log)
+        self._first_group = FirstGroup(settings, identity.first_cluster_id, groups, log)
+        self._policy = ConnectionPolicy(
+            settings.node.data_dir, identity, node, groups, self._first_group, links, skipped, history, log
+        )
         self._jitter = jitter
         self._tls = settings.tls.members
         self._certificates = certificates
@@ -119,9 +123,12 @@ class Peers:
         """Dial and accept until cancelled. Raises Removed when a quorum says that this member was removed."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.serve_listeners, self._accept, listeners)
+            if self._identity.first_cluster_id:
+                nursery.start_soon(self._first_group.run, self.on_members_changed)
             while True:
                 self._members_changed = trio.Event()
-                self._follow(nursery, self._groups.addresses | self._node.membership.addresses)
+                foreign = self._groups.addresses | self._first_group.addresses
+                self._follow(nursery, foreign | self._node.membership.addresses)
                 self._unauthenticated.on_time()
                 self._complaints.on_time()
                 with trio.move_on_after(LOOK_S):
